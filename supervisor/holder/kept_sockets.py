@@ -1,16 +1,25 @@
 """Listening sockets that the holder keeps for services, so that connections wait while a service starts anew.
 
 Rules: the supervisor opens them; here they are only kept, and handed to each process that is started with them. They belong to the name
-under which a process is held, and outlive the process. Not here: how a process finds them (`spawn.py`), their addresses' meaning.
+under which a process is held, and outlive the process. After a crash the next holder copies them from the running process, whose record
+has their inodes. Not here: how a process finds them (`spawn.py`), their addresses' meaning.
 """
 
 from __future__ import annotations
 
+import ctypes
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import cache
 from typing import NamedTuple
 
-SOCKET = "socket "  # in the names of descriptors that are handed over
+from supervisor.holder import procfs
+from supervisor.holder.readiness import SYS_PIDFD_GETFD
+
+# In the names of descriptors that are handed over. An earlier version closes those that begin with "ear" and have no process; any other
+# one would keep its port in use, and connections would wait there for ever.
+SOCKET = "ear socket "
 
 
 class KeptSocket(NamedTuple):
@@ -29,11 +38,29 @@ class KeptSockets:
         before = self._kept.pop(service, [])
         if addresses:
             self._kept[service] = [KeptSocket(*each) for each in zip(addresses, fds, strict=True)]
-        for each in before:
-            os.close(each.fd)
+        close(before)
 
     def of(self, service: str) -> list[KeptSocket]:
         return self._kept.get(service, [])
+
+    def inodes(self, service: str) -> dict[str, int]:
+        """By address, for the record of a process that gets them."""
+        return {each.address: os.fstat(each.fd).st_ino for each in self.of(service)}
+
+    def regain(self, service: str, inodes: Mapping[str, int], processes: Iterable[int]) -> bool:
+        """Keep the sockets that these processes got from an earlier holder. False: they have closed one, or we may not copy it."""
+        wanted = {f"socket:[{inode}]": address for address, inode in inodes.items()}
+        found: dict[str, KeptSocket] = {}
+        for pid in processes:
+            with suppress(OSError):
+                for name, fd in procfs.sockets(pid):
+                    if name in wanted and name not in found:
+                        found[name] = KeptSocket(wanted[name], copy_of(pid, fd))
+            if len(found) == len(wanted):
+                self._kept[service] = [found[name] for name in wanted]
+                return True
+        close(found.values())
+        return False
 
     def rename(self, names: Mapping[str, str]) -> None:
         """The processes got other names."""
@@ -51,3 +78,25 @@ class KeptSockets:
             if name.startswith(SOCKET):
                 service, _, address = name[len(SOCKET) :].split(" ", 2)
                 self._kept.setdefault(service, []).append(KeptSocket(address, fd))
+
+
+def close(sockets: Iterable[KeptSocket]) -> None:
+    for each in sockets:
+        os.close(each.fd)
+
+
+def copy_of(pid: int, fd: int) -> int:
+    """A copy of another process's descriptor. OSError: it has none, or we may not."""
+    process = os.pidfd_open(pid)
+    try:
+        copy = int(_libc().syscall(SYS_PIDFD_GETFD, process, fd, 0))
+        if copy < 0:
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        return copy
+    finally:
+        os.close(process)
+
+
+@cache
+def _libc() -> ctypes.CDLL:
+    return ctypes.CDLL(None, use_errno=True)

@@ -39,6 +39,7 @@ from supervisor.holder.process_table import ProcessTable, RefusedError
 from supervisor.holder.registry import NewerRecordError, Registry
 from supervisor.holder.server import COPIES, SOCKETS, HolderServer
 from supervisor.holder.spawn import NOFILE
+from supervisor.holder.standby import PortWatches
 from supervisor.holder.supervisor_child import SupervisorMonitor
 from supervisor.holder.upgrade import HandoverState, read_handover
 
@@ -65,7 +66,8 @@ class Holder:
         registry = Registry(state)
         self._site = find_site(state)
         self._orphans = Orphans()
-        self._processes = ProcessTable(registry, self._loop, self._site, self._boot_id, self._notify, say, self._orphans)
+        own_ports = PortWatches(state, self._loop, self._orphans, say)
+        self._processes = ProcessTable(registry, self._loop, self._site, self._boot_id, self._notify, say, self._orphans, own_ports)
         self._supervisor = SupervisorMonitor(registry, self._loop, self._boot_id, argv, self._supervisor_died, say, self._orphans)
         self._processes.adopt_all(memo.fds)
         self._server = HolderServer(f"{state}/holder.sock", self._loop, self._answer, self._greeting, say)

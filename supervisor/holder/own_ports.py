@@ -7,8 +7,8 @@ Rules
 - The program sees nothing of it: address, errors and rights are those of its own call.
 - Only calls with the address of an IPv4 or IPv6 socket stop; all others cost nothing.
 - Where the kernel or the user's rights do not allow it, the program starts without, and the earlier copy has to stop first.
-- When the holder has died, a call that would stop fails with "Function not implemented" until the service is started again: the kernel has
-  nobody to ask. What is open goes on.
+- While no holder runs, its standby answers (`standby.py`). When both have died, a call that would stop fails with "Function not
+  implemented" until the service is started again. What is open goes on.
 
 Source: seccomp(2), seccomp_unotify(2), pidfd_getfd(2), socket(7). Not here: which copy gets a connection (`service/run/gate.py`).
 """
@@ -18,17 +18,17 @@ from __future__ import annotations
 import ctypes
 import errno
 import fcntl
+import mmap
 import os
 import select
 import socket
 import struct
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
-from functools import cache
 
 from supervisor.holder import procfs, sock_diag
-from supervisor.holder.kept_sockets import KeptSocket
-from supervisor.holder.readiness import SYS_PIDFD_GETFD
+from supervisor.holder.kept_sockets import KeptSocket, close, copy_of
+from supervisor.holder.processtree import processes_of
 
 SECCOMP_SET_MODE_FILTER, NEW_LISTENER, WAIT_KILLABLE = 1, 1 << 3, 1 << 5  # the last one: Linux 5.19
 RECEIVE, SEND, STILL_WAITS = 0xC0502100, 0xC0182101, 0x40082102  # requests of ioctl(2)
@@ -93,46 +93,91 @@ class Announcement:
         self._theirs.close()
 
 
-class OwnPorts:
-    """Of one process and its children. `service`: the copies that have the same one share their ports."""
+class TakenCall:
+    """The last call that a holder has taken from the kernel, in memory that it shares with its standby. The kernel gives a call out once,
+    and writes it here itself: so the standby can answer it wherever the holder is killed."""
 
-    def __init__(self, calls: int, service: str) -> None:
-        self._calls, self.service = calls, service
+    def __init__(self, fd: int) -> None:
+        self.fd, self._memory = fd, mmap.mmap(fd, mmap.PAGESIZE)
+
+    @classmethod
+    def new(cls) -> TakenCall:
+        fd = os.memfd_create("stead-call")
+        os.ftruncate(fd, mmap.PAGESIZE)
+        return cls(fd)
+
+    @property
+    def number(self) -> int:
+        return int(REQUEST.unpack_from(self._memory)[0])
+
+    def take(self, calls: int) -> tuple[int, ...]:
+        """The fields of a call that waits. OSError: its process was killed meanwhile."""
+        self._memory[: REQUEST.size] = bytes(REQUEST.size)
+        fcntl.ioctl(calls, RECEIVE, self._memory)  # Python passes a buffer above 1,024 bytes itself, not a copy
+        return REQUEST.unpack_from(self._memory)
+
+    def close(self) -> None:
+        self._memory.close()
+        os.close(self.fd)
+
+
+class OwnPorts:
+    """Of one start: the process `pid` and its children. `service`: the copies that have the same one share their ports."""
+
+    def __init__(self, calls: int, service: str, pid: int, start_id: str) -> None:
+        self._calls, self.service, self.pid, self.start_id = calls, service, pid, start_id
 
     def fileno(self) -> int:
         return self._calls
 
-    def answer(self, is_shared: Callable[[int], bool]) -> bool:
-        """Let one waiting call go on; False when no process is left that could make one. `is_shared(port)`: another copy listens there."""
-        poll = select.poll()
-        poll.register(self._calls, select.POLLIN)
-        events = next((events for _, events in poll.poll(0)), 0)
-        if not events & select.POLLIN:  # with no process left, older kernels would wait for ever
-            return not events
-        request = bytearray(REQUEST.size)
+    @property
+    def has_ended(self) -> bool:
+        """Whether no process is left that could make a call."""
+        return bool(self._events() & select.POLLHUP)
+
+    def answer(self, taken: TakenCall, watched: Iterable[OwnPorts]) -> bool:
+        """Let one waiting call go on; False when no process is left. `watched`: the other copies are among these."""
+        if not self._events() & select.POLLIN:  # with no process left, older kernels would wait for ever
+            return not self.has_ended
         try:
-            fcntl.ioctl(self._calls, RECEIVE, request)
-        except OSError:  # it was killed meanwhile
+            number, thread, _, _, _, _, fd, place, length, *_ = taken.take(self._calls)
+        except OSError:
             return True
-        number, thread, _, _, _, _, fd, place, length, *_ = REQUEST.unpack(request)
         with suppress(OSError, ValueError):
-            self._share(number, thread, fd, (place, length), is_shared)
-        with suppress(OSError):  # it was killed meanwhile
-            fcntl.ioctl(self._calls, SEND, ANSWER.pack(number, 0, 0, CONTINUE))
+            self._share(number, thread, fd, (place, length), watched)
+        self.let_go_on(number)
         return True
+
+    def let_go_on(self, number: int) -> None:
+        with suppress(OSError):  # it was killed meanwhile, or no such call waits here
+            fcntl.ioctl(self._calls, SEND, ANSWER.pack(number, 0, 0, CONTINUE))
 
     def close(self) -> None:
         os.close(self._calls)
 
-    def _share(self, number: int, thread: int, fd: int, where: tuple[int, int], is_shared: Callable[[int], bool]) -> None:
+    def _events(self) -> int:
+        poll = select.poll()
+        poll.register(self._calls, select.POLLIN)
+        return next((events for _, events in poll.poll(0)), 0)
+
+    def _share(self, number: int, thread: int, fd: int, where: tuple[int, int], watched: Iterable[OwnPorts]) -> None:
         address = _read(thread, *where)
         with _socket_of(_leader(thread), fd) as opened:
             fcntl.ioctl(self._calls, STILL_WAITS, struct.pack("=Q", number))  # what was read is that thread's
             port = int.from_bytes(address[2:4], "big")
             if port == 0 or opened.type != socket.SOCK_STREAM or opened.family != int.from_bytes(address[:2], "little"):
                 return
-            if is_shared(port) or _is_free(opened, address, port):
+            copies = [each for each in watched if each is not self and each.service == self.service]
+            if any(each.listens_at(port) for each in copies) or _is_free(opened, address, port):
                 opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+
+    def listens_at(self, port: int) -> bool:
+        try:
+            found = listening(processes_of(self.pid, self.start_id))
+        except OSError:
+            return False
+        close(found)
+        return any(each.address.rpartition(":")[2] == str(port) for each in found)
 
 
 def listening(processes: Iterable[int]) -> list[KeptSocket]:
@@ -158,11 +203,6 @@ def listening(processes: Iterable[int]) -> list[KeptSocket]:
         close(found.values())
         raise OSError(errno.EADDRINUSE, "a UDP port is for one copy only")
     return [*found.values()]
-
-
-def close(sockets: Iterable[KeptSocket]) -> None:
-    for each in sockets:
-        os.close(each.fd)
 
 
 def is_fixed(port: int) -> bool:
@@ -205,19 +245,11 @@ def _leader(thread: int) -> int:
     return int(rest.split(None, 1)[0]) if found else thread
 
 
-@cache
-def _libc() -> ctypes.CDLL:
-    return ctypes.CDLL(None, use_errno=True)
-
-
 def _socket_of(pid: int, fd: int) -> socket.socket:
     """A copy of a process's socket. OSError: it is none, or we may not."""
-    process = os.pidfd_open(pid)
+    copy = copy_of(pid, fd)
     try:
-        libc = _libc()
-        copy = libc.syscall(SYS_PIDFD_GETFD, process, fd, 0)
-        if copy < 0:
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
         return socket.socket(fileno=copy)
-    finally:
-        os.close(process)
+    except OSError:
+        os.close(copy)
+        raise

@@ -18,20 +18,20 @@ from typing import Any
 from hart.limits import HOLDER_SERVICES, KIB, LOG_PIPE, LOG_REST_S, NOTIFY_REST_S
 from supervisor.holder import procfs
 from supervisor.holder.cgroup import Site
-from supervisor.holder.kept_sockets import KeptSocket, KeptSockets
+from supervisor.holder.kept_sockets import SOCKET, KeptSocket, KeptSockets
 from supervisor.holder.log_writer import LogPipe, allowed_in_pipes, make_pipe, pipe_size
 from supervisor.holder.loop import Loop
 from supervisor.holder.orphans import Orphans
-from supervisor.holder.own_ports import Announcement, OwnPorts, close, listening
+from supervisor.holder.own_ports import Announcement, OwnPorts, listening
 from supervisor.holder.process import GONE, ChildProcess, adopt
 from supervisor.holder.processtree import group_name, processes_of
 from supervisor.holder.protocol import SERVICE, HeldProcess, StartRequest, to_dict, to_list
 from supervisor.holder.readiness import NotifySocket, ReadinessChannel, ReadyPipe, discard, open_again, open_channel
 from supervisor.holder.registry import ProcessRecord, Registry, as_adopted, as_ended, as_ready, named
 from supervisor.holder.spawn import Plumbing, SpawnError, spawn
+from supervisor.holder.standby import PortWatches
 
 LOG, EAR = "log ", "ear "  # in the names of descriptors that are handed over
-PORTS = f"{EAR}ports "  # an older holder closes it, as the ear of a process that has ended: calls then fail instead of waiting for ever
 
 
 class RefusedError(Exception):
@@ -49,9 +49,11 @@ class ProcessTable:
         boot_id: str,
         tell: Callable[[dict[str, Any]], None],
         say: Callable[[str], None],
-        orphans: Orphans | None = None,
+        orphans: Orphans,
+        own_ports: PortWatches,
     ) -> None:
-        self._orphans = orphans or Orphans()
+        self._orphans = orphans
+        self._own_ports = own_ports  # of those that open their ports themselves
         self._registry = registry
         self._loop = loop
         self._site = site
@@ -64,19 +66,17 @@ class ProcessTable:
         self.sockets = KeptSockets()
         self._handed: dict[str, int] = {}
         self._channels: dict[str, ReadinessChannel] = {}  # of those that may still say something of their readiness
-        self._own_ports: dict[str, OwnPorts] = {}  # of those that open their ports themselves
         self._strange: set[str] = set()  # starts for which a notification of another process was reported
 
     def hand_over(self) -> dict[str, int]:
         """Descriptors for the next image of this process, by name."""
         ears = {f"{EAR}{service}": ear.fileno() for service, ear in self._channels.items()}
-        ports = {f"{PORTS}{service} {each.service}": each.fileno() for service, each in self._own_ports.items()}
-        return {f"{LOG}{service}": log.hand_over() for service, log in self._logs.items()} | ears | ports | self.sockets.hand_over()
+        return {f"{LOG}{service}": log.hand_over() for service, log in self._logs.items()} | ears | self.sockets.hand_over()
 
     def adopt_all(self, fds: Mapping[str, int]) -> None:
         """Take over what an earlier holder left, and what an earlier image of this process handed over; NewerRecordError before anything
         was touched."""
-        self._handed = {name: fd for name, fd in fds.items() if name.startswith((LOG, EAR))}
+        self._handed = {name: fd for name, fd in fds.items() if name.startswith((LOG, EAR)) and not name.startswith(SOCKET)}
         self.sockets.adopt(fds)
         records, complaints = self._registry.load()
         for complaint in complaints:
@@ -87,9 +87,7 @@ class ProcessTable:
                 self._remove_orphans(service, record)
             else:
                 self._adopt(service, process)
-        for name in [name for name in self._handed if name.startswith(PORTS)]:
-            service, label = name.removeprefix(PORTS).split(" ", 1)
-            self._watch_ports(service, OwnPorts(self._handed.pop(name), label))
+        self._own_ports.take_over()
         for name, fd in self._handed.items():  # it had ended, and its last words are in the file
             self._say(f"{name[len(LOG) :]}: its {name[: len(LOG)]}was handed over, and there is no such process")
             os.close(fd)
@@ -132,8 +130,11 @@ class ProcessTable:
                 less=[*missing, *less],
             )
             record = ProcessRecord(held=held, log=request.log, log_rate=request.log_rate, log_keep=request.log_keep, argv=request.argv)
-            records.append(replace(record, groups=list(group.paths), notify=request.notify, ready_pipe=ready_pipe, uid=uid))
+            record = replace(record, groups=list(group.paths), notify=request.notify, ready_pipe=ready_pipe, uid=uid)
+            records.append(replace(record, sockets=self.sockets.inodes(service)))
             self._registry.save(records[0])
+            if (watched := calls.received()) is not None:
+                self._own_ports.add(OwnPorts(watched, request.own_ports or service, pid, start_id))
 
         with closing(Announcement()) as calls, ExitStack() as undo:
             undo.callback(group.remove)
@@ -162,10 +163,7 @@ class ProcessTable:
                     self._registry.drop(service)
                 raise RefusedError(str(error)) from error
             undo.pop_all()
-            watched = calls.received()
         self._hold(service, ChildProcess(records[0], pidfd, ours=True, orphans=self._orphans), log, ear)
-        if watched is not None:
-            self._watch_ports(service, OwnPorts(watched, request.own_ports or service))
         return to_dict(records[0].held)
 
     def _make_room(self, service: str) -> None:
@@ -194,7 +192,7 @@ class ProcessTable:
         if kept := self.sockets.of(service):
             return kept, False
         process = self._processes.get(service)
-        if process is not None and process.running and service not in self._own_ports:
+        if process is not None and process.running and not self._own_ports.watches(process.record.held.start_id):
             raise RefusedError("it has its ports for itself")
         try:
             return self._opened(service), True
@@ -225,7 +223,7 @@ class ProcessTable:
             with suppress(OSError):  # the name of its file counts
                 self._registry.save(record, durable=False)
         self.sockets.rename(names)
-        for held in (self._processes, self._logs, self._channels, self._own_ports):
+        for held in (self._processes, self._logs, self._channels):
             _rename(held, names)
         for name, record in records.items():
             self._processes[name].record = record
@@ -280,30 +278,6 @@ class ProcessTable:
             self._loop.watch(ear.fileno(), lambda: self._read_readiness(service))
         if process.running and process.pidfd != GONE:
             self._loop.watch(process.pidfd, lambda: self._ended(service))
-
-    def _watch_ports(self, service: str, ports: OwnPorts) -> None:
-        if service not in self._processes:
-            ports.close()
-            return
-        self._own_ports[service] = ports
-        self._loop.watch(ports.fileno(), lambda: self._answer_ports(ports))
-
-    def _answer_ports(self, ports: OwnPorts) -> None:
-        """One of its processes opens a port, or none is left."""
-        if not ports.answer(lambda port: self._is_shared(ports, port)):
-            self._loop.unwatch(ports.fileno())
-            ports.close()
-            for service in [service for service, each in self._own_ports.items() if each is ports]:
-                del self._own_ports[service]
-
-    def _is_shared(self, ports: OwnPorts, port: int) -> bool:
-        """Whether another copy of the same service listens there."""
-        found = list[KeptSocket]()
-        for name in [name for name, each in self._own_ports.items() if each is not ports and each.service == ports.service]:
-            with suppress(OSError):
-                found += self._opened(name)
-        close(found)
-        return any(each.address.rpartition(":")[2] == str(port) for each in found)
 
     def _drain(self, log: LogPipe) -> None:
         if log.drain():
@@ -399,6 +373,9 @@ class ProcessTable:
             except OSError as error:
                 self._say(f"{service}: its output is lost: {record.log}: {error.strerror}")
         self._hold(service, process, log, self._ear_of(service, process))
+        lacks_sockets = held.running and record.sockets and not self.sockets.of(service)
+        if lacks_sockets and not self.sockets.regain(service, record.sockets, processes_of(held.pid, held.start_id)):
+            self._say(f"{service}: its listening sockets cannot be copied from its processes: its next change interrupts it")
         self._say(f"{service}: keeps running as pid {held.pid}" if held.running else f"{service}: had ended")
 
     def _ear_of(self, service: str, process: ChildProcess) -> ReadinessChannel | None:

@@ -27,7 +27,7 @@ from supervisor.holder.protocol import SERVICE, HeldProcess, check, decode, is_c
 FORMAT = 1
 ASIDE = re.compile(r"\.json\.corrupt-\d+\Z")  # the names that `_set_aside` gives
 ASIDE_S = 30 * 86_400.0  # kept a month for diagnosis
-KNOWN = ("format", "log", "log_rate", "log_keep", "notify", "ready_pipe", "uid", "argv", "groups", "held")
+KNOWN = ("format", "log", "log_rate", "log_keep", "notify", "ready_pipe", "uid", "argv", "groups", "sockets", "held")
 
 
 class NewerRecordError(Exception):
@@ -47,13 +47,14 @@ class ProcessRecord:
     notify: str | None = None  # path of its notify socket
     ready_pipe: str | None = None  # path of the pipe behind its readiness descriptor
     uid: int | None = None  # whose notifications count; None: the holder's own
+    sockets: dict[str, int] = field(default_factory=dict)  # inodes of the listening sockets that it got, by address, in their order
     extra: dict[str, Any] = field(default_factory=dict)
 
 
 def encode_record(record: ProcessRecord) -> bytes:
     log = {"log": record.log, "log_rate": record.log_rate, "log_keep": record.log_keep}
     ready = {"notify": record.notify, "ready_pipe": record.ready_pipe, "uid": record.uid}
-    own = {**log, **ready, "argv": record.argv, "groups": record.groups, "held": to_dict(record.held)}
+    own = {**log, **ready, "argv": record.argv, "groups": record.groups, "sockets": record.sockets, "held": to_dict(record.held)}
     data = {**record.extra, "format": FORMAT, **own}
     return json.dumps(data).encode() + b"\n"
 
@@ -72,6 +73,8 @@ def decode_record(data: bytes) -> ProcessRecord:
     check(isinstance(groups, list) and all(map(is_path, groups)), "groups")
     check(all(path is None or is_path(path) for path in (notify, ready_pipe)), "notify and ready_pipe")
     check(uid is None or is_count(uid), "uid")
+    sockets = value.get("sockets", {})
+    check(isinstance(sockets, dict) and all(map(is_count, sockets.values())), "sockets")
     return ProcessRecord(
         held=to_held(value.get("held")),
         log=log,
@@ -81,6 +84,7 @@ def decode_record(data: bytes) -> ProcessRecord:
         notify=notify,
         ready_pipe=ready_pipe,
         uid=uid,
+        sockets=sockets,
         argv=value["argv"],
         extra={name: value[name] for name in value if name not in KNOWN},
     )

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from hart.limits import HOLDER_CONNECTIONS, HOLDER_UNREAD, LISTEN_MAX, UNIX_PATH
@@ -35,7 +35,7 @@ class HolderServer:
         self._greet = greet
         self._say = say
         self._peers: set[_Peer] = set()
-        self._listener = _listen(path)
+        self._listener = listen(path, socket.SOCK_STREAM)
         loop.watch(self._listener.fileno(), self._accept)
 
     def broadcast(self, event: dict[str, Any]) -> None:
@@ -156,18 +156,27 @@ class _Peer:
             os.close(self._fds.pop())
 
 
-def _listen(path: str) -> socket.socket:
-    """OSError when it cannot be. Under the lock a socket that is there is a dead holder's."""
-    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-    directory, name = os.path.split(path)
+def listen(path: str, kind: socket.SocketKind) -> socket.socket:
+    """For our own user and root. OSError when it cannot be. Under the lock a socket that is there is a dead holder's."""
+    listener = socket.socket(socket.AF_UNIX, kind | socket.SOCK_NONBLOCK)
     with suppress(FileNotFoundError):
         os.unlink(path)  # noqa: PTH108  pathlib is memory that we save
     umask = os.umask(0o177)
-    folder = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        listener.bind(path if len(os.fsencode(path)) <= UNIX_PATH else f"/proc/self/fd/{folder}/{name}")
+        with short_path(path) as short:
+            listener.bind(short)
     finally:
-        os.close(folder)
         os.umask(umask)
     listener.listen(HOLDER_CONNECTIONS)
     return listener
+
+
+@contextmanager
+def short_path(path: str) -> Iterator[str]:
+    """A name of the same file that fits into the address of a socket. OSError."""
+    directory, name = os.path.split(path)
+    folder = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        yield path if len(os.fsencode(path)) <= UNIX_PATH else f"/proc/self/fd/{folder}/{name}"
+    finally:
+        os.close(folder)

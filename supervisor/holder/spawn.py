@@ -143,7 +143,7 @@ def _become(request: StartRequest, gate: int, reporter: int, plumbing: Plumbing)
         less = [*_join(plumbing.groups), *_limit(request, plumbing.groups), *_hide_tmp(request, libc)]
         less += _share_ports(request, libc, plumbing.calls)
         os.write(reporter, "\n".join(less).encode(errors="replace")[:TOLD_MAX] + b"\0")
-        _close_all_but(
+        close_all_but(
             0, 1, 2, gate, reporter, kept, *listen
         )  # while the holder records the process, and before the gate: we have its other end too
         for signum in SIGNALS - {signal.SIGKILL, signal.SIGSTOP}:
@@ -191,7 +191,7 @@ def _become(request: StartRequest, gate: int, reporter: int, plumbing: Plumbing)
         os._exit(NOT_STARTED)
 
 
-def _close_all_but(*kept: int) -> None:
+def close_all_but(*kept: int) -> None:
     """By ranges: the holder has four descriptors for each service."""
     end = 1 + max(map(int, os.listdir("/proc/self/fd")))  # noqa: PTH208  as above
     first = 0

@@ -48,9 +48,11 @@ class Stand:
     def log(self, service: str) -> Path:
         return self.state / "log" / f"{service}.log"
 
-    def launch(self, supervisor: tuple[str, ...] = SLEEPING_SUPERVISOR, *, grouped: bool = True) -> subprocess.Popen[str]:
-        """Start a holder without waiting for it. Not `grouped`: without control groups, and noting in `reads` which processes it reads."""
-        program = ["-m", "supervisor.holder.main"] if grouped else ["-c", WITHOUT_GROUPS]
+    def launch(self, supervisor: tuple[str, ...] = SLEEPING_SUPERVISOR, *, grouped: bool = True, script: str = "") -> subprocess.Popen[str]:
+        """Start a holder without waiting for it. Not `grouped`: without control groups, and noting in `reads` which processes it reads.
+        `script`: Python that changes the holder and then runs it."""
+        script = script if grouped else WITHOUT_GROUPS
+        program = ["-c", script] if script else ["-m", "supervisor.holder.main"]
         command = [sys.executable, "-P", *program, "--state", str(self.state), "--supervisor", *supervisor]
         with (self.state / "holder.err").open("a") as errors:
             self.holder = subprocess.Popen(command, env={**os.environ, "STAND": self.token}, stderr=errors, text=True)

@@ -75,6 +75,27 @@ async def test_a_connection_waits_for_the_next_process(stand: Stand) -> None:
         await answer(port)
 
 
+async def test_the_next_holder_keeps_the_sockets_of_a_running_process(stand: Stand) -> None:
+    """Also of one that has moved them to other descriptors."""
+    stand.launch()
+    client = await stand.client()
+    with listening() as opened, listening() as second:
+        port = opened.getsockname()[1]
+        await keep(stand, "web", http=opened, admin=second)
+    moves = "import os; os.dup2(4, 20); os.close(4); os.environ['LISTEN_FDS'] = '1'"
+    first = await client.start("web", stand.request("/usr/bin/env", "python3", "-c", moves + ANSWERS, listen=True))
+    assert await answer(port) == first.pid
+    stand.kill_holder()
+    stand.launch()
+    client = await stand.client()
+    await client.signal("web", first.start_id, signal.SIGKILL)
+    await end_of(client, first.start_id)
+    kept = await asyncio.to_thread(holder_sockets.kept, stand.socket, "web")
+    assert [*kept] == ["http", "admin"]
+    with kept["http"], kept["admin"]:
+        assert kept["http"].getsockname()[1] == port
+
+
 async def end_of(client: HolderClient, start_id: str) -> str:
     """The name under which it was held."""
     async for event in client.events():

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import pytest
 
-from hart.errors import ServiceError
 from supervisor import holder_sockets
 from supervisor.holder.protocol import StartRequest
 from supervisor.service.run import gate
@@ -128,8 +127,8 @@ async def test_a_port_of_another_program_stays_in_use(stand: Stand, tmp_path: Pa
     assert await answer(port) == "one"
 
 
-async def test_after_a_crash_of_the_holder_the_ports_are_for_one_copy(stand: Stand, tmp_path: Path) -> None:
-    """In the next image of a holder they are not."""
+async def test_the_next_holder_shares_the_ports_too(stand: Stand, tmp_path: Path) -> None:
+    """After an upgrade, and after a crash."""
     stand.launch()
     client, port = await stand.client(), free_port()
     await client.start("web", copy(stand, "python3", tmp_path, port, "one"))
@@ -141,7 +140,8 @@ async def test_after_a_crash_of_the_holder_the_ports_are_for_one_copy(stand: Sta
     await choose(stand, "web", 0)
     stand.kill_holder()
     stand.launch()
-    await stand.client()
-    with pytest.raises(ServiceError, match="for itself"):
-        await choose(stand, "web", 0)
+    client = await stand.client()
+    await choose(stand, "web", 0)
+    await client.start("web._next", copy(stand, "python3", tmp_path, port, "two"))
+    await until_answered(port, "two", gate.PROBES_FROM)
     assert await answer(port) == "one"
