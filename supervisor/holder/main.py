@@ -117,7 +117,7 @@ class Holder:
         if not program.startswith("/"):
             raise RefusedError("the program is not an absolute path")
         supervisor = upgrade.with_program(self._supervisor.argv, self._python, program)
-        self._next_version, why = upgrade.check(upgrade.command(program, self._state, supervisor), os.environ)
+        self._next_version, why = upgrade.check(upgrade.command(program, self._state, supervisor), os.environ, self._processes.running())
         if why:
             raise RefusedError(why)
         self._successor = program
@@ -345,9 +345,9 @@ def run(argv: list[str]) -> int:
 
 
 def answer_check(state: str) -> int:
-    """Everything is loaded, and the records can be kept: say the version."""
+    """Everything is loaded, and the records can be kept: say the version, and what it knows."""
     Registry(state).check()
-    print(VERSION, flush=True)
+    print(VERSION, upgrade.TWO_COPIES, sep="\n", flush=True)
     return 0
 
 

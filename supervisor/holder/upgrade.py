@@ -5,7 +5,8 @@
 
 Rules: the process, and so its pid, its children's statuses, the lock, its place in systemd and in its cgroup stay. Descriptors go over by
 number, each under a name; everything else the next image finds in the records, as after a kill. What is missing is opened anew. What
-cannot start, or cannot read our records, is refused before anything was done. Not here: when (`main.py`).
+cannot start, cannot read our records, or would stop the serving one of two copies, is refused before anything was done. Not here: when
+(`main.py`).
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ MODULE = ("-P", "-m", "supervisor.holder.main")
 MEMO = "STEAD_HOLDER_MEMO"  # in the environment, from image to image; never in a child's
 CAUGHT = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)  # would end a Python that has not set its handlers yet
 SAID_MAX = 4096
+TWO_COPIES = "two copies"  # a line of the answer to `--check`: this version knows services with two copies
+NEXT = "._next"  # behind the name of the copy that does not serve yet
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,8 +84,9 @@ def command(program: str, state: str, supervisor: Sequence[str]) -> list[str]:
     return [program, *MODULE, "--state", state, "--supervisor", *supervisor]
 
 
-def check(argv: Sequence[str], environ: Mapping[str, str]) -> tuple[str, str]:
-    """Run a holder's command line with `--check`: its version, or why it cannot take over. Waits for it, at most HOLDER_CHECK_S."""
+def check(argv: Sequence[str], environ: Mapping[str, str], running: Sequence[str]) -> tuple[str, str]:
+    """Run a holder's command line with `--check`: its version, or why it cannot take over the processes with these names. Waits for it,
+    at most HOLDER_CHECK_S."""
     read_end, write_end = os.pipe()
     said, pid = b"", 0
     try:
@@ -108,6 +112,10 @@ def check(argv: Sequence[str], environ: Mapping[str, str]) -> tuple[str, str]:
         said_lines = [line.strip() for line in lines if line.strip() and not line.strip().startswith("next:")]
         last = said_lines[-1] if said_lines else "it said nothing"
         return "", f"{argv[0]} cannot take over: {last if ended else f'no answer in {HOLDER_CHECK_S:g} s'}"
+    changing = [name.removesuffix(NEXT) for name in running if name.endswith(NEXT)]
+    if changing and TWO_COPIES not in lines:  # it would go on with the change, and stop the serving copy first
+        when = f"repeat this when `stead svc status {changing[0]}` shows that the change is over"
+        return "", f"{changing[0]} is starting its next copy, and that version would stop the one that serves: {when}"
     return lines[0].strip(), ""
 
 
