@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final, Protocol
@@ -236,6 +237,16 @@ def names_of(secrets: Iterable[str]) -> Iterator[str]:
         name = name_of(key.removeprefix(CERTIFICATE))
         if key.startswith(CERTIFICATE) and NAME.fullmatch(name):
             yield name
+
+
+def managing_command(records: RecordReader, group: str, key: str) -> str:
+    """The command that changes this secret, if the group's certificates depend on it; empty: it is an ordinary secret."""
+    for name in names_of([key]):
+        if read_request(records.get(request_key(group, name))) is not None:
+            return shlex.join(["stead", "certificate", "add", group, name, "--chain", "FILE", "--key", "FILE"])
+    if key in (ACCOUNT, DNS) and read_authority(records.get(authority_key(group))) is not None:
+        return f"stead certificate {'authority' if key == ACCOUNT else 'dns'} --help"
+    return ""
 
 
 def read_stored(text: str) -> StoredCertificate:

@@ -16,7 +16,7 @@ from hart.limits import COMMAND_WAIT_S
 from hart.toml import dumps
 from supervisor import clock
 from supervisor.certificates import account
-from supervisor.certificates.documents import ACCOUNT
+from supervisor.certificates.documents import ACCOUNT, managing_command
 from supervisor.commands.command import Command, administer, own_host
 from supervisor.commands.config import apply_change, members, signed
 from supervisor.commands.config_change import Order
@@ -94,6 +94,8 @@ async def store(host: Host, request: Request, _: Say) -> None:
 async def apply(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Store an encrypted value, and let the group's configuration refer to it."""
     group, name = named(host, request)
+    if command := managing_command(host.records, group, name):
+        raise ConflictError(f"secret {name} of {group}", "belongs to its certificates: another value would end their renewal", next=command)
     by = signed(host, request)
     await store(host, request, say)
     reference = SecretReference(RING, f"{group}/{name}")

@@ -17,7 +17,7 @@ from supervisor.certificates import account, documents, schedule
 from supervisor.certificates.documents import ACCOUNT, INTERNAL, Authority
 from supervisor.certificates.schedule import CertificateRequest, Stage, Standing
 from supervisor.commands import config_secret
-from supervisor.commands.certificate.listing import next_attempt, request_of, rows_of
+from supervisor.commands.certificate.listing import foreign_secret, next_attempt, request_of, rows_of
 from supervisor.commands.config import signed
 from supervisor.commands.deploy_view import configured_group
 from supervisor.control.client import Say
@@ -139,7 +139,10 @@ async def renew(host: Host, request: Request, say: Say) -> dict[str, Any]:
 
 
 async def result(host: Host, request: Request, group: str, names: Sequence[str], say: Say) -> dict[str, Any]:
-    """The answer when each name has a certificate. UnavailableError: one has none, with the reason."""
+    """The answer when each name has a certificate. UnavailableError: one has none, with the reason. ConflictError."""
+    for name in names:
+        if (blocked := foreign_secret(host, group, name)) is not None:
+            raise blocked
     said = set[str]()
 
     def settled() -> bool:

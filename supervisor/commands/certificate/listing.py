@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from hart.errors import DeniedError, InputError, NotFoundError, SteadError
+from hart.errors import ConflictError, DeniedError, InputError, NotFoundError, SteadError
 from supervisor import clock
 from supervisor.certificates import account, documents
 from supervisor.certificates.schedule import CertificateRequest, Stage
@@ -45,6 +45,8 @@ def rows_of(host: Host, group: str, names: Sequence[str]) -> Iterator[dict[str, 
         next_ = problem.next if problem is not None else ""
         if denied is not None and not found.own:
             state, next_ = f"is not renewed by this host: {denied}", denied.next
+        if (blocked := foreign_secret(host, group, name)) is not None:
+            state, next_ = f"is not renewed: {blocked}", blocked.next
         if lacking := without_access(host, group, documents.secret_name(name)):
             state, next_ = f"{state}; {', '.join(lacking)} cannot read it", add_readers(group, lacking)
         yield {
@@ -54,8 +56,23 @@ def rows_of(host: Host, group: str, names: Sequence[str]) -> Iterator[dict[str, 
             "issuer": found.issuer,
             "state": state,
             "next": next_,
-            "warning": warning(found, clock.wall()) or (f"cannot be read by {', '.join(lacking)}" if lacking else ""),
+            "warning": warning(found, clock.wall()) or (f"cannot be read by {', '.join(lacking)}" if lacking else state if blocked else ""),
         }
+
+
+def foreign_secret(host: Host, group: str, name: str) -> ConflictError | None:
+    """The error if an ordinary secret has the key of this certificate. No host overwrites it: a configuration may use it."""
+    key = documents.secret_name(name)
+    try:
+        text = sealed.read(host.records, host.ring.identity.key, f"{group}/{key}")
+    except SteadError:  # there is none, or not for this host
+        return None
+    try:
+        documents.read_stored(text)
+    except InputError:
+        forget = f"stead config secret-readers {group} --forget {key}"
+        return ConflictError(f"secret {key} of {group}", "holds another value than a certificate", next=forget)
+    return None
 
 
 def distrust(host: Host, group: str) -> DeniedError | None:

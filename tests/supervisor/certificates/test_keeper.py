@@ -332,3 +332,29 @@ def test_a_certificate_can_be_wanted_before_the_web_server_runs(root: Root, auth
         assert "no host runs web.default, so none asks" in typed(host, "add", "web", NAME, "--wait", "5")
         host.load("t/web")
         host.until("it has a certificate", lambda: "is renewed by itself" in typed(host, "list"))
+
+
+def test_no_configuration_secret_replaces_one_of_the_certificates(with_authority: Simulated) -> None:
+    host = with_authority
+    typed(host, "add", "web", NAME)
+    for key, command in ((f"certificate.{NAME}", f"add web.default {NAME} --chain"), (ACCOUNT, "authority"), ("certificate-dns", "dns")):
+        done = host.stead("config", "apply", "--secret", "web", key, stdin="other text")
+        assert done.returncode == 6, done.stderr
+        assert f"next: stead certificate {command}" in done.stderr
+    assert "is renewed by itself" in typed(host, "renew", "web", NAME)
+    assert host.stead("config", "apply", "--secret", "web", "certificate.tls.key", stdin="no domain of the group").returncode == 0
+
+
+def test_a_secret_in_the_place_of_a_certificate_is_reported_and_kept(with_authority: Simulated, authority: Authority) -> None:
+    """It was there first, or an earlier version has stored it. A configuration may use it."""
+    host, key = with_authority, f"certificate.{NAME}"
+    assert host.stead("config", "apply", "--secret", "web", key, stdin="other text").returncode == 0
+    forget = f"stead config secret-readers web.default --forget {key}"
+    for command in ("add", "renew"):
+        assert f"next: {forget}" in typed(host, command, "web", NAME, code=6)
+    assert f"is not renewed: secret {key} of web.default: holds another value than a certificate" in typed(host, "list")
+    ((_, what, advice),) = doctor_probes.certificates(host.ask("certificate list"))
+    assert ("holds another value" in what, forget in advice) == (True, True)
+    assert authority.orders == []
+    assert host.stead(*forget.split()[1:]).returncode == 0
+    host.until("it has a certificate", (authority.data / "certificates" / NAME / "privkey.pem").exists)
