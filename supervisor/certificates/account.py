@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from hart.dataclass import dataclass
 from hart.errors import DeniedError
 from hart.files import make_dirs, read_optional, write_atomic
-from supervisor.certificates.documents import ACCOUNT
+from supervisor.certificates.documents import ACCOUNT, BINDING
 from supervisor.secrets import sealed
 
 if TYPE_CHECKING:
@@ -62,7 +62,10 @@ def trusted(host: HostPort, group: str) -> KnownAccount | None:
 def next_text(host: HostPort, group: str, fields: Mapping[str, Any]) -> str:
     """The account that a host has opened at the authority. DeniedError: as above."""
     known = trusted(host, group)
-    return json.dumps({**fields, **(known.origin if known is not None else {})})
+    if known is None:
+        return json.dumps(fields)
+    binding = {BINDING: known.fields[BINDING]} if BINDING in known.fields else {}  # for the day when the authority forgets the account
+    return json.dumps({**fields, **binding, **known.origin})
 
 
 def following(host: HostPort, group: str, secret: sealed.SealedSecret) -> sealed.SealedSecret:

@@ -2,8 +2,8 @@
 
     python -P -m supervisor.certificates.acme_order
 
-Reads a line of JSON: `directory`, `name`, `email`, `trust` (a file, or empty), `account` (`key` and `uri`; empty for a new one),
-`dns` (of dns_update.py; empty without a name server that takes updates).
+Reads a line of JSON: `directory`, `name`, `email`, `trust` (a file, or empty), `account` (`key` and `uri`, missing for a new one;
+`binding`, if the authority needs one), `dns` (of dns_update.py; empty without a name server that takes updates).
 Writes lines of JSON: `account`, if it is new; `answers`, which every host must give from now on; then, after another line was read, `chain`
 and `key`, or `error`. Without that line it ends, and the authority was not asked to look.
 
@@ -17,6 +17,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, ExitStack
 from datetime import datetime, timedelta
+from http import HTTPStatus
 from typing import Any, Final
 
 import josepy
@@ -24,6 +25,7 @@ import requests
 from acme import challenges, client, crypto_util, errors, messages
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
+from supervisor.certificates.documents import BINDING
 from supervisor.certificates.pem import new_key, read_pair
 
 REQUEST_S: Final = 30  # for one answer of the authority
@@ -38,8 +40,7 @@ def main() -> None:
     try:
         conversation.hold()
     except (errors.Error, requests.RequestException, josepy.Error, OSError) as error:
-        told = {"type": "update", "detail": str(error)} if conversation.step == "dns" else described(error)
-        say(error={**told, "retry_after": conversation.retry_after, "date": conversation.date})
+        say(error={**conversation.explain(error), "retry_after": conversation.retry_after, "date": conversation.date})
 
 
 def say(**fields: Any) -> None:
@@ -51,7 +52,7 @@ class Conversation:
 
     def __init__(self, order: Mapping[str, Any]) -> None:
         self._order, self.step = order, "directory"
-        self.retry_after, self.date = "", ""
+        self.retry_after, self.date, self._status = "", "", 0
         self._key = order["account"].get("key") or new_key().decode()
         self._jwk = josepy.JWKEC(key=load_pem_private_key(self._key.encode(), password=None))
 
@@ -65,14 +66,24 @@ class Conversation:
 
     def _note_wait(self, response: requests.Response, *_: Any, **__: Any) -> None:
         """The library's errors have no headers."""
-        limited = response.status_code in LIMITED
+        limited, self._status = response.status_code in LIMITED, response.status_code
         self.retry_after = response.headers.get("Retry-After", "") if limited else ""
         self.date = response.headers.get("Date", "") if limited else ""
+
+    def explain(self, error: Exception) -> dict[str, str]:
+        """The type and the text of an error, as problems.py reads them."""
+        if self.step == "dns":
+            return {"type": "update", "detail": str(error)}
+        told = described(error)
+        if self._status == HTTPStatus.TOO_MANY_REQUESTS and not told["type"]:  # an answer to HEAD, or of a proxy, has no problem document
+            return {"type": "rateLimited", "detail": "HTTP status 429"}
+        if self.step == "account" and told["type"] in ("unauthorized", "malformed"):  # no domain was checked yet
+            return {**told, "type": "binding" if BINDING in self._order["account"] else ""}
+        return told
 
     def hold(self) -> None:
         name, key = self._order["name"], new_key()
         directory = client.ClientV2.get_directory(self._order["directory"], self._network())
-        self.step = "account"
         account = self._order["account"].get("uri")
         acme = client.ClientV2(directory, self._network(account)) if account else self._registered(directory)
         self.step = "order"
@@ -105,12 +116,18 @@ class Conversation:
 
     def _registered(self, directory: messages.Directory) -> client.ClientV2:
         """With an account. The operator has accepted the terms when he chose the authority."""
-        wanted = messages.NewRegistration.from_data(email=self._order["email"] or None, terms_of_service_agreed=True)
+        self.step, binding = "account", None
+        if given := self._order["account"].get(BINDING):
+            binding = messages.ExternalAccountBinding.from_data(self._jwk.public_key(), given["kid"], given["key"], directory)
+        wanted = messages.NewRegistration.from_data(
+            email=self._order["email"] or None, terms_of_service_agreed=True, external_account_binding=binding
+        )
         try:
             account = client.ClientV2(directory, self._network()).new_account(wanted).uri
         except errors.ConflictError as error:  # an answer was lost: the account is there
             account = error.location
         say(account={"key": self._key, "uri": account})
+        self.step = "order"
         return client.ClientV2(directory, self._network(account))
 
     def _challenge(self, authorization: messages.AuthorizationResource) -> messages.ChallengeBody:

@@ -29,6 +29,7 @@ from supervisor.text import moment, one_line
 INTERNAL: Final = "internal"  # in place of an address: the group's own authority
 ACCOUNT: Final = "certificate-account"  # the key of that secret
 DNS: Final = "certificate-dns"
+BINDING: Final = "binding"  # in the account: `kid` and `key` of an external account binding (RFC 8555, 7.3.4)
 CERTIFICATE: Final = "certificate."
 NAME: Final = re.compile(
     r"(?:\*\.)?(?=.{1,110}\Z)(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII
@@ -197,6 +198,14 @@ def _table(record: Record | None, limit: int) -> Mapping[Any, Any]:
 
 
 # --- what is encrypted
+
+
+def read_binding(kid: str, text: str) -> dict[str, str]:
+    """An external account binding, from the text of its HMAC key. FormatError, without the key."""
+    key = text.strip().rstrip("=")
+    if not re.fullmatch(r"[A-Za-z0-9_-]{16,}", key) or len(key) % 4 == 1:
+        raise FormatError("--eab-key", "is not a key in base64url", next="write the authority's HMAC key alone into the file")
+    return {"kid": kid, "key": key}
 
 
 def read_key_file(text: str, server: str) -> dict[str, Any]:

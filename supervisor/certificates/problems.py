@@ -1,6 +1,6 @@
 """What an authority's error means for an operator: the cause, and the command that helps. Pure.
 
-The types are those of RFC 8555, 6.7; `tls`, `away` and `host` are those of this program.
+The types are those of RFC 8555, 6.7; `tls`, `away`, `host`, `binding` and `update` are those of this program.
 """
 
 from __future__ import annotations
@@ -35,6 +35,10 @@ def problem_of(kind: str, detail: str, *, group: str, name: str, retry_after: st
             because, next_ = f"a CAA record of {name} forbids this authority", f"change that record, then {again}"
         case "update":
             because, next_ = "the name server does not take the answer to the authority's check", f"stead certificate dns {group} --help"
+        case "externalAccountRequired" | "binding":
+            trouble = Trouble.REFUSED
+            because = f"the authority {'rejects the' if kind == 'binding' else 'needs an'} external account binding"
+            next_ = f"stead certificate authority {group} ADDRESS --agree-tos --eab-kid ID --eab-key FILE, then {again}"
         case "rateLimited":
             trouble, because, next_ = Trouble.LIMIT, "the authority's rate limit is reached", ""
         case "tls":

@@ -28,8 +28,9 @@ def sealed_value(
     return {"group": group, "key": key, "body": secret.body(), "revision": found["revision"]}
 
 
-def read_value(source: str | None) -> str:
-    """One value from a file or standard input, without the newline at its end. On a terminal it is not shown."""
+def read_value(source: str | None, *, typed: str = "stead config apply --secret GROUP KEY < FILE") -> str:
+    """One value from a file or standard input, without the newline at its end. On a terminal it is not shown. `typed`: the
+    command that an error names."""
     from getpass import getpass
 
     from hart.cli.console import standard_input
@@ -39,10 +40,10 @@ def read_value(source: str | None) -> str:
     from hart.text import secret_text
 
     source = source or "-"
-    typed = source == "-" and standard_input().isatty()
-    data = getpass("value (not shown): ").encode() if typed else given_bytes(source, limit=SECRET_MAX)
+    on_terminal = source == "-" and standard_input().isatty()
+    data = getpass("value (not shown): ").encode() if on_terminal else given_bytes(source, limit=SECRET_MAX)
     if not data.strip(b"\r\n"):
-        raise UsageError("secret", "is empty", next="stead config apply --secret GROUP KEY < FILE")
+        raise UsageError("secret", "is empty", next=typed)
     return secret_text(data, "secret")
 
 

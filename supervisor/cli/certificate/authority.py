@@ -14,7 +14,11 @@ from supervisor.cli.options import ask, login
 AUTHORITIES: Final = {
     "letsencrypt": "https://acme-v02.api.letsencrypt.org/directory",
     "letsencrypt-staging": "https://acme-staging-v02.api.letsencrypt.org/directory",
+    "zerossl": "https://acme.zerossl.com/v2/DV90",
+    "google": "https://dv.acme-v02.api.pki.goog/directory",
 }
+WITH_BINDING: Final = ("zerossl", "google")  # they open no account without an external account binding
+KEY_FILE: Final = click.Path(exists=True, dir_okay=False, allow_dash=True)
 TRUST_MAX: Final = 32 * 1024  # bytes: some certificates; the ring's document has 66 KiB
 
 
@@ -27,15 +31,27 @@ TRUST_MAX: Final = 32 * 1024  # bytes: some certificates; the ring's document ha
 @click.option(
     "--trust", type=click.Path(exists=True, dir_okay=False), help="Certificate of the authority's own server, in a closed network."
 )
+@click.option("--eab-kid", metavar="ID", help="Key id of an external account binding, if the authority needs one.")
+@click.option("--eab-key", type=KEY_FILE, help="A file with the HMAC key of that binding; - reads standard input.")
 @for_option
 @json_option
 def authority(
-    group: str, address: str, root: str | None, email: str | None, trust: str | None, hosts: str | None, *, agree_tos: bool, as_json: bool
+    group: str,
+    address: str,
+    root: str | None,
+    email: str | None,
+    trust: str | None,
+    eab_kid: str | None,
+    eab_key: str | None,
+    hosts: str | None,
+    *,
+    agree_tos: bool,
+    as_json: bool,
 ) -> None:
     """Choose the authority that issues certificates for a group.
 
-    ADDRESS is letsencrypt, letsencrypt-staging, the ACME directory of another authority, internal for one of the group's own, or none.
-    Before this command no host asks any.
+    ADDRESS is letsencrypt, letsencrypt-staging, zerossl, google, the ACME directory of another authority, internal for one of the group's
+    own, or none. Before this command no host asks any.
 
     Example:  stead certificate authority web-server letsencrypt --agree-tos --for web-1,web-2
     """
@@ -45,7 +61,8 @@ def authority(
     from hart.cli.console import show_answer
     from hart.cli.given_file import given_bytes
     from hart.errors import UsageError
-    from supervisor.certificates.documents import ACCOUNT, INTERNAL
+    from supervisor.certificates.documents import ACCOUNT, BINDING, INTERNAL, read_binding
+    from supervisor.cli.config_secret import read_value
 
     if address == "none":
         result = ask(root, "certificate authority", group=group, by=login())
@@ -58,7 +75,14 @@ def authority(
         raise UsageError(f"authority {address}", "needs your consent to its terms of service", next="read them, and add --agree-tos")
     trusted = given_bytes(trust, limit=TRUST_MAX).decode(errors="replace") if trust else None
     typed = f"stead certificate authority {group} {address} --agree-tos"
-    stored = sealed_for(root, group, ACCOUNT, lambda: json.dumps({"seed": token_hex(16)}), hosts, typed=typed)
+    binding = {}
+    if eab_kid and eab_key:
+        binding = {BINDING: read_binding(eab_kid, read_value(eab_key, typed=f"{typed} --eab-kid {eab_kid} --eab-key FILE"))}
+        typed += f" --eab-kid {eab_kid} --eab-key {eab_key}"
+    elif eab_kid or eab_key or address in WITH_BINDING:
+        cause = "needs both the key id and the HMAC key of an external account binding"
+        raise UsageError(f"authority {address}", cause, next=f"{typed} --eab-kid ID --eab-key FILE")
+    stored = sealed_for(root, group, ACCOUNT, lambda: json.dumps({"seed": token_hex(16), **binding}), hosts, typed=typed)
     directory = AUTHORITIES.get(address, address)
     result = ask(root, "certificate authority", directory=directory, email=email, trust=trusted, by=login(), **stored)
     show_answer(result, f"hosts of {result['group']} ask {directory} for certificates{replaced(result)}", as_json=as_json)

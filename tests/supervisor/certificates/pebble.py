@@ -22,6 +22,7 @@ from tests.supervisor.certificates.pairs import certificate_for
 VERSION = "v2.10.3"
 PROGRAMS = ("pebble", "pebble-challtestsrv")
 DEADLINE_S = 120.0
+BINDING = {"kid": "kid-1", "key": "c2VjcmV0IG9mIHRoZSB0ZXN0cywgbG9uZyBlbm91Z2ggZm9yIEhTMjU2"}
 
 
 @cache
@@ -66,7 +67,8 @@ class Pebble:
 
 
 @contextmanager
-def pebble(folder: Path) -> Iterator[Pebble]:
+def pebble(folder: Path, *, needs_binding: bool = False) -> Iterator[Pebble]:
+    """`needs_binding`: it opens accounts only with BINDING."""
     folder.mkdir(parents=True, exist_ok=True)
     api, management, http, dns, control = (free_port() for _ in range(5))
     key = new_key()
@@ -79,6 +81,8 @@ def pebble(folder: Path) -> Iterator[Pebble]:
         "privateKey": str(folder / "key.pem"),
         "httpPort": http,
         "tlsPort": free_port(),
+        "externalAccountBindingRequired": needs_binding,
+        "externalAccountMACKeys": {BINDING["kid"]: BINDING["key"]},
     }
     (folder / "config.json").write_text(json.dumps({"pebble": settings}))
     environ = {**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": "5"}

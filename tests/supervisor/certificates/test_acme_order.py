@@ -6,6 +6,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -17,8 +18,9 @@ import pytest
 from supervisor.certificates.documents import read_key_file, read_stored
 from supervisor.certificates.problems import problem_of
 from supervisor.certificates.schedule import Trouble
+from tests.supervisor.certificates.limiting_front import RETRY_AFTER_S, limiting_front
 from tests.supervisor.certificates.name_server import KEY_FILE, name_server
-from tests.supervisor.certificates.pebble import Pebble, pebble
+from tests.supervisor.certificates.pebble import BINDING, Pebble, pebble
 
 pytestmark = [pytest.mark.network, pytest.mark.xdist_group("pebble")]
 NAME = "www.example.com"
@@ -44,7 +46,7 @@ def site(authority: Pebble, tmp_path: Path) -> Iterator[Path]:
 
 
 def order(
-    authority: Pebble, site: Path | None, name: str = NAME, *, trust: bool = True, dns: Mapping[str, Any] | None = None, **account: str
+    authority: Pebble, site: Path | None, name: str = NAME, *, trust: bool = True, dns: Mapping[str, Any] | None = None, **account: Any
 ) -> dict[str, Any]:
     """All that the process says. `site` None: the answers to challenges are nowhere."""
     asked = {
@@ -110,3 +112,22 @@ def test_errors_say_what_to_do(authority: Pebble, site: Path) -> None:
     assert (trouble, because.startswith("the authority does not reach http://unknown.example.com")) == (Trouble.NAME, True), because
     trouble, because = problem(NAME, trust=False)
     assert (trouble, because.startswith("this host does not trust the authority")) == (Trouble.AWAY, True), because
+
+
+def test_a_rate_limit_is_recognized_in_an_answer_without_a_body(authority: Pebble) -> None:
+    """A nonce is asked for with HEAD."""
+    with limiting_front(authority) as front:
+        front.limited = "/nonce-plz"
+        error = order(replace(authority, directory=front.directory), None)["error"]
+    found = problem_of(error["type"], error["detail"], group="proxy.default", name=NAME, retry_after=error["retry_after"])
+    assert (found.trouble, found.retry_after_s) == (Trouble.LIMIT, RETRY_AFTER_S), found.because
+    assert front.paths == ["/dir", "/nonce-plz"]
+
+
+def test_a_missing_or_wrong_account_binding_names_its_options(tmp_path: Path) -> None:
+    with pebble(tmp_path, needs_binding=True) as authority:
+        for account, words in (({}, "needs an external account binding"), ({"binding": {**BINDING, "key": "A" * 64}}, "rejects")):
+            error = order(authority, None, **account)["error"]
+            found = problem_of(error["type"], error["detail"], group="proxy.default", name=NAME)
+            assert words in found.because
+            assert "--eab-kid ID --eab-key FILE" in found.next

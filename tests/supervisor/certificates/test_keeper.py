@@ -42,7 +42,7 @@ class Authority:
         self.orders.append(order)
         begins = clock.wall()
         stored = {"chain": f"chain {len(self.orders)}", "key": "private", "begins": begins, "ends": begins + self.term_s, "issuer": "Test"}
-        account = [] if order["account"] else [{"account": {"key": "account key", "uri": "https://ca/1"}}]
+        account = [] if "uri" in order["account"] else [{"account": {"key": "account key", "uri": "https://ca/1"}}]
         result: Mapping[str, Any] = {"error": self.errors.pop(0)} if self.errors else {"certificate": stored}
         self._says: Sequence[Mapping[str, Any]] = [*account, {"answers": {TOKEN: "answer"}}, result]
         self._said = 0
@@ -358,3 +358,17 @@ def test_a_secret_in_the_place_of_a_certificate_is_reported_and_kept(with_author
     assert authority.orders == []
     assert host.stead(*forget.split()[1:]).returncode == 0
     host.until("it has a certificate", (authority.data / "certificates" / NAME / "privkey.pem").exists)
+
+
+def test_an_account_binding_reaches_the_order_and_stays_with_the_account(host: Simulated, authority: Authority, tmp_path: Path) -> None:
+    key, file = "c2VjcmV0IG9mIHRoZSB0ZXN0cw", tmp_path / "eab.key"
+    binding = ("--agree-tos", "--eab-kid", "kid-1", "--eab-key", str(file))
+    assert "--eab-kid ID --eab-key FILE" in typed(host, "authority", "web", "zerossl", "--agree-tos", code=2)
+    assert "--eab-kid ID --eab-key FILE" in typed(host, "authority", "web", "letsencrypt", *binding[:3], code=2)
+    file.write_text(f"key: {key}")
+    assert key not in typed(host, "authority", "web", "zerossl", *binding, code=3)
+    file.write_text(f"{key}\r\n")
+    typed(host, "authority", "web", "zerossl", *binding)
+    typed(host, "add", "web", NAME, "other.example.com")
+    assert [order["account"]["binding"] for order in authority.orders] == [{"kid": "kid-1", "key": key}] * 2
+    assert key not in host.log()

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
+from datetime import datetime
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -12,8 +14,10 @@ from typing import Any
 
 import pytest
 
+from supervisor import clock
 from tests import forked
-from tests.supervisor.certificates.pebble import Pebble, pebble
+from tests.supervisor.certificates.limiting_front import RETRY_AFTER_S, limiting_front
+from tests.supervisor.certificates.pebble import BINDING, Pebble, pebble
 from tests.supervisor.pair import two_hosts
 from tests.supervisor.real_supervisor import RECONFIGURE, Supervised, lay_package
 
@@ -31,8 +35,8 @@ class Site(SimpleHTTPRequestHandler):
 
 
 @pytest.fixture
-def authority(tmp_path: Path) -> Iterator[Pebble]:
-    with pebble(tmp_path / "pebble") as found:
+def authority(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Pebble]:
+    with pebble(tmp_path / "pebble", needs_binding=getattr(request, "param", False)) as found:
         yield found
 
 
@@ -101,3 +105,31 @@ def test_a_wrong_name_gets_a_reason_and_a_right_one_its_certificate(hosts: tuple
     assert "the authority does not reach http://wrong.example.com" in told
     assert "the next attempt is after" in told
     assert "Pebble" in stead(one, "add", "web", NAME)
+
+
+@pytest.mark.parametrize("authority", [True], indirect=True, ids=["with an account binding"])
+def test_after_a_rate_limit_no_host_asks_and_the_certificate_stays(
+    hosts: tuple[Supervised, Supervised], authority: Pebble, tmp_path: Path
+) -> None:
+    one, two = hosts
+    members = ",".join(str(host.ask("sup status")["member_id"]) for host in hosts)
+    (tmp_path / "eab.key").write_text(f"{BINDING['key']}\n")
+    binding = ("--eab-kid", BINDING["kid"], "--eab-key", str(tmp_path / "eab.key"))
+    with limiting_front(authority) as front:
+        stead(one, "authority", "web", front.directory, "--agree-tos", "--trust", str(authority.trust), "--for", members, *binding)
+        assert "Pebble" in stead(one, "add", "web", NAME)
+        for host in hosts:
+            host.until("both have it", lambda host=host: chain(host))
+        first, began = chain(one), clock.wall()
+        front.limited = "/order-plz"
+        front.paths.clear()
+        told = stead(one, "renew", "web", NAME, code=7)
+        assert "the authority's rate limit is reached: too many certificates already issued" in told
+        (stamp,) = re.findall(r"the next attempt is after (.+)", told)
+        assert datetime.fromisoformat(stamp).timestamp() >= int(began) + RETRY_AFTER_S
+        two.until("the other host knows it", lambda: "rate limit" in two.ask("certificate list")["rows"][0]["state"])
+        for host in hosts:
+            assert "the authority accepts no request before" in stead(host, "renew", "web", NAME, code=6)
+            assert "rate limit" in stead(host, "add", "web", NAME, code=7)
+            assert chain(host) == first
+    assert front.paths == ["/dir", "/nonce-plz", "/order-plz"]
