@@ -172,7 +172,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
         "Show or change which hosts can read the secrets of a group",
     ),
     "certificate authority": ("supervisor.cli.certificate.authority", "authority", "Choose who issues certificates for a group"),
-    "certificate dns": ("supervisor.cli.certificate.authority", "name_server", "Name the server that takes changes of your DNS zone"),
+    "certificate dns": ("supervisor.cli.certificate.authority", "name_server", "Choose the DNS provider for wildcard certificates"),
     "certificate root": ("supervisor.cli.certificate.authority", "show_root", "Print the certificate of a group's own authority"),
     "certificate add": ("supervisor.cli.certificate.certificate", "add", "Get certificates for domains, or store one of your own"),
     "certificate list": (

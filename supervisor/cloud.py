@@ -200,6 +200,16 @@ class LogSink(Protocol):
         ...
 
 
+class TxtRecords(Protocol):
+    """TXT records for the checks of a certificate authority. Other values of a name stay."""
+
+    async def add(self, name: str, text: str, ttl_s: int) -> None:
+        """Returns when all name servers of the zone have it."""
+        ...
+
+    async def remove(self, name: str, text: str) -> None: ...
+
+
 class Cloud(Protocol):
     """One cloud, as one process uses it. It connects to nothing before a call."""
 
@@ -226,6 +236,10 @@ class Cloud(Protocol):
         ...
 
     def log_sink(self, where: str) -> LogSink: ...
+
+    def txt_records(self, zone: str) -> TxtRecords:
+        """`zone`: its id; empty: the one that a name belongs to."""
+        ...
 
     def event_sender(self, where: str, ring: str) -> Callable[[Sequence[Any]], Awaitable[tuple[list[Any], SteadError | None]]]:
         """Sends events (monitoring/events.py). It returns which were accepted, and why not all."""

@@ -56,6 +56,12 @@ def check_name(thing: str, name: str) -> None:
         raise UsageError(f"{thing} {name!r}", "is not a name of up to 64 letters, digits, dots, dashes and underscores")
 
 
+def check_programs(option: str, paths: Sequence[str]) -> None:
+    for path in paths:
+        if not path.startswith("/"):
+            raise UsageError(f"{option} {path}", "is not an absolute path", next="such as /usr/local/bin/acme-dns")
+
+
 def show_address(address: Address) -> str:
     host, port = address
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
@@ -121,6 +127,7 @@ class Settings:
     http: HttpSettings = field(default_factory=HttpSettings)
     allowed_secrets: tuple[str, ...] = ()  # files and variables that configurations may read
     secret_period_s: float = SECRET_PERIOD_S
+    dns_programs: tuple[str, ...] = ()  # programs that `stead certificate dns GROUP exec:…` may name
     aws_identity: bool = False  # prove this host's role to get secrets of the ring
     json_logs: bool = False
     journald: bool = False  # what services write goes to systemd's journal too
@@ -140,6 +147,7 @@ class Settings:
             raise UsageError(f"secret period {self.secret_period_s:g}", f"is not between {SECRET_PERIOD_MIN_S:g} and 10,000,000 seconds")
         for permission in self.allowed_secrets:
             checked_permission(permission)
+        check_programs("--allow-dns-program", self.dns_programs)
         if self.cloudwatch and not LOG_GROUP.fullmatch(self.cloudwatch):
             raise UsageError(f"--cloudwatch {self.cloudwatch}", "is not the name of a log group", next="for example /stead/prod")
         for target in self.notify:
@@ -224,6 +232,7 @@ ARGUMENTS: Final[tuple[tuple[str, str, bool | Reader], ...]] = (
     ("restart-cooldown", "backoff.cooldown_s", float),
     ("secret-period", "secret_period_s", float),
     ("allow-secret", "allowed_secrets", tuple),
+    ("allow-dns-program", "dns_programs", tuple),
     ("aws-identity", "aws_identity", True),
     ("sys-ip-address", "ip", str),
     ("hostname", "hostname", str),

@@ -20,6 +20,7 @@ class Feature(StrEnum):
     BALANCERS = "load balancers"
     CHECKS = "checks"  # of packages
     DISCOVERY = "discovery"  # --join
+    DNS = "DNS"  # stead certificate dns
     EVENTS = "events"  # --notify
     IDENTITY = "identity"  # --join-with
     LIFECYCLE = "lifecycle"  # an option with this name
@@ -33,6 +34,7 @@ CLOUDS: Final[dict[str, Mapping[Feature, tuple[str, ...]]]] = {
         Feature.ALARMS: ("cloudwatch",),
         Feature.BALANCERS: ("aws-target-group", "aws-route53", "aws-cloud-map"),
         Feature.DISCOVERY: ("ec2",),
+        Feature.DNS: ("aws-route53",),
         Feature.CHECKS: ("aws",),
         Feature.EVENTS: ("eventbridge",),
         Feature.LIFECYCLE: ("auto-scaling",),

@@ -3,9 +3,10 @@
     python -P -m supervisor.certificates.acme_order
 
 Reads a line of JSON: `directory`, `name`, `email`, `trust` (a file, or empty), `account` (`key` and `uri`, missing for a new one;
-`binding`, if the authority needs one), `dns` (of dns_update.py; empty without a name server that takes updates).
+`binding`, if the authority needs one), `dns` (of dns_providers/table.py; empty without a provider), `dns_programs` (which this
+host allows).
 Writes lines of JSON: `account`, if it is new; `answers`, which every host must give from now on; then, after another line was read, `chain`
-and `key`, or `error`. Without that line it ends, and the authority was not asked to look.
+and `key`, or `error`. Without that line it ends, and the authority was not asked to look. A `warning` is for the journal.
 
 Not here: who asks, and when again (schedule.py); what an error means (problems.py).
 """
@@ -13,20 +14,25 @@ Not here: who asks, and when again (schedule.py); what an error means (problems.
 from __future__ import annotations
 
 import json
+import os
 import sys
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, ExitStack
 from datetime import datetime, timedelta
 from http import HTTPStatus
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import josepy
 import requests
 from acme import challenges, client, crypto_util, errors, messages
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
+from hart.errors import SteadError
 from supervisor.certificates.documents import BINDING
 from supervisor.certificates.pem import new_key, read_pair
+
+if TYPE_CHECKING:
+    from supervisor.certificates.dns_providers.provider import DnsProvider
 
 REQUEST_S: Final = 30  # for one answer of the authority
 CHECK_S: Final = 120.0  # for its checks: it looks from several places
@@ -39,7 +45,7 @@ def main() -> None:
     conversation = Conversation(order)
     try:
         conversation.hold()
-    except (errors.Error, requests.RequestException, josepy.Error, OSError) as error:
+    except (errors.Error, requests.RequestException, josepy.Error, OSError, SteadError) as error:
         say(error={**conversation.explain(error), "retry_after": conversation.retry_after, "date": conversation.date})
 
 
@@ -73,7 +79,7 @@ class Conversation:
     def explain(self, error: Exception) -> dict[str, str]:
         """The type and the text of an error, as problems.py reads them."""
         if self.step == "dns":
-            return {"type": "update", "detail": str(error)}
+            return {"type": "update", "detail": str(error), "next": error.next if isinstance(error, SteadError) else ""}
         told = described(error)
         if self._status == HTTPStatus.TOO_MANY_REQUESTS and not told["type"]:  # an answer to HEAD, or of a proxy, has no problem document
             return {"type": "rateLimited", "detail": "HTTP status 429"}
@@ -83,6 +89,10 @@ class Conversation:
 
     def hold(self) -> None:
         name, key = self._order["name"], new_key()
+        if name.startswith("*.") and self._order["dns"]:
+            self.step = "dns"
+            self._provider()  # a host that cannot use it sends the authority no request
+            self.step = "directory"
         directory = client.ClientV2.get_directory(self._order["directory"], self._network())
         account = self._order["account"].get("uri")
         acme = client.ClientV2(directory, self._network(account)) if account else self._registered(directory)
@@ -139,11 +149,16 @@ class Conversation:
                     return each
         raise errors.ClientError("offers no check by HTTP for this name")
 
+    def _provider(self) -> DnsProvider:
+        from supervisor.certificates.dns_providers.challenge_record import open_provider  # most orders need no DNS library
+
+        return open_provider(self._order["dns"], os.environ, self._order.get("dns_programs", ()))
+
     def _record(self, challenge: messages.ChallengeBody) -> AbstractContextManager[None]:
-        from supervisor.certificates.dns_update import Zone
+        from supervisor.certificates.dns_providers.challenge_record import challenge_record
 
         name = challenge.chall.validation_domain_name(self._order["name"].removeprefix("*."))
-        return Zone(self._order["dns"]).record(name, challenge.chall.validation(self._jwk))
+        return challenge_record(self._provider(), name, challenge.chall.validation(self._jwk), lambda text: say(warning=text))
 
 
 def is_http(challenge: messages.ChallengeBody) -> bool:

@@ -94,7 +94,8 @@ class Attempt:
                 "name": self._name,
                 "now": clock.wall(),
                 "account": known.fields if (known := account.trusted(self._host, self._group)) is not None else {},
-                "dns": self._secret(DNS) if sealed.stored(self._host.records, self._group, DNS) is not None else {},
+                "dns": self._dns(),
+                "dns_programs": list(self._host.settings.dns_programs),
             }
             async with self._begin(asked, self._host.environ) as order:
                 while True:
@@ -104,15 +105,19 @@ class Attempt:
                         case {"answers": dict(answers)}:
                             await self._spread(answers)
                             await order.go_on()
+                        case {"warning": str(warning)}:
+                            self._say(warning, level="warning")
                         case {"certificate": dict(found)}:
                             return documents.read_stored(json.dumps(found))
-                        case {"error": {"type": str(kind), "detail": str(detail), "retry_after": str(after), "date": str(date)}}:
-                            raise RefusedError(self._problem(kind, detail, retry_after=after, date=date))
+                        case {"error": {"type": str(kind), "detail": str(detail), "retry_after": str(after), "date": str(date), **more}}:
+                            raise RefusedError(self._problem(kind, detail, retry_after=after, date=date, advice=str(more.get("next", ""))))
                         case _:
                             raise RefusedError(self._problem("host", "the process that asks has said something else"))
 
-    def _secret(self, key: str) -> Any:
-        return json.loads(sealed.read(self._host.records, self._host.ring.identity.key, f"{self._group}/{key}"))
+    def _dns(self) -> Mapping[str, Any]:
+        if sealed.stored(self._host.records, self._group, DNS) is None:
+            return {}
+        return documents.read_dns(sealed.read(self._host.records, self._host.ring.identity.key, f"{self._group}/{DNS}"))
 
     def _problem(self, kind: str, detail: str, **more: str) -> Problem:
         return problem_of(kind, detail, group=self._group, name=self._name, **more)

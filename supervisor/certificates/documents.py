@@ -4,7 +4,7 @@
     group/<service.group>/certificate/<name>      the last request for a certificate, which all hosts see (schedule.py)
     group/<service.group>/secret/certificate.<name>       chain and key, encrypted for hosts of the group
     group/<service.group>/secret/certificate-account      the group's account at the authority
-    group/<service.group>/secret/certificate-dns          the name server that takes answers to checks by DNS, and the key for it
+    group/<service.group>/secret/certificate-dns          the DNS provider for checks by DNS, with its key (dns_providers/table.py)
 
 Rules: chain and key are one secret, so no host has one without the other. `*.example.com` is written `_.example.com` in keys and files.
 """
@@ -35,10 +35,6 @@ NAME: Final = re.compile(
     r"(?:\*\.)?(?=.{1,110}\Z)(?:[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII
 )
 TOKEN: Final = re.compile(r"[A-Za-z0-9_-]{16,128}", re.ASCII)  # RFC 8555, 8.1: base64url, of 128 bits at least
-KEY_FILE: Final = re.compile(
-    r"""key\s+"?(?P<name>[\w.-]+)"?\s*\{\s*algorithm\s+"?(?P<algorithm>hmac-[\w-]+)"?\s*;\s*secret\s+"(?P<secret>[A-Za-z0-9+/=]+)"\s*;""",
-    re.ASCII,
-)
 ANSWER_MAX: Final = 256  # characters: the token and a digest
 
 
@@ -208,17 +204,13 @@ def read_binding(kid: str, text: str) -> dict[str, str]:
     return {"kid": kid, "key": key}
 
 
-def read_key_file(text: str, server: str) -> dict[str, Any]:
-    """The name server `HOST[:PORT]` and its key, from a file that `tsig-keygen` writes. FormatError."""
-    found = KEY_FILE.search(text)
-    if found is None:
-        raise FormatError(
-            "key of the name server", "is not as tsig-keygen writes it", next='key "NAME" { algorithm hmac-sha256; secret "…"; };'
-        )
-    host, _, port = server.rpartition(":") if server.count(":") == 1 else (server, "", "53")
-    if not host or not port.isdecimal() or not 0 < int(port) < 65536:
-        raise FormatError(f"name server {server}", "is not HOST or HOST:PORT")
-    return {"server": host, "port": int(port), **found.groupdict()}
+def read_dns(text: str) -> Mapping[str, Any]:
+    """The settings of the DNS provider. Another text fails only the orders that need them."""
+    try:
+        found = json.loads(text)
+    except ValueError:
+        found = None
+    return found if isinstance(found, dict) and found else {"provider": False}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,15 +13,15 @@ from supervisor.certificates.schedule import RETRY_AFTER_LONGEST_S, Problem, Tro
 AWAY = frozenset({"away", "serverInternal", "badNonce"})
 
 
-def problem_of(kind: str, detail: str, *, group: str, name: str, retry_after: str = "", date: str = "") -> Problem:
-    """`detail`: the authority's own words; `retry_after`, `date`: headers of its answer."""
+def problem_of(kind: str, detail: str, *, group: str, name: str, retry_after: str = "", date: str = "", advice: str = "") -> Problem:
+    """`detail`: the authority's own words; `retry_after`, `date`: headers of its answer; `advice`: of a DNS provider's error."""
     again = f"stead certificate renew {group} {shlex.quote(name)}"
     wait_s = retry_after_s(retry_after, date, RETRY_AFTER_LONGEST_S) or 0.0
     trouble, because, next_ = Trouble.NAME, detail, again
     match kind:
         case "dns" | "connection" | "unauthorized" | "incorrectResponse" if name.startswith("*."):
             because = f"the authority does not find its answer in the TXT record _acme-challenge.{name[2:]}"
-            next_ = f"stead certificate dns {group} HOST --key FILE, with the name server of that zone, then {again}"
+            next_ = f"stead certificate dns {group} PROVIDER, with the provider of that zone, then {again}"
         case "dns":
             because, next_ = f"DNS has no address for {name}", f"point {name} to the hosts of {group}, then {again}"
         case "connection":
@@ -34,7 +34,8 @@ def problem_of(kind: str, detail: str, *, group: str, name: str, retry_after: st
         case "caa":
             because, next_ = f"a CAA record of {name} forbids this authority", f"change that record, then {again}"
         case "update":
-            because, next_ = "the name server does not take the answer to the authority's check", f"stead certificate dns {group} --help"
+            because = "the TXT record for the authority's check is not in DNS"
+            next_ = f"{advice}, then {again}" if advice else f"stead certificate dns {group} --help"
         case "externalAccountRequired" | "binding":
             trouble = Trouble.REFUSED
             because = f"the authority {'rejects the' if kind == 'binding' else 'needs an'} external account binding"

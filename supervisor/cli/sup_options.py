@@ -92,6 +92,14 @@ RUN: Final = {
         row("--aws-identity", is_flag=True, help="Prove this host's AWS role to get secrets that the ring stores, by their rules [no]."),
         row("--secret-period", "secret_period_s", **NUMBER, help="Between reads of a secret, to find a changed one; at least 1 [300]."),
     ),
+    "Certificates": (
+        row(
+            *("--allow-dns-program", "dns_programs"),
+            multiple=True,
+            metavar="/PROGRAM",
+            help="A program that `stead certificate dns GROUP exec:/PROGRAM` may run here; may be repeated [none].",
+        ),
+    ),
     "Amazon EC2": (
         row(
             "--auto-scaling",
@@ -163,6 +171,7 @@ def run_settings(root: Root, environ: Mapping[str, str], given: Mapping[str, Any
         ),
         notify=checked_targets(given["notify"] or (), environ),
         allowed_secrets=tuple(given["allowed_secrets"] or ()),
+        dns_programs=tuple(given["dns_programs"] or ()),
     )
 
 

@@ -115,30 +115,45 @@ def replaced(result: Mapping[str, Any]) -> str:
 
 @click.command("dns")
 @click.argument("group")
-@click.argument("server", metavar="HOST[:PORT]")
+@click.argument("provider")
 @root_option
-@click.option("--key", required=True, type=click.Path(exists=True, dir_okay=False), help="A file that tsig-keygen has written.")
+@click.option("--key", type=KEY_FILE, help="A file that tsig-keygen has written, or one with the API token; - reads standard input.")
 @for_option
 @json_option
-def name_server(group: str, server: str, root: str | None, key: str, hosts: str | None, *, as_json: bool) -> None:
-    """Name the server that takes changes of your zone, for certificates of *.example.com.
+def name_server(group: str, provider: str, root: str | None, key: str | None, hosts: str | None, *, as_json: bool) -> None:
+    """Choose the DNS provider for certificates of *.example.com.
 
-    The authority checks such names by a record _acme-challenge.example.com, which the host that asks adds and deletes (RFC 2136).
+    The authority checks such names by a record _acme-challenge.example.com, which the host that asks adds and deletes. PROVIDER is
 
-    Example:  stead certificate dns web-server ns1.example.com --key stead.key
+    \b
+      HOST[:PORT]            a name server that takes updates (RFC 2136), with --key
+      cloudflare             with an API token, from --key or asked for
+      aws-route53[:ZONE_ID]  with the AWS role of each host
+      exec:/PROGRAM          a program that each host allows: stead sup run --allow-dns-program
+
+    Example:  stead certificate dns web-server cloudflare --key token.txt
     """
     import json
+    import shlex
 
-    from hart.cli.console import show_answer
-    from hart.cli.given_file import given_bytes
-    from supervisor.certificates.documents import DNS, read_key_file
+    from hart.cli.console import say, show_answer
+    from hart.errors import UsageError
+    from supervisor.certificates.dns_providers.table import FORMS, PROVIDERS, RFC_2136, settings_of, split_provider
+    from supervisor.certificates.documents import DNS
+    from supervisor.cli.config_secret import read_value
 
-    def settings() -> str:
-        return json.dumps(read_key_file(given_bytes(key, limit=TRUST_MAX).decode(errors="replace"), server))
-
-    stored = sealed_for(root, group, DNS, settings, hosts, typed=f"stead certificate dns {group} {server} --key {key}")
-    result = ask(root, "certificate dns", by=login(), **stored)
-    show_answer(result, f"hosts of {result['group']} answer to checks by DNS at {server}", as_json=as_json)
+    word, _ = split_provider(provider)
+    kind = PROVIDERS[word]
+    if word == RFC_2136 and not key:
+        raise UsageError(provider, "is no DNS provider, and as a name server it needs --key", next=f"one of {FORMS}")
+    if key and not kind.has_key:
+        raise UsageError(word, "takes no --key", next=f"stead certificate dns {group} {kind.form}")
+    settings = settings_of(provider, read_value(key, typed=f"stead certificate dns {group} {kind.form}") if kind.has_key else "")
+    typed = shlex.join(["stead", "certificate", "dns", group, provider, *(("--key", key) if key else ())])
+    result = ask(root, "certificate dns", by=login(), **sealed_for(root, group, DNS, lambda: json.dumps(settings), hosts, typed=typed))
+    show_answer(result, f"hosts of {result['group']} answer to checks by DNS at {provider}", as_json=as_json)
+    if "program" in settings and not as_json:
+        say(f"each of them must allow it: stead sup run --allow-dns-program {shlex.quote(settings['program'])}")
 
 
 @click.command("root")

@@ -12,6 +12,7 @@ from supervisor.clouds.aws.balancers.entries import AwsBalancers
 from supervisor.clouds.aws.cloudwatch import AwsAlarms, CloudWatchLogs
 from supervisor.clouds.aws.instances import AwsInstances
 from supervisor.clouds.aws.join.discovery import AwsDiscovery
+from supervisor.clouds.aws.txt_records import Route53TxtRecords
 
 if TYPE_CHECKING:
     from supervisor.clouds.aws.identity import AwsIdentity
@@ -70,6 +71,9 @@ class AwsCloud:
 
     def log_sink(self, where: str) -> CloudWatchLogs:
         return CloudWatchLogs(self.aws, where)
+
+    def txt_records(self, zone: str) -> Route53TxtRecords:
+        return Route53TxtRecords(self.aws, zone)
 
     def event_sender(self, where: str, ring: str) -> Send:
         from supervisor.clouds.aws.event_bridge import EventBridge

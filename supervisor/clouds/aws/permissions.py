@@ -10,7 +10,7 @@ from hart.toml import loads
 
 FILE: Final = Path(__file__).with_name("permissions.toml")
 
-OPTIONAL: Final = frozenset({"checks", "compare", "depot"})  # features whose permissions hosts of the ring do not get
+OPTIONAL: Final = frozenset({"certificates", "checks", "compare", "depot"})  # features that the role of the ring's hosts lacks
 
 WITH_OPTION: Final = {  # services of which a host needs permissions only with an option of the supervisor or of a service
     "elasticloadbalancing": "--load-balancer aws-target-group:…",

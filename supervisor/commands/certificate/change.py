@@ -68,7 +68,7 @@ def renewal(host: Host, group: str) -> str:
 
 
 async def name_server(host: Host, request: Request, say: Say) -> dict[str, Any]:
-    """Store the name server for checks by DNS."""
+    """Store the DNS provider for checks by DNS."""
     await config_secret.store(host, request, say)
     return {"group": str(configured_group(host, request))}
 
@@ -98,10 +98,8 @@ async def add(host: Host, request: Request, say: Say) -> dict[str, Any]:
     present = documents.requests(host.records, group)
     for name in names:
         if name.startswith("*.") and not by_dns:
-            cause = "needs a name server that takes the answer to the authority's check"
-            raise UsageError(
-                f"certificate of {name}", cause, next=f"stead certificate dns {group} HOST --key FILE, or {OWN.format(group, name)}"
-            )
+            cause = "needs a DNS provider that takes the answer to the authority's check"
+            raise UsageError(f"certificate of {name}", cause, next=f"stead certificate dns {group} PROVIDER, or {OWN.format(group, name)}")
         if name not in present:
             await put(host, documents.request_key(group, name), documents.request_body(schedule.wanted(None, clock.wall())))
     return await result(host, request, group, names, say)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import subprocess
 import sys
@@ -15,11 +16,15 @@ from typing import Any
 
 import pytest
 
-from supervisor.certificates.documents import read_key_file, read_stored
+from supervisor.certificates import acme_order
+from supervisor.certificates.dns_providers import visibility
+from supervisor.certificates.dns_providers.table import read_key_file
+from supervisor.certificates.documents import read_stored
 from supervisor.certificates.problems import problem_of
 from supervisor.certificates.schedule import Trouble
+from tests.supervisor.certificates.fake_cloudflare import TOKEN, fake_cloudflare
 from tests.supervisor.certificates.limiting_front import RETRY_AFTER_S, limiting_front
-from tests.supervisor.certificates.name_server import KEY_FILE, name_server
+from tests.supervisor.certificates.name_server import KEY_FILE, name_server, only_name_server
 from tests.supervisor.certificates.pebble import BINDING, Pebble, pebble
 
 pytestmark = [pytest.mark.network, pytest.mark.xdist_group("pebble")]
@@ -99,6 +104,28 @@ def test_a_wildcard_is_checked_by_dns(authority: Pebble) -> None:
     assert "has no zone for _acme-challenge.example.org" in error["detail"]
 
 
+def test_the_authority_looks_only_when_the_record_is_visible(
+    authority: Pebble, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """In this process, which has Cloudflare and the resolver on loopback."""
+
+    def said() -> dict[str, Any]:
+        asked = {"directory": front.directory, "name": "*.example.com", "email": "", "trust": str(authority.trust), "account": {}}
+        monkeypatch.setattr(sys, "stdin", io.StringIO(f"{json.dumps({**asked, 'dns': {'provider': 'cloudflare', 'token': TOKEN}})}\n\n"))
+        acme_order.main()
+        return json.loads(capsys.readouterr().out.splitlines()[-1])
+
+    with only_name_server(authority.text) as (server, _), fake_cloudflare(server.put) as api, limiting_front(authority) as front:
+        with monkeypatch.context() as changed:
+            changed.setattr(visibility, "SPREAD_S", 0.0)
+            server.late = 1
+            assert "127.0.0.1 still lacks" in said()["error"]["detail"]
+        assert not [path for path in front.paths if path.startswith("/chalZ")]
+        assert "certificate" in said()
+        assert [path for path in front.paths if path.startswith("/chalZ")]
+        assert api.records == {}
+
+
 def test_errors_say_what_to_do(authority: Pebble, site: Path) -> None:
     def problem(name: str, **more: Any) -> tuple[Trouble, str]:
         error = order(authority, None, name, **more)["error"]
@@ -131,3 +158,11 @@ def test_a_missing_or_wrong_account_binding_names_its_options(tmp_path: Path) ->
             found = problem_of(error["type"], error["detail"], group="proxy.default", name=NAME)
             assert words in found.because
             assert "--eab-kid ID --eab-key FILE" in found.next
+
+
+def test_a_host_that_does_not_allow_the_program_sends_the_authority_no_request(authority: Pebble) -> None:
+    with limiting_front(authority) as front:
+        stored = {"provider": "exec", "program": "/usr/local/bin/acme-dns"}
+        error = order(replace(authority, directory=front.directory), None, "*.example.com", dns=stored)["error"]
+    assert (error["type"], front.paths) == ("update", [])
+    assert "stead sup run --allow-dns-program /usr/local/bin/acme-dns" in error["next"]

@@ -360,6 +360,37 @@ def test_a_secret_in_the_place_of_a_certificate_is_reported_and_kept(with_author
     host.until("it has a certificate", (authority.data / "certificates" / NAME / "privkey.pem").exists)
 
 
+@pytest.mark.parametrize(
+    ("words", "settings"),
+    [
+        (["cloudflare"], {"provider": "cloudflare", "token": "t" * 40}),
+        (["aws-route53:Z0123"], {"provider": "aws-route53", "zone": "Z0123"}),
+        (["exec:/usr/local/bin/dns"], {"provider": "exec", "program": "/usr/local/bin/dns"}),
+    ],
+)
+def test_the_dns_provider_reaches_the_order(with_authority: Simulated, authority: Authority, words: list[str], settings: Any) -> None:
+    host = with_authority
+    assert "stead certificate dns web.default PROVIDER" in typed(host, "add", "web", "*.example.com", code=2)
+    done = host.stead("certificate", "dns", "web", *words, stdin=f"{'t' * 40}\n")
+    assert done.returncode == 0, done.stderr
+    assert ("--allow-dns-program /usr/local/bin/dns" in done.stdout + done.stderr) is ("program" in settings)
+    typed(host, "add", "web", "*.example.com")
+    assert [(order["dns"], order["dns_programs"]) for order in authority.orders] == [(settings, [])]
+    assert "t" * 40 not in done.stdout + done.stderr + host.log()
+
+
+def test_a_host_passes_on_the_dns_programs_that_it_allows(root: Root, authority: Authority) -> None:
+    with simulated(root, in_ring=True, parts=[lambda host: Certificates(host, authority.begin)], dns_programs=("/bin/dns",)) as host:
+        host.load("t/web")
+        typed(host, "authority", "web", "https://ca.example.com/dir", "--agree-tos")
+        assert "aws-route53" in typed(host, "dns", "web", "route53", code=2)
+        assert "takes no --key" in typed(host, "dns", "web", "exec:/bin/dns", "--key", "-", code=2)
+        typed(host, "dns", "web", "exec:/bin/dns")
+        authority.errors = [{"type": "update", "detail": "the cause", "next": "the remedy", "retry_after": "", "date": ""}]
+        assert "next: the remedy, then stead certificate renew" in typed(host, "add", "web", "*.example.com", code=7)
+        assert authority.orders[0]["dns_programs"] == ["/bin/dns"]
+
+
 def test_an_account_binding_reaches_the_order_and_stays_with_the_account(host: Simulated, authority: Authority, tmp_path: Path) -> None:
     key, file = "c2VjcmV0IG9mIHRoZSB0ZXN0cw", tmp_path / "eab.key"
     binding = ("--agree-tos", "--eab-kid", "kid-1", "--eab-key", str(file))
