@@ -63,8 +63,10 @@ class KeptSockets:
         return False
 
     def rename(self, names: Mapping[str, str]) -> None:
-        """The processes got other names."""
+        """The processes got other names. Sockets that a forgotten process has left under one of these are closed."""
         moved = {new: self._kept.pop(old) for old, new in names.items() if old in self._kept}
+        for new in names.values():
+            close(self._kept.pop(new, []))
         self._kept.update(moved)
 
     def hand_over(self) -> dict[str, int]:

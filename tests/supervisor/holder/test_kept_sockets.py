@@ -156,3 +156,16 @@ async def test_a_process_without_sockets_may_open_the_port_itself(stand: Stand) 
         await keep(stand, "web", http=opened)
     await client.start("web", stand.sleeper())
     socket.create_server(("127.0.0.1", port)).close()
+
+
+async def test_sockets_of_a_forgotten_copy_are_closed_when_another_gets_its_name(stand: Stand) -> None:
+    """The next copy has crashed while it served. Its socket would get connections, and keep the port in use after a stop."""
+    stand.launch()
+    client = await stand.client()
+    with listening() as crashed, listening() as earlier:
+        port = crashed.getsockname()[1]
+        await keep(stand, "web", http=crashed)
+        await keep(stand, "web._former", http=earlier)
+    await client.start("web._former", program(stand))
+    await client.promote("web", by="web._former", former="web._next")
+    socket.create_server(("127.0.0.1", port)).close()
