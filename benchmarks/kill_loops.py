@@ -1,6 +1,7 @@
 """Kill the supervisor, the holder and services again and again, and count what is lost, doubled or wrongly killed: it must be nothing.
 
     python benchmarks/kill_loops.py [--supervisor N] [--holder N] [--services N] [--changes N] [--minutes M] [--seed S] [--json]
+                                    [--hosts N] [--package IDENT]
 
 Each loop runs so many kills, or for so many minutes, whichever is first; 0 leaves it out. What must hold is checked after every kill, and
 the first thing that does not ends the run with its seed. Times are told, and are no reason to fail. tests/e2e/test_kill_loops.py runs
@@ -11,8 +12,8 @@ supervisor   KILL, SEGV, ABRT, and out of memory where a memory group can be had
 holder       KILL, also while services are started, stopped and restarted; then it is started again, as systemd does. Each service holds a
              lock that a second copy would miss; strangers, two of whom old records name, note every signal
 services     KILL to random ones of 50 that have lived: each is running again in the end, started once for each death
-changes      KILL to the supervisor, the holder or a copy of a service at a random moment of its restart, which starts the next copy while
-             the present one serves: there are never more than two, and one remains and answers
+changes      KILL to the supervisor, the holder, the web server or a service at a random moment of a change with two copies: one copy
+             remains and serves (kill_changes.py)
 """
 
 from __future__ import annotations
@@ -24,36 +25,27 @@ import random
 import secrets
 import signal
 import socket
-import statistics
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import field
+from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
-
-from hart.dataclass import dataclass
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.kill_changes import HOSTS, kill_changes
+from benchmarks.kill_host import DEADLINE_S, LIVED, BrokenError, Clock, Host, Report, host, must, until
 from benchmarks.quick import arguments
-from hart.errors import SteadError, UnavailableError
-from hart.root import Root
-from hart.target import host_target
-from supervisor.control import client
+from benchmarks.web_servers import installed
+from hart.errors import SteadError
 from supervisor.holder import cgroup, procfs
-from supervisor.settings import Settings
 
-STEAD = str(Path(sys.executable).with_name("stead"))
-DEADLINE_S = 60.0
-RELEASE = "1.0/20260101000000"
 STARVE_EVERY = 10  # kills: it takes seconds until the kernel gives up
-LIVED = ("--service-restart-cooldown-period=1", "--service-min-backoff-period=0.05", "--service-max-backoff-period=0.2")
-LIVED_S = 1.2  # up for longer than that is started again at once, with these settings
+LIVED_S = 1.2  # up for longer than that is started again at once, with the settings LIVED
 
 # Counts into its log, answers with its pid, and notes when it is not alone. Arguments: its data directory.
 BEAT = """
@@ -84,19 +76,6 @@ while True:
 BEAT_RUN = "#!/bin/sh\nexec {python} -S -E {package}/beat.py {data}\n"
 SLEEP_RUN = "#!/bin/sh\necho $$ > {data}/up\nexec sleep 100000\n"
 
-# Answers with its pid at a port of its own, as many programs do. Arguments: the port, its data directory.
-WEB = """
-import os, socket, sys
-listening = socket.create_server(("127.0.0.1", int(sys.argv[1])))
-while True:
-    connection, _ = listening.accept()
-    connection.recv(100)
-    connection.sendall(f"HTTP/1.0 200 OK\\r\\n\\r\\n{os.getpid()}".encode())
-    connection.close()
-"""
-WEB_RUN = "#!/bin/sh\nexec {python} -S -E {package}/web.py PORT {data}\n"
-WEB_TOML = "overlap = true\n[ready]\nhttp = 'http://127.0.0.1:PORT/'\ninterval_s = 0.1\n"
-
 # A stranger: says when it is there, notes every signal that it can, and goes on.
 STRANGER = """
 import signal, sys, time
@@ -112,146 +91,6 @@ print("up", flush=True)
 while True:
     time.sleep(100)
 """
-
-
-class BrokenError(Exception):
-    """Something that must hold does not."""
-
-
-def must(good: object, what: str) -> None:
-    if not good:
-        raise BrokenError(what)
-
-
-def until(true: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while True:
-        with suppress(UnavailableError):
-            if true():
-                return
-        must(time.monotonic() < deadline, f"not in {DEADLINE_S:g} s: {what}")
-        time.sleep(0.005)
-
-
-@dataclass(slots=True)
-class Report:
-    """What one loop did. Times in seconds."""
-
-    kills: dict[str, int] = field(default_factory=dict)
-    times: list[float] = field(default_factory=list)
-    facts: dict[str, float] = field(default_factory=dict)
-
-    def count(self, what: str) -> None:
-        self.kills[what] = self.kills.get(what, 0) + 1
-
-    def row(self) -> dict[str, Any]:
-        ordered = sorted(self.times)
-        times = {}
-        if ordered:
-            times = {
-                "median_ms": round(statistics.median(ordered) * 1000, 1),
-                "p99_ms": round(ordered[min(len(ordered) - 1, len(ordered) * 99 // 100)] * 1000, 1),
-                "worst_ms": round(ordered[-1] * 1000, 1),
-            }
-        return {"kills": dict(self.kills), **times, **self.facts}
-
-
-class Host:
-    """A root with services, and the holder that runs on it now."""
-
-    def __init__(self, directory: Path, *arguments: str) -> None:
-        self.root = Root(directory / "root")
-        self.settings = Settings(root=self.root)
-        self.arguments = arguments
-        self.log = directory / "log"
-        self.process: subprocess.Popen[bytes] | None = None
-        self.token = secrets.token_hex(8)
-
-    def launch(self) -> None:
-        """Start a holder, as systemd would, and wait until its supervisor answers."""
-        environ = {name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))}
-        command = [
-            STEAD,
-            "sup",
-            "run",
-            f"--root={self.root.path}",
-            "--listen-gossip=127.0.0.1:0",
-            "--listen-http=127.0.0.1:0",
-            *self.arguments,
-        ]
-        with self.log.open("ab") as log:
-            while True:
-                self.process = subprocess.Popen(
-                    command, stdout=log, stderr=log, env=environ | {"LC_KILL": self.token}, start_new_session=True
-                )
-                began = time.monotonic()
-                while self.process.poll() is None and not self.answers() and time.monotonic() < began + DEADLINE_S:
-                    time.sleep(0.005)
-                if self.process.poll() is None:
-                    must(self.answers(), "no supervisor answers")
-                    return
-                must(
-                    self.process.returncode in (1, 6), f"the holder ended with {self.process.returncode}\n{self.tail()}"
-                )  # the old one answers still
-
-    def answers(self) -> bool:
-        try:
-            return bool(self.ask("sup status")["pid"])
-        except SteadError:
-            return False
-
-    def ask(self, command: str, **fields: Any) -> Any:
-        return client.ask(self.settings.control, {"command": command, **fields}, lambda _: None)
-
-    def lay(self, name: str, run: str, **files: str) -> None:
-        ident = f"t/{name}/{RELEASE}"
-        package = self.root.path / "pkgs" / ident
-        texts = {"IDENT": f"{ident}\n", "TARGET": f"{host_target()}\n", "BUILD_ROOT": f"{self.root.path}\n", **files}
-        texts["hooks/run"] = run.format(python=sys.executable, package=package, data=self.data(name))
-        for path, text in texts.items():
-            (package / path).parent.mkdir(parents=True, exist_ok=True)
-            (package / path).write_text(text)
-
-    def data(self, name: str) -> Path:
-        return self.root.service(name) / "data"
-
-    def up(self, name: str) -> list[int]:
-        """What a service wrote when it was up: its pid, and its port if it has one."""
-        with suppress(OSError, ValueError):
-            return [int(word) for word in (self.data(name) / "up").read_text().split()]
-        return []
-
-    def rows(self) -> dict[str, dict[str, Any]]:
-        return {row["service"]: row for row in self.ask("status")}
-
-    def load(self, names: list[str]) -> None:
-        for name in names:
-            self.ask("load", ident=f"t/{name}", options={}, wait_s=0)
-        until(lambda: all(row["state"] == "ready" for row in self.rows().values()) and all(map(self.up, names)), "all are ready")
-
-    def tail(self) -> str:
-        return "\n".join(self.log.read_text(errors="replace").splitlines()[-30:])
-
-    def stop(self) -> None:
-        if self.process is not None and self.process.poll() is None:
-            self.process.terminate()
-            self.process.wait(DEADLINE_S)
-        mark = f"LC_KILL={self.token}".encode()
-        for pid in procfs.living(lambda found: mark in procfs.read(f"/proc/{found.pid}/environ")):
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-
-
-@contextmanager
-def host(*arguments: str) -> Iterator[Host]:
-    with TemporaryDirectory(prefix="stead-kill-") as directory:
-        made = Host(Path(directory), *arguments)
-        try:
-            yield made
-        except BrokenError as error:
-            raise BrokenError(f"{error}\n{made.tail()}") from error
-        finally:
-            made.stop()
 
 
 class Client(threading.Thread):
@@ -276,19 +115,6 @@ class Client(threading.Thread):
                     self.failures.append(f"{name}: {error}")
                 if self.ended.wait(0.002):
                     return
-
-
-class Clock:
-    """When a loop is over."""
-
-    def __init__(self, count: int, minutes: float) -> None:
-        self.left, self.until = count, time.monotonic() + minutes * 60
-
-    def __iter__(self) -> Iterator[int]:
-        number = 0
-        while number < self.left and time.monotonic() < self.until:
-            yield number
-            number += 1
 
 
 # --- the supervisor
@@ -426,9 +252,6 @@ def quietly(one: Host, what: str, name: str) -> None:
     with suppress(SteadError, OSError):
         if what == "restart":
             one.ask("stop", name=name, wait_s=5)
-        if what == "replace":
-            one.ask("restart", name=name, wait_s=0)
-            return
         one.ask("start" if what == "restart" else what, name=name, wait_s=5)
 
 
@@ -443,6 +266,11 @@ def check_copies(one: Host, wanted: Mapping[str, bool]) -> None:
         pids = copies_of(one, name)
         must(len(pids) == (1 if up else 0), f"{name} is to be {'up' if up else 'down'}, and has the processes {pids}")
         must(not (one.data(name) / "twice").exists(), f"{name} ran twice at a time")
+
+
+def copies_of(one: Host, name: str) -> list[int]:
+    last = f"{one.data(name)}\0".encode()
+    return procfs.living(lambda found: procfs.read(f"/proc/{found.pid}/cmdline").endswith(last))
 
 
 @contextmanager
@@ -527,58 +355,6 @@ def kill_services(count: int, *, minutes: float = 1e6, services: int = 50, seed:
     return report
 
 
-# --- changes
-
-
-def kill_changes(count: int, *, minutes: float = 1e6, seed: int = 0) -> Report:
-    """BrokenError when more than two copies run, or none answers in the end."""
-    report, chance = Report(), random.Random(seed)  # noqa: S311  what is killed, and when
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    with host(*LIVED) as one:
-        files = {"web.py": WEB, "service.toml": WEB_TOML.replace("PORT", str(port))}
-        one.lay("web", WEB_RUN.replace("PORT", str(port)), **files)
-        one.launch()
-        one.ask("load", ident="t/web", options={}, wait_s=30)
-        for number in Clock(count, minutes):
-            quietly(one, "replace", "web")
-            time.sleep(chance.choice([0.0, 0.1, 0.3, 1.0]) * chance.random())
-            copies = copies_of(one, "web")
-            must(len(copies) <= 2, f"the service has the processes {copies} before kill {number}")
-            victim = chance.choice(["supervisor", "holder", "copy"])
-            assert one.process is not None
-            began = time.monotonic()
-            if victim == "holder":
-                one.process.kill()
-                one.process.wait()
-                one.launch()
-            with suppress(SteadError, ProcessLookupError, IndexError):
-                if victim != "holder":
-                    os.kill(one.ask("sup status")["pid"] if victim == "supervisor" else chance.choice(copies), signal.SIGKILL)
-            report.count(victim)
-            until(lambda: answering_pid(port) in copies_of(one, "web"), f"a copy answers after kill {number} ({victim})")
-            report.times.append(time.monotonic() - began)
-        until(lambda: one.rows()["web"]["state"] == "ready" and "next" not in one.rows()["web"], "the service is ready in the end")
-        until(lambda: copies_of(one, "web") == [answering_pid(port)], "one copy remains, and answers")
-        report.facts = {"copies": 1}
-    return report
-
-
-def copies_of(one: Host, name: str) -> list[int]:
-    last = f"{one.data(name)}\0".encode()
-    return procfs.living(lambda found: procfs.read(f"/proc/{found.pid}/cmdline").endswith(last))
-
-
-def answering_pid(port: int) -> int:
-    """0: none answers."""
-    try:
-        with socket.create_connection(("127.0.0.1", port), timeout=10) as connection:
-            connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
-            return int(connection.makefile("rb").read().rpartition(b"\n")[2] or 0)
-    except OSError:
-        return 0
-
-
 def pick(names: list[str], awaited: Mapping[str, object], since: Mapping[str, float], chance: random.Random) -> str | None:
     """One that runs and has lived; at most four are away at a time."""
     now = time.monotonic()
@@ -598,26 +374,29 @@ def look(one: Host, awaited: dict[str, tuple[int, float]], since: dict[str, floa
             must(now - killed < DEADLINE_S, f"{name} is not started again")
 
 
-LOOPS: dict[str, Callable[..., Report]] = {
-    "supervisor": kill_supervisors,
-    "holder": kill_holders,
-    "services": kill_services,
-    "changes": kill_changes,
-}
-
-
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--supervisor", type=int, default=1000, metavar="N")
     parser.add_argument("--holder", type=int, default=500, metavar="N")
     parser.add_argument("--services", type=int, default=100_000, metavar="N")
     parser.add_argument("--changes", type=int, default=1000, metavar="N")
+    parser.add_argument("--hosts", type=int, default=HOSTS, metavar="N", help="on which changes are made at the same time")
+    parser.add_argument("--package", default="bench/web-server", help="the installed web server, of STEAD_ROOT")
     parser.add_argument("--minutes", type=float, default=1e6, metavar="M", help="at most, each loop")
     parser.add_argument("--seed", type=int, default=secrets.randbits(32))
     parser.add_argument("--json", action="store_true")
     given = arguments(parser, supervisor=1, holder=1, services=1, changes=1)
     found: dict[str, Any] = {"seed": given.seed}
-    for name, loop in LOOPS.items():
+    program = installed(given.package) if given.changes else None
+    if given.changes and program is None:
+        print(f"{given.package} is not installed, and left out: stead pkg build web-server --origin bench", file=sys.stderr)
+    loops: dict[str, Callable[..., Report]] = {
+        "supervisor": kill_supervisors,
+        "holder": kill_holders,
+        "services": kill_services,
+        "changes": partial(kill_changes, hosts=given.hosts, web_server=program and program.parents[1]),
+    }
+    for name, loop in loops.items():
         count = getattr(given, name)
         if count:
             try:

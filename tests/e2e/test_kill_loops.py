@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from benchmarks import kill_loops
+from benchmarks import kill_changes, kill_host, kill_loops
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -27,22 +27,22 @@ def test_killed_services_are_all_started_again_once_each(kills: int, services: i
 
 
 def test_one_copy_remains_whatever_is_killed_during_a_change() -> None:
-    assert sum(kill_loops.kill_changes(25, seed=25).kills.values()) == 25
+    assert sum(kill_changes.kill_changes(9, hosts=3, seed=25).kills.values()) == 9
 
 
 def test_a_loop_notices_a_second_copy_and_a_lost_line() -> None:
     """The checks can fail."""
-    with kill_loops.host() as one:
+    with kill_host.host() as one:
         one.lay("s0", kill_loops.BEAT_RUN, **{"beat.py": kill_loops.BEAT})
         one.launch()
         one.load(["s0"])
         kill_loops.check_copies(one, {"s0": True})
-        with pytest.raises(kill_loops.BrokenError, match="is to be down"):
+        with pytest.raises(kill_host.BrokenError, match="is to be down"):
             kill_loops.check_copies(one, {"s0": False})
         one.ask("stop", name="s0")
         log = one.root.service("s0") / "logs" / "run.log"
         lines = log.read_text().splitlines(keepends=True)
         assert kill_loops.count_lines(one, "s0") == len(lines)
         log.write_text("".join(lines[:1] + lines[2:]))
-        with pytest.raises(kill_loops.BrokenError, match="lost or doubled"):
+        with pytest.raises(kill_host.BrokenError, match="lost or doubled"):
             kill_loops.count_lines(one, "s0")
