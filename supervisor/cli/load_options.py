@@ -91,6 +91,11 @@ LOAD: Final = {
             help="Time without new requests before the stop signal [the plan's, else until the other hosts know].",
         ),
         row(
+            *("--warm-up", "warm_up_s"),
+            **SECONDS,
+            help="Time in which the next copy is ready while the present one still gets the requests [10 with domains, else 0].",
+        ),
+        row(
             "--wait-for-memory/--no-wait-for-memory",
             default=None,
             help="If the next copy cannot run beside the present one for lack of memory, let the change wait, not the clients [no].",

@@ -159,6 +159,8 @@ def reasons(row: Mapping[str, Any]) -> Iterator[str]:
         yield from (f"| {line}" for line in row.get("last_lines", ()))
     if coming := row.get("next"):
         yield f"next: {short_build_of(coming['release'])} is {coming['state']}: {coming['because']}"
+    if earlier := row.get("earlier"):
+        yield f"earlier copy: process {earlier['pid']} {earlier['because']}"
     if row.get("quarantined"):
         yield f"quarantine: {row.get('update') or row['quarantined']}"
     if row.get("spec_error") and row["state"] != "invalid-spec":
@@ -217,7 +219,7 @@ def what_next(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
 ABOVE: Final = frozenset(  # shown in the first lines or in the decisions
     {
         *("service", "state", "ready", "because", "last_lines", "degraded", "notice", "held_back", "available", "spec_error"),
-        *("failures", "why", "last_run", "data", "next"),
+        *("failures", "why", "last_run", "data", "next", "earlier"),
     }
 )
 LABELS: Final = {"less": "unavailable limits"}  # for people; the keys of --json stay

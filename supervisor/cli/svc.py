@@ -245,6 +245,8 @@ def show_status(rows: list[dict[str, Any]], *, alone: bool, as_json: bool, layou
     row = dict(rows[0])
     row.pop("last_lines", None)  # the reason has them; an older supervisor sends none
     row.pop("next", None)  # likewise
+    if earlier := row.pop("earlier", None):
+        row["earlier"] = f"process {earlier['pid']} {earlier['because']}"
     row.pop("restarts_after_failures", None)  # its name would move all values, which scripts may cut out
     why = [f"{line['at']}  {line['state']}: {line['because']}" for line in row["why"]]
     hooks = [f"{hook}: {because}" for hook, because in row["hooks"].items()]

@@ -215,7 +215,7 @@ def with_options(spec: ServiceSpec, options: Request) -> ServiceSpec:
             changes[key] = tuple(sorted({parse(text) for text in options.texts(key) if text}))
     if schedule.KEYS & set(given):
         changes["schedule"] = schedule_of(spec.schedule, options)
-    for key in ("shutdown_timeout_s", "drain_s", "health_check_interval_s", "run_timeout_s"):
+    for key in ("shutdown_timeout_s", "drain_s", "warm_up_s", "health_check_interval_s", "run_timeout_s"):
         if key in given:
             changes[key] = float(options.number(key, 0))
     return replace(spec, **changes, **policy_changes(spec, options), **containment_changes(spec, options), **care_changes(spec, options))

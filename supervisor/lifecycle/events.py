@@ -110,6 +110,7 @@ class Happened:
     state_s: float = 0.0  # ATTACHED: and how long in its state
     broken: bool = False  # BLOCKED: by an error that repeats, not by another service
     news_s: float = 0.0  # WANTED_DOWN, RESTART: seconds until other hosts know that it no longer serves
+    warm_up_s: float = 0.0  # STARTED: an earlier copy gets the requests until this one has been ready for so long
     beside: bool = False  # RESTART: the next copy starts while this one serves
     covered: bool = False  # RESTART: an earlier copy gets the requests
 
@@ -182,7 +183,9 @@ class WatchReady:
 
 @dataclass(frozen=True, slots=True)
 class WatchHealth:
-    """Check health periodically; answer HEALTH each time."""
+    """Check health periodically; answer HEALTH each time. `at_once`: the last answer is too old."""
+
+    at_once: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,7 +30,7 @@ class CopyState(StrEnum):
     SERVES = "serves"  # it gets the requests
     KEPT = "kept"  # the next one does; this one stays for the case that it fails
     FINISHING = "finishing"  # the next one goes on to; this one has requests in progress
-    LEAVING = "leaving"  # other hosts are told that it does not serve
+    LEAVING = "leaving"  # other hosts are told that it does not serve, or an earlier supervisor has left it
     STOPPING = "stopping"  # it got the stop signal
 
 
@@ -44,6 +44,13 @@ class CopyStep(StrEnum):
     KILL = "kill"
 
 
+DOING: Final = {
+    CopyState.SERVES: "gets the requests",
+    CopyState.KEPT: "stays for the case that the new one fails",
+    CopyState.FINISHING: "ends its last requests",
+    CopyState.LEAVING: "is about to stop",
+    CopyState.STOPPING: "has got the stop signal",
+}
 STANDS_BY: Final = frozenset({CopyState.SERVES, CopyState.KEPT})
 
 
@@ -80,7 +87,7 @@ class EarlierCopy:
         if self.state is CopyState.FINISHING:
             return CopyStep.KEEP if busy and after.wanted and not self.is_due(now) else self.stop(now)
         if self.state is CopyState.LEAVING:
-            return self.stop(now) if self.is_due(now) else CopyStep.KEEP
+            return CopyStep.KEEP if not self.is_due(now) else self.stop(now) if after.alone else self.finish(now)
         if after.alone:
             self.state, self.deadline = CopyState.LEAVING, now + max(after.news_s, ACCEPTS_S)
             return CopyStep.LEAVE
@@ -94,9 +101,7 @@ class EarlierCopy:
         if not after.wanted:
             return self.stop(now) if is_due else CopyStep.KEEP
         if after.serves and after.proved:
-            if is_due:
-                self.state, self.deadline = CopyState.FINISHING, now + self.drain_timeout_s
-            return CopyStep.KEEP
+            return self.finish(now) if is_due else CopyStep.KEEP
         if not after.serves:
             return self.take()
         return CopyStep.KEEP
@@ -110,6 +115,10 @@ class EarlierCopy:
         """It gets the requests again."""
         self.state, self.deadline, self.recalled = CopyState.SERVES, None, recalled
         return CopyStep.TAKE
+
+    def finish(self, now: float) -> CopyStep:
+        self.state, self.deadline = CopyState.FINISHING, now + self.drain_timeout_s
+        return CopyStep.KEEP
 
     def stop(self, now: float) -> CopyStep:
         self.state, self.deadline = CopyState.STOPPING, now + self.stop_timeout_s

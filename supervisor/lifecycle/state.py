@@ -3,6 +3,7 @@
 Rules
 - `ready` is more than started: the readiness probe has passed, or the service has reported that it is ready. Without either, it has been up
   for a short minimum, and its first health check, where it has one, has passed.
+- While an earlier copy serves, the next one can have a warm-up: it stays `starting` for that time after it was ready, and is asked again.
 - Health is not readiness: a ready service is healthy, unhealthy or unknown (health_counter.py). An unhealthy service leaves the binds of
   others. It is restarted only where its plan or an operator asks for that (unhealthy_restart.py): a wrong check must not take down a
   working service. An update on trial that is unhealthy is rolled back (release_choice.py). While a service starts, failed checks do not
@@ -89,6 +90,8 @@ class StateMachine:
     again: bool = False  # a restart was requested during a start or stop
     timed_out: bool = False  # the present or last stop ended a job that exceeded its time limit
     checks: Checks = NONE_YET  # of the running process
+    warm_up_s: float = 0.0  # that this start still has to begin
+    warming: bool = False  # it does so until `deadline`
     proved: bool = False
     prove_at: float | None = None  # end of the trial, while the service serves
     forgive_at: float | None = None  # when the count of consecutive failures is reset
@@ -128,6 +131,12 @@ class StateMachine:
     def wait_until(self, deadline: float) -> None:
         """Act again then: the last attempt has failed unexpectedly."""
         self.deadline = deadline
+
+    def end_warm_up(self, now: float) -> None:
+        """No other copy serves any more."""
+        self.warm_up_s = 0.0
+        if self.warming:
+            self.deadline = now
 
     @property
     def health(self) -> ServiceHealth:
@@ -254,7 +263,7 @@ class StateMachine:
 
     def begin_starting(self, happened: Happened) -> None:
         self.up_since, self.proved = self.now, False
-        self.checks, self.timed_out = NONE_YET, False
+        self.checks, self.timed_out, self.warm_up_s = NONE_YET, False, happened.warm_up_s
         if self.plan.job:
             self.begin_running(happened)
         else:
@@ -292,7 +301,7 @@ class StateMachine:
 
     def attach(self, happened: Happened) -> None:
         assert happened.plan is not None
-        self.plan, self.wanted = happened.plan, True
+        self.plan, self.wanted, self.warm_up_s = happened.plan, True, 0.0
         self.up_since, self.checks = self.now - happened.up_s, Checks(was_good=happened.was_healthy)
         self.emit(Cancel())
         if self.plan.job:
@@ -307,8 +316,10 @@ class StateMachine:
             self.emit(RunHook("post-run"))
 
     def pass_time_starting(self, happened: Happened) -> None:
-        if not self.plan.ready_probe and not self.plan.ready_told and not self.plan.health_check:
-            self.enter_ready("running; no readiness probe configured")
+        if self.warming:
+            self.ask_after_warm_up()
+        elif not self.plan.ready_probe and not self.plan.ready_told and not self.plan.health_check:
+            self.pass_start("running; no readiness probe configured")
         else:
             because = f"not ready within {self.ready_deadline_s:g} s{': ' + happened.because if happened.because else ''}"
             self.count_failure(because)
@@ -316,7 +327,23 @@ class StateMachine:
             self.begin_drain(Happened(event=Event.DEADLINE, because=because))
 
     def become_ready(self, happened: Happened) -> None:
-        self.enter_ready(happened.because or "readiness probe passed")
+        self.pass_start(happened.because or "readiness probe passed")
+
+    def pass_start(self, because: str) -> None:
+        """It is ready, unless its warm-up comes first."""
+        if self.warm_up_s:
+            self.report(self.state, f"{because}; warm-up: the earlier copy gets the requests for {lasted(self.warm_up_s)} more")
+            self.deadline, self.warm_up_s, self.warming = self.now + self.warm_up_s, 0.0, True
+        elif not self.warming:
+            self.enter_ready(because)
+
+    def ask_after_warm_up(self) -> None:
+        self.warming, self.checks = False, NONE_YET
+        if self.plan.ready_told or not (self.plan.ready_probe or self.plan.health_check):
+            self.enter_ready("its warm-up is over")
+        else:
+            self.deadline = self.now + self.ready_deadline_s
+            self.emit(WatchReady() if self.plan.ready_probe else WatchHealth(at_once=True))
 
     def enter_ready(self, because: str) -> None:
         self.move(ServiceState.READY, because)
@@ -337,7 +364,7 @@ class StateMachine:
         """A check's result during the start. Without a readiness probe, the first passed check makes the service ready."""
         self.count_check(happened)
         if happened.check in GOOD and not self.plan.ready_probe and not self.plan.ready_told and self.settled(self.now):
-            self.enter_ready(f"the first good health check: {happened.because}")
+            self.pass_start(f"the first good health check: {happened.because}")
 
     def count_check(self, happened: Happened) -> None:
         assert happened.check is not None
@@ -568,7 +595,7 @@ class StateMachine:
         self.row.clear()
 
     def move(self, state: ServiceState, because: str) -> None:
-        self.state, self.since, self.deadline = state, self.now, None
+        self.state, self.since, self.deadline, self.warming = state, self.now, None, False
         self.report(state, because)
 
     def report(self, state: ServiceState, because: str) -> None:

@@ -162,8 +162,10 @@ class ServiceDriver:
                 await service.run.process.signal(KILL)
             case WatchReady():
                 service.watch.ready()
-            case WatchHealth():
+            case WatchHealth(at_once):
                 service.watch.health()
+                if at_once:
+                    service.watch.health_now()
             case StopWatching():
                 service.tell_parts(lambda part: part.before_stop(), "before its end")
             case StepAside():
@@ -230,7 +232,8 @@ class ServiceDriver:
         service.records.save(start_id=service.run.process.start_id, was_ready=False, ready_at=0.0)
         if service.job is not None:
             service.job.began(service.run.process.start_id)
-        service.send(Event.STARTED, f"process {pid} of {prepared.package.ident} is up")
+        because = f"process {pid} of {prepared.package.ident} is up"
+        service.post(Happened(event=Event.STARTED, because=because, warm_up_s=service.overlap.warm_up_s))
         if service.run.process.said_ready:
             service.send(Event.READY_OK, SAID)
         service.queue_rerender()  # they may have changed during the start

@@ -219,6 +219,11 @@ class Service:
         for process in self.processes.values():
             process.renew_files(before, now)
 
+    def end_warm_up(self) -> None:
+        """No other copy serves any more."""
+        self.machine.end_warm_up(clock.now())
+        self.queue_rerender()  # the driver sees the new deadline
+
     def queue_rerender(self) -> None:
         """Check whether the rendered files have changed, after the events in the queue."""
         self.queue.put_nowait(QueuedEvent(None))

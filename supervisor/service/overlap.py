@@ -19,6 +19,7 @@ from typing import Final, assert_never
 
 from hart.errors import SteadError
 from hart.ident import Ident
+from hart.limits import WARM_UP_S
 from supervisor import clock
 from supervisor.holder.protocol import HeldProcess
 from supervisor.holder_client import Exited, exit_of
@@ -54,6 +55,7 @@ class Overlap(ServicePart):
         self._memory_wait: Happened | None = None
         self._shares = True  # no next copy has failed for a port that the earlier one has
         self._listens = True  # the next copy has opened its port
+        self._given = False  # the next one has got requests
         self._starting = False  # the next one has a name, and is being started
         self._step = asyncio.Lock()
         self.returned = ""
@@ -72,8 +74,24 @@ class Overlap(ServicePart):
 
     @property
     def stands_in(self) -> ServiceRun | None:
-        """The earlier copy, while the next one does not serve."""
-        return self._run if self.stands_by and not self._service.machine.serving else None
+        """The earlier copy, while the next one does not serve, or is about to stop."""
+        return self._run if self.stands_by and (self._copy.recalled or not self._service.machine.serving) else None
+
+    @property
+    def replaced(self) -> tuple[ServiceRun, CopyState] | None:
+        """The earlier copy, when it no longer gets requests."""
+        return (self._run, self._copy.state) if self._run is not None and self.stands_in is None else None
+
+    @property
+    def warm_up_s(self) -> float:
+        """For a next copy that starts now."""
+        said = self._service.spec.warm_up_s
+        return 0.0 if self.stands_in is None else said if said is not None else WARM_UP_S * self._has_domains
+
+    @property
+    def _has_domains(self) -> bool:
+        member = self._service.published.last
+        return member is not None and member.web is not None
 
     @property
     def serves_since(self) -> float:
@@ -159,22 +177,32 @@ class Overlap(ServicePart):
         plan, place = service.machine.plan, 0 if held.service.endswith(NEXT) else 1
         await self._choose_again(held.service, place)
         until, stop_timeout_s = clock.now() + ACCEPTS_S, plan.stop_timeout_s + plan.drain_timeout_s
-        self._begin(run, EarlierCopy(stop_timeout_s=stop_timeout_s, state=CopyState.LEAVING, deadline=until))
+        self._begin(run, EarlierCopy(stop_timeout_s, plan.drain_timeout_s, CopyState.LEAVING, until))
         if not held.running:
             await self.exited(exit_of(held))
 
     def _begin(self, run: ServiceRun, copy: EarlierCopy) -> None:
         self._run, self._copy, self._record = run, copy, self._service.records.current.run
-        self._tried, self._alone, self._failure = None, False, ""
+        self._tried, self._alone, self._given, self._failure = None, False, False, ""
         self._service.host.tasks.create_task(self._follow(run), name=f"{self._service.name} earlier copy")
 
     async def take(self) -> None:
-        """The next copy is about to stop: the earlier one gets the requests before that."""
+        """The next copy is about to stop: the earlier one gets the requests before that, and the next one ends those that it has."""
+        service = self._service
         async with self._step:
-            if (run := self._run) is None or self._copy.state is not CopyState.KEPT:
-                return
-            await self._act(self._copy.take(recalled=True), run)
+            if (run := self._run) is not None and self._copy.state is CopyState.KEPT:
+                await self._act(self._copy.take(recalled=True), run)
+        if not self.stands_by or not self._given or service.run.process.pid is None:
+            return
+        self._given, until = False, clock.now() + service.machine.plan.drain_timeout_s
         await asyncio.sleep(ACCEPTS_S)
+        while clock.now() < until and self.stands_in is not None and self._stays and await self._answers(service.run):
+            await service.host.changed.after(service.host.changed.count, FINISHED_S)
+
+    @property
+    def _stays(self) -> bool:
+        """Whether the service is to run on."""
+        return self._service.spec.wanted and not self._service.gone and not self._service.host.stopping
 
     async def place(self) -> str:
         """The name in the holder for a process that is about to start."""
@@ -259,7 +287,7 @@ class Overlap(ServicePart):
                 return False
             self._run.use(self._run.prepared, rendering)
             self._resume(self._failure or "the change was taken back")
-            if host.stopping or self._service.gone or not self._service.spec.wanted:
+            if not self._stays:
                 self._service.send(Event.WANTED_DOWN, "it was to stop meanwhile")
         return True
 
@@ -279,6 +307,7 @@ class Overlap(ServicePart):
         assert run is not None
         if self._copy.state is CopyState.SERVES:
             service.explain("the earlier copy, which served during the change, has ended", level="warning")
+            service.end_warm_up()
         async with self._step:  # its name stays as it is
             await run.process.ended(event, wait=True)
             self._run = None
@@ -338,8 +367,9 @@ class Overlap(ServicePart):
 
     async def _answers(self, run: ServiceRun) -> bool:
         """Whether it has requests in progress; no, where the kernel does not say."""
+        pid, start_id = run.process.pid, run.process.start_id
         with suppress(OSError):
-            return run.process.pid is not None and await asyncio.to_thread(connections.answers, run.process.pid, run.process.start_id)
+            return pid is not None and await asyncio.to_thread(connections.answers, pid, start_id, self._has_domains)
         return False
 
     async def _act(self, step: CopyStep, run: ServiceRun) -> None:
@@ -348,7 +378,7 @@ class Overlap(ServicePart):
             case CopyStep.KEEP:
                 return
             case CopyStep.GIVE:
-                self._failure = ""
+                self._failure, self._given = "", True
                 await self._choose(1)
                 await self._promote(FORMER)
             case CopyStep.TAKE:

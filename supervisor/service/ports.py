@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
-from supervisor.groups.census import ConfigReport, FileReport, Trouble
+from supervisor.groups.census import ConfigReport, FileReport, GroupMember, Trouble
 from supervisor.journal.writer import Level
 from supervisor.lifecycle.events import Event, Happened, ServiceHealth
 from supervisor.lifecycle.job_runs import Run
@@ -166,6 +166,8 @@ class Troubles(Protocol):
 
 
 class Published(Protocol):
+    last: GroupMember | None
+
     def update(self) -> None: ...
 
 
@@ -190,6 +192,7 @@ class ServicePort(Protocol):
     gone: bool
 
     def use_run(self, run: ServiceRun) -> None: ...
+    def end_warm_up(self) -> None: ...
     def queue_rerender(self) -> None: ...
     @property
     def host(self) -> HostPort: ...

@@ -10,6 +10,7 @@ from hart.runtime.resource_limits import shown
 from supervisor import clock
 from supervisor.lifecycle import release_choice
 from supervisor.lifecycle.events import PAUSED, ServiceHealth, ServiceState
+from supervisor.lifecycle.overlap import DOING
 from supervisor.text import quoted_lines
 
 if TYPE_CHECKING:
@@ -68,7 +69,12 @@ def service_row(service: Service, at: Callable[[float], float]) -> dict[str, Any
 
 
 def change_row(service: Service) -> dict[str, Any]:
-    """While an earlier copy serves during a change: that one is the service, and `next` is the one that starts."""
+    """While an earlier copy serves during a change: that one is the service, and `next` is the one that starts. Afterwards it
+    is `earlier`."""
+    if (replaced := service.overlap.replaced) is not None:
+        run, state = replaced
+        release = str(run.prepared.package.ident) if run.prepared is not None else None
+        return {"earlier": {"release": release, "state": str(state), "pid": run.process.pid, "because": DOING[state]}}
     earlier, machine = service.overlap.stands_in, service.machine
     if earlier is None or earlier.prepared is None:
         return {}

@@ -143,6 +143,7 @@ class ServiceSpec:
     limits: Mapping[str, float] = field(default_factory=dict)  # override the package's own (hart/runtime/resource_limits.py)
     new_privileges: bool | None = None  # None: as the package says
     instances: Mapping[str, int] = field(default_factory=dict)  # of processes besides the main one; override the package's own
+    warm_up_s: float | None = None  # in which the next copy is ready without requests; None: WARM_UP_S if it has domains
     wait_for_memory: bool = False  # a change waits until there is room for two copies; else the present one stops first
     share_data: bool = False  # it may write into the data of another service, where links of its package lead
     other: Mapping[str, Any] = field(default_factory=dict)  # fields of other programs or of a later version
@@ -206,6 +207,7 @@ class ServiceSpec:
             limits=limits_of(table.get("limits", {}), thing=thing),
             new_privileges=reader.flag("new_privileges", None),
             instances=instances_of(table.get("instances", {}), thing=thing),
+            warm_up_s=reader.seconds("warm_up", None),
             wait_for_memory=reader.flag("wait_for_memory", False),
             share_data=reader.flag("share_data", False),
             other={key: value for key, value in table.items() if key not in KNOWN},
@@ -246,6 +248,7 @@ class ServiceSpec:
             "limits": dict(self.limits) or None,
             "new_privileges": self.new_privileges,
             "instances": dict(self.instances) or None,
+            "warm_up": self.warm_up_s,
             "wait_for_memory": self.wait_for_memory or None,
             "share_data": self.share_data or None,
         }
@@ -269,6 +272,7 @@ QUIET = frozenset(
         "after",
         "requires_ready",
         "bundle",
+        "warm_up_s",
         "wait_for_memory",
         "share_data",
         "other",

@@ -5,6 +5,7 @@ Rules
 - A connection is busy while data waits in either direction, or came after the last data that the process has sent.
 - One that waits to be accepted is busy, too.
 - A connection that is kept open without a request is not: its client can ask the next copy. Nor is a stream between two parts.
+- Behind a web server every connection is busy: that closes idle ones within two seconds, so what stays is a stream or a WebSocket.
 
 Here and not in a program, since most end at once when they are asked to stop.
 """
@@ -35,6 +36,7 @@ class Connection:
     unsent: int = 0
     received_ms: int = 0
     sent_ms: int = 0
+    listens: bool = False
     unanswered: bool = False  # it has received something, and never sent anything
 
     @property
@@ -42,13 +44,13 @@ class Connection:
         return self.unread > 0 or self.unsent > 0 or self.unanswered or self.received_ms < self.sent_ms
 
 
-def answers(pid: int, start_id: str) -> bool:
+def answers(pid: int, start_id: str, behind_web_server: bool = False) -> bool:
     """Whether a process of this start has a request that is not answered yet. In a thread. OSError: the kernel does not say."""
     own = set[int]()
     for each in processes_of(pid, start_id):
         with suppress(OSError):  # it has ended
             own |= {int(target[len("socket:[") : -1]) for target, _ in procfs.sockets(each)}
-    return any(each.busy for each in connections(own))
+    return any(each.busy or (behind_web_server and not each.listens) for each in connections(own))
 
 
 def connections(own: Collection[int]) -> Iterator[Connection]:
@@ -57,7 +59,7 @@ def connections(own: Collection[int]) -> Iterator[Connection]:
     ports = {each.port for each in found if each.state == LISTENING}
     for each in found:
         if each.state == LISTENING:
-            yield Connection(inode=each.inode, unread=each.unread)
+            yield Connection(inode=each.inode, unread=each.unread, listens=True)
         elif each.port in ports:
             sent_ms, received_ms = TIMES.unpack_from(each.info)
             received, sent = SEGMENTS.unpack_from(each.info) if len(each.info) >= SEGMENTS.size else (0, 1)

@@ -63,6 +63,7 @@ def test_the_next_release_starts_while_the_earlier_one_serves(root: Root) -> Non
         assert row["next"]["release"] == WEB_2
         host.until("the next one serves", lambda: serving(host) == WEB_2)
         assert len(host.holder.running()) == 2, "the earlier one stays for the case that it fails"
+        assert f"process {first} stays for the case that the new one fails" in host.stead("svc", "status", "web").stdout
         host.until("it has proved itself", lambda: len(host.holder.running()) == 1)
         assert [*host.holder.running()] == ["web"]
         assert host.row("web")["pid"] != first
@@ -348,6 +349,22 @@ def test_the_earlier_copy_answers_its_last_requests(root: Root, monkeypatch: pyt
         host.until("the next one has proved itself", lambda: asked)
         host.until("only one copy runs", lambda: len(host.holder.running()) == 1)
         assert stays_s - 1 <= clock.now() - asked[0] <= stays_s + 1
+
+
+def test_it_does_so_also_under_the_next_supervisor(root: Root, monkeypatch: pytest.MonkeyPatch) -> None:
+    lay_package(root, WEB, metafiles=OVERLAP)
+    with simulated(root) as host:
+        host.load("t/web")
+        host.until("it serves", lambda: serving(host))
+        host.ask("restart", name="web", wait_s=60)
+        host.until("it is replaced", lambda: "earlier" in host.row("web"))
+        with monkeypatch.context() as busy:
+            busy.setattr(connections, "answers", lambda *_: True)
+            host.kill_supervisor()
+            host.wait(30)
+            assert host.row("web")["earlier"]["state"] == "finishing"
+        host.wait(1)
+        assert [*host.holder.running()] == ["web"]
 
 
 def test_an_answer_of_the_earlier_copy_does_not_make_the_next_one_ready(root: Root, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,106 @@
+"""The next copy of a service shows that it lasts before it gets requests, and ends them before it is stopped. In virtual time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from hart.root import Root
+from supervisor import clock
+from supervisor.service.run import connections
+from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, lay_package
+from tests.supervisor.service.test_overlap import WEB, WEB_2, serving
+from tests.supervisor.simulated_supervisor import Simulated, simulated
+
+ASKS = "exec = 'test -e {{pkg.svc_data_path}}/well'\n"
+PROBES = {
+    "none": "",
+    "ready": f"[ready]\n{ASKS}deadline_s = 5\n",
+    "health": f"[health]\n{ASKS}interval_s = 300\n",
+    "both": f"{SERVICE_TOML}[health]\n{ASKS}interval_s = 300\n",
+}
+
+
+@contextmanager
+def changing(tmp_path: Path, probes: str = "none", *, domains: bool = True, **options: float) -> Iterator[Simulated]:
+    """The next release has just been started."""
+    root = Root(tmp_path)
+    metafiles = {"service.toml": f"overlap = true\n{PROBES[probes]}", "default.toml": f"port = 80\n{DEFAULT}", "EXPORTS": "port=port\n"}
+    lay_package(root, WEB, metafiles=metafiles)
+    (root.service("web") / "data").mkdir(parents=True)
+    (root.service("web") / "data" / "well").touch()
+    with simulated(root) as host:
+        host.load("t/web", **options)
+        if domains:
+            host.apply("web.default", 1, 'web.domains = "shop.example.org"\n')
+        host.wait(30)
+        lay_package(root, WEB_2, metafiles=metafiles)
+        host.load("t/web", force=True, wait_s=0)
+        host.until("two copies run", lambda: len(host.holder.running()) == 2)
+        yield host
+
+
+def seconds_until(host: Simulated, release: str) -> float:
+    seconds = 0.0
+    while serving(host) != release:
+        assert serving(host)
+        host.wait(0.5)
+        seconds += 0.5
+    return seconds
+
+
+@pytest.mark.parametrize("probes", PROBES)
+def test_a_service_with_domains_gets_requests_ten_seconds_after_it_is_ready(tmp_path: Path, probes: str) -> None:
+    with changing(tmp_path, probes) as host:
+        assert 10 <= seconds_until(host, WEB_2) <= 13
+        assert "warm-up: the earlier copy gets the requests for 10 s more" in host.stead("why", "web").stdout
+
+
+@pytest.mark.parametrize(("domains", "options", "seconds"), [(False, {}, 0), (False, {"warm_up_s": 20}, 20), (True, {"warm_up_s": 0}, 0)])
+def test_the_operator_chooses_the_time(tmp_path: Path, domains: bool, options: dict[str, float], seconds: int) -> None:
+    with changing(tmp_path, domains=domains, **options) as host:
+        assert seconds <= seconds_until(host, WEB_2) <= seconds + 2
+
+
+@pytest.mark.parametrize("probes", PROBES)
+def test_a_release_that_fails_after_five_seconds_gets_no_request(tmp_path: Path, probes: str) -> None:
+    with changing(tmp_path, probes) as host:
+        host.wait(6)
+        if probes == "none":
+            host.exit("web._next", code=1)
+        else:
+            (tmp_path / "svc/web/data/well").unlink()
+        while len(host.holder.running()) == 2:
+            assert serving(host) == WEB
+            host.wait(0.5)
+        assert host.row("web")["release"] == WEB
+
+
+def test_the_warm_up_ends_with_the_earlier_copy(tmp_path: Path) -> None:
+    with changing(tmp_path) as host:
+        host.wait(3)
+        host.exit("web", code=1)
+        host.wait(0.5)
+        assert serving(host) == WEB_2
+
+
+def test_a_copy_that_is_taken_back_answers_its_last_requests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with changing(tmp_path) as host:
+        seconds_until(host, WEB_2)
+        taken_back, asked = host.row("web")["pid"], list[float]()
+
+        def answers(pid: int, _: str, behind_web_server: bool) -> bool:
+            assert (pid, behind_web_server) == (taken_back, True)
+            asked.append(clock.now())
+            return clock.now() < asked[0] + 25
+
+        monkeypatch.setattr(connections, "answers", answers)
+        host.load(WEB, force=True, wait_s=0)
+        host.wait(20)
+        assert len(host.holder.running()) == 2
+        assert serving(host) == WEB
+        host.wait(10)
+        assert (len(host.holder.running()), serving(host)) == (1, WEB)
