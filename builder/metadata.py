@@ -144,6 +144,7 @@ def service_toml(service: Service) -> str | None:
         for key, given in (("limits", service.limits), ("logs", service.logs), ("drain", service.drain), ("timeouts", service.timeouts))
         if given
     }
+    tables |= {"assets": service.assets} if service.assets else {}
     tables |= {key: probe_table(probe) for key, probe in (("ready", service.ready), ("health", service.health)) if probe is not None}
     tables |= {"process": {name: process_table(process) for name, process in service.processes.items()}} if service.processes else {}
     return dumps(tables) if tables else None

@@ -77,6 +77,7 @@ class Service:
     listen: tuple[str, ...] = ()  # addresses whose sockets the program gets; templates
     overlap: bool = False  # two copies can run at the same time
     routes: bool = False  # its templates get the domains and members of all services, as a web server needs them
+    assets: dict[str, str] = field(default_factory=dict)  # public folders in the package, by the path of requests
     data: tuple[str, ...] = ()  # what the program writes in its package; folders end with a slash
     limits: dict[str, int | float | str] = field(default_factory=dict)  # as in service.toml
     logs: dict[str, int | float | str] = field(default_factory=dict)  # likewise

@@ -53,7 +53,7 @@ PLACES = {
     **dict.fromkeys(("new_privileges", "private_tmp", "listen", "overlap", "routes"), "below [service]"),
     **dict.fromkeys(LIMITS, "in a table of its own, [service.limits]"),
     **dict.fromkeys(LOGS, "in a table of its own, [service.logs]"),
-    **{key: f"in a table of its own, [service.{key}]" for key in ("ready", "health", "drain", "timeouts")},
+    **{key: f"in a table of its own, [service.{key}]" for key in ("ready", "health", "drain", "timeouts", "assets")},
     **dict.fromkeys((*map(str, Scheme), "folder", "lock"), "below [[source]]"),
     **dict.fromkeys(("sha256", "unpack", "strip", "filename", "into"), "below [[source]]"),
     **{key: f"below a [[source]] with {scheme}" for scheme, rules in SOURCE_TYPES.items() for key in rules.keys},

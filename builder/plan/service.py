@@ -14,6 +14,7 @@ from hart.former_paths import offered_by
 from hart.lazy_pattern import regex
 from hart.limits import DRAIN_MAX_S, DRAIN_TIMEOUT_S, LISTEN_FD, LISTEN_MAX
 from hart.runtime import hook_timeouts
+from hart.runtime.assets import assets_of
 from hart.runtime.listen import listen_address
 from hart.runtime.probes import ASKED, HEALTH_NUMBERS, PROBES, READY_NUMBERS, ProbeKind, kinds_of
 from hart.runtime.resource_limits import LIMITS, LOGS, amount
@@ -45,6 +46,7 @@ def read_service(reader: TableReader) -> Service:
         listen=read_listen(reader),
         overlap=reader.take("overlap", bool, default=False),
         routes=reader.take("routes", bool, default=False),
+        assets=read_assets(reader),
         data=read_data(reader),
         limits=read_amounts(reader, "limits", LIMITS),
         logs=read_amounts(reader, "logs", LOGS),
@@ -78,6 +80,15 @@ def read_listen(reader: TableReader) -> tuple[str, ...]:
             except FormatError as error:
                 reader.problem("listen", f"{brief(address)} {error.cause}")
     return found
+
+
+def read_assets(reader: TableReader) -> dict[str, str]:
+    """[service.assets]."""
+    try:
+        return assets_of({"assets": reader.take("assets", dict, default={})}, thing="")
+    except FormatError as error:
+        reader.problem("assets", error.cause)
+        return {}
 
 
 def read_data(reader: TableReader) -> tuple[str, ...]:

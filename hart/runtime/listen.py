@@ -1,6 +1,6 @@
-"""Addresses at which Stead listens for a service: `listen` in service.toml, as ListenStream of systemd has them. Pure.
+"""Addresses at which Stead listens for a service: `listen` in service.toml, as ListenStream and ListenDatagram of systemd have them. Pure.
 
-`8080` is every address of the host, `127.0.0.1:8080` and `[::1]:8080` are one.
+`8080` is every address of the host, `127.0.0.1:8080` and `[::1]:8080` are one. With `udp:` before it, it is a UDP port.
 """
 
 from __future__ import annotations
@@ -8,15 +8,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import Any
+from typing import Any, Final
 
 from hart.errors import FormatError
 from hart.limits import LISTEN_MAX
 
+UDP: Final = "udp:"
+
 
 def listen_address(text: str) -> tuple[str, int]:
     """Address and port; an empty address means every one. FormatError."""
-    host, _, port = text.strip().replace("localhost:", "127.0.0.1:").rpartition(":")
+    host, _, port = text.strip().removeprefix(UDP).replace("localhost:", "127.0.0.1:").rpartition(":")
     if port.isdecimal() and 0 < int(port) < 65536:
         with suppress(ValueError):
             return (str(ip_address(host.removeprefix("[").removesuffix("]"))) if host else ""), int(port)

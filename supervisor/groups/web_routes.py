@@ -11,6 +11,7 @@ Rules
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from hart.dataclass import dataclass, shallow_dict
@@ -24,17 +25,20 @@ HERE: Final = "127.0.0.1"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WebRoute:
-    """`addresses`: of the members, the best first. `local`: the first one is on this host."""
+    """`addresses`: of the members, the best first. `local`: the first one is on this host. `assets`: of the member on this host, also
+    while it does not serve."""
 
     group: str
     domains: tuple[str, ...]
     path: str
     addresses: tuple[str, ...]
     local: bool
+    assets: tuple[tuple[str, str], ...] = ()
 
     def view(self) -> dict[str, Any]:
         """The data for templates."""
-        return {**shallow_dict(self), "domains": list(self.domains), "addresses": list(self.addresses)}
+        assets = [{"path": path, "folder": folder} for path, folder in self.assets]
+        return {**shallow_dict(self), "domains": list(self.domains), "addresses": list(self.addresses), "assets": assets}
 
 
 def web_routes(census: Census, member_id: str) -> list[WebRoute]:
@@ -46,18 +50,16 @@ def web_routes(census: Census, member_id: str) -> list[WebRoute]:
     for group, member in sorted(there, key=lambda each: not each[1].present):  # a lost host keeps no domain from another group
         for claim in claims_of(member):
             claims.setdefault(claim, group)
-    together: dict[tuple[str, str, tuple[str, ...], bool, int], list[str]] = {}
+    together: dict[tuple[WebRoute, int], list[str]] = {}
     for (domain, path), group in claims.items():
-        chosen = available([member for member in census.members(group) if (domain, path) in claims_of(member)], member_id)
-        if chosen:
-            addresses = tuple(address_of(member, member_id) for member in chosen)
-            key = group, path, addresses, chosen[0].sys.member_id == member_id, generality(domain)
-            together.setdefault(key, []).append(domain)
-    routes = [
-        (general, -len(path), path, WebRoute(group=group, domains=tuple(sorted(domains)), path=path, addresses=addresses, local=local))
-        for (group, path, addresses, local, general), domains in together.items()
-    ]
-    return [route for *_, route in sorted(routes, key=lambda each: (*each[:3], each[3].domains))]
+        members = [member for member in census.members(group) if (domain, path) in claims_of(member)]
+        if chosen := available(members, member_id):
+            addresses, local = tuple(address_of(member, member_id) for member in chosen), chosen[0].sys.member_id == member_id
+            assets = next((member.web.assets for member in members if member.web is not None and member.sys.member_id == member_id), ())
+            route = WebRoute(group=group, domains=(), path=path, addresses=addresses, local=local, assets=assets)
+            together.setdefault((route, generality(domain)), []).append(domain)
+    routes = [(general, replace(route, domains=tuple(sorted(domains)))) for (route, general), domains in together.items()]
+    return [route for _, route in sorted(routes, key=lambda each: (each[0], -len(each[1].path), each[1].path, each[1].domains))]
 
 
 def shared_claims(census: Census, group: str, table: WebTable) -> list[str]:

@@ -33,11 +33,13 @@ PATH: Final = regex(r"/[\w.~!$&'()+,;=:@/-]*")  # neither patterns nor placehold
 
 @dataclass(frozen=True, slots=True)
 class WebTable:
-    """`port`: the exported one that gets the requests."""
+    """`port`: the exported one that gets the requests. `assets`: paths of requests with their folders on this host;
+    other hosts are not told."""
 
     domains: tuple[str, ...]
     paths: tuple[str, ...] = ("/",)
     port: int = 0
+    assets: tuple[tuple[str, str], ...] = ()
 
     def to_wire(self) -> dict[str, Any]:
         return {"domains": list(self.domains), "paths": list(self.paths), "port": self.port}

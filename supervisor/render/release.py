@@ -29,6 +29,7 @@ from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.limits import DRAIN_MAX_S, SHUTDOWN_TIMEOUT_S, TEMPLATES_MAX, TOML_MAX
 from hart.root import Root
 from hart.runtime.account import Account, account_of, clean_environment
+from hart.runtime.assets import assets_of
 from hart.runtime.hook_timeouts import timeouts_of
 from hart.runtime.listen import listen_of
 from hart.runtime.own_view import OwnView
@@ -97,6 +98,7 @@ class PreparedRelease:
     process: str = ""
     listen: tuple[str, ...] = ()  # templates of the addresses whose sockets it gets
     routes: bool = False  # its templates get those of all services (groups/web_routes.py)
+    assets: Mapping[str, str] = field(default_factory=dict)  # folders in the package, by the path of requests
     second: bool = False  # it runs beside another copy, which has the usual log and files
 
     @property
@@ -119,9 +121,10 @@ class PreparedRelease:
         return self.service_dir / "-".join([name, *filter(None, [self.process]), *(["2"] if self.second else [])])
 
     def addresses(self, context: Mapping[str, Any]) -> list[str]:
-        """Where Stead listens for it, with this configuration. TemplateError."""
+        """Where Stead listens for it, with this configuration; an empty text is no address. TemplateError."""
         thing, strict = f"service.toml of {self.package.ident}", self.package.metadata.strict_templates
-        return [compile_template(each, name=thing, strict=strict, hook=False).render(context).strip() for each in self.listen]
+        rendered = (compile_template(each, name=thing, strict=strict, hook=False).render(context).strip() for each in self.listen)
+        return [*filter(None, rendered)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -178,6 +181,7 @@ def prepare_release(host: RenderContext, spec: ServiceSpec, package: InstalledPa
         processes=processes_of(said, new_privileges=spec.new_privileges, thing=thing),
         listen=listen_of(said, thing=thing),
         routes=Fields(said, thing).flag("routes", False),
+        assets=assets_of(said, thing=thing),
     )
 
 
@@ -337,7 +341,8 @@ def web_table_of(spec: ServiceSpec, prepared: PreparedRelease, cfg: Mapping[str,
     port = port_for_web(exports_of(prepared.package.metadata, cfg))
     if not port:
         raise ConfigError(thing, f"{prepared.package.ident.family} exports no port", next='in its plan: [exports] port = "port"')
-    return replace(read_web_table(cfg[TABLE], thing), port=port)
+    assets = tuple((path, str(prepared.package.path / folder)) for path, folder in prepared.assets.items())
+    return replace(read_web_table(cfg[TABLE], thing), port=port, assets=assets)
 
 
 def how_to_set(group: str, key: str) -> str:

@@ -9,16 +9,18 @@ import errno
 import socket
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 from hart.errors import ConflictError, ServiceError, SteadError
-from hart.runtime.listen import listen_address
+from hart.runtime.listen import UDP, listen_address
 from supervisor import holder_sockets
 from supervisor.service.run import gate
 
 WAITING_MAX: Final = 4096  # connections that wait for the service; the kernel has a limit of its own, net.core.somaxconn
+DATAGRAM_BUFFER: Final = 8 << 20  # bytes at most; QUIC needs more than the kernel lets an unprivileged program have
+SO_SNDBUFFORCE, SO_RCVBUFFORCE = 32, 33
 
 
 def provide(holder: Path, held_as: str, addresses: Sequence[str], *, beside: str = "") -> None:
@@ -88,17 +90,34 @@ def _is_shared(opened: socket.socket) -> bool:
 def _open(service: str, address: str, *, alone: bool) -> socket.socket:
     """`alone`: no other socket may listen there, not even one that would share its port."""
     host, port = listen_address(address)
-    both = not host and socket.has_dualstack_ipv6()
+    both, udp = not host and socket.has_dualstack_ipv6(), address.startswith(UDP)
     family = socket.AF_INET6 if both or ":" in host else socket.AF_INET
     try:
         if alone:
-            socket.create_server((host, port), family=family, dualstack_ipv6=both).close()
-        opened = socket.create_server((host, port), family=family, backlog=WAITING_MAX, reuse_port=True, dualstack_ipv6=both)
-        opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # connections inherit it, and not all programs set it
+            _bound((host, port), family, udp=udp, both=both, shared=False).close()
+        return _bound((host, port), family, udp=udp, both=both, shared=True)
     except OSError as error:
         if error.errno == errno.EADDRINUSE:
-            raise ConflictError(f"service {service}", f"port {port} is in use by another process", port=str(port)) from None
+            raise ConflictError(f"service {service}", f"{'UDP ' * udp}port {port} is in use by another process", port=str(port)) from None
         raise ServiceError(f"service {service}", f"cannot listen at {address}: {error.strerror}") from error
+
+
+def _bound(address: tuple[str, int], family: socket.AddressFamily, *, udp: bool, both: bool, shared: bool) -> socket.socket:
+    """`both`: for IPv4 too. OSError."""
+    if not udp:
+        opened = socket.create_server(address, family=family, backlog=WAITING_MAX, reuse_port=shared, dualstack_ipv6=both)
+        opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # connections inherit it, and not all programs set it
+        return opened
+    with ExitStack() as failed:
+        opened = failed.enter_context(socket.socket(family, socket.SOCK_DGRAM))
+        opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, shared)
+        if family == socket.AF_INET6:
+            opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not both)
+        for option in (SO_RCVBUFFORCE, SO_SNDBUFFORCE):
+            with suppress(PermissionError):
+                opened.setsockopt(socket.SOL_SOCKET, option, DATAGRAM_BUFFER)
+        opened.bind(address)
+        failed.pop_all()
     return opened
 
 

@@ -80,7 +80,7 @@ def test_what_cannot_be_served_is_refused(tmp_path: Path, word: str, exports: st
 def test_a_web_server_gets_the_routes_of_all_services_without_a_restart(tmp_path: Path) -> None:
     front = {"config/service.json": config(), "config/routes.json": "{{toJson routes}}", "hooks/reconfigure": RECONFIGURE}
     lay_package(Root(tmp_path), "t/front/1.0/20260101000000", files=front, metafiles={"service.toml": f"routes = true\n{SERVICE_TOML}"})
-    lay_package(Root(tmp_path), WEB, metafiles=METAFILES)
+    lay_package(Root(tmp_path), WEB, metafiles=METAFILES | {"service.toml": f'{SERVICE_TOML}[assets]\n"/js/" = "app/js"\n'})
     rendered = tmp_path / "svc/front/config/routes.json"
     with simulated(Root(tmp_path)) as host:
         for name in ("front", "web"):
@@ -90,7 +90,9 @@ def test_a_web_server_gets_the_routes_of_all_services_without_a_restart(tmp_path
         host.stead("config", "apply", "web", "web.domains=shop.example.org")
         host.until("it has the route", lambda: host.started("front", "reconfigure"))
         route = {"group": "web.default", "domains": ["shop.example.org"], "path": "/", "addresses": ["127.0.0.1:8080"], "local": True}
-        assert json.loads(rendered.read_text()) == [route]
+        assert json.loads(rendered.read_text()) == [
+            route | {"assets": [{"path": "/js", "folder": str(tmp_path / "pkgs" / WEB / "app/js")}]}
+        ]
         host.stead("svc", "restart", "web")
         host.until_state("web", "ready")
         host.wait(30)
