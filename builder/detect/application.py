@@ -228,6 +228,7 @@ class Detected:
     looks_around: bool = False  # it lists that directory
     port: Port | None = None
     health: str | None = None  # path of an http check; None: looked for in the code
+    assets: Mapping[str, str] = field(default_factory=dict)  # public folders in the package, by the path of requests
     cache: tuple[str, ...] = ()
     suffixes: tuple[str, ...] = ()  # of the source files
     findings: tuple[Finding, ...] = ()

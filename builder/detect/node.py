@@ -13,6 +13,7 @@ from typing import Any
 
 from builder.detect import declared, workspace
 from builder.detect.application import Application, Detected, Finding, Port, Start, Workspace
+from builder.detect.configuration import assets
 from builder.detect.development import without_development
 from builder.detect.port import port_of
 from builder.detect.runtime.named import runtime
@@ -68,7 +69,8 @@ def detect(application: Application) -> Detected | None:
         return None
     package = application.table("package.json")
     scripts = {str(name): str(text) for name, text in (package.get("scripts") or {}).items()}
-    start = declared.start(application, "node", {**(package.get("dependencies") or {}), **(package.get("devDependencies") or {})})
+    asked = {**(package.get("dependencies") or {}), **(package.get("devDependencies") or {})}
+    start = declared.start(application, "node", asked)
     if start is None or CALLS.match(start.command):
         start = started(application, package, scripts, start)
     start = start and without_npm(application, scripts, start)
@@ -103,6 +105,7 @@ def detect(application: Application) -> Detected | None:
         start=start,
         before=before,
         port=port_of(application, *SUFFIXES) or port_of_framework(package),
+        assets=assets.of_packages(asked),
         suffixes=SUFFIXES,
         workspace=above,
         cache=(*(("npm",) if install and not lock else ()), *((".next/cache",) if next_js else ())),
@@ -179,6 +182,7 @@ def bundle(application: Application, package: dict[str, Any]) -> Detected | None
         files=files,
         port=Port(number=8080, place=SERVER),
         health="/",
+        assets=assets.ALL_FILES,
         cache=() if lock else ("npm",),
         findings=(Finding(what=f"{directory} has the built files", file="package.json", key="[steps] install", guessed=True),),
     )

@@ -8,6 +8,7 @@ from typing import Any
 
 from builder.detect import declared
 from builder.detect.application import Application, Detected, Finding, Port, Start
+from builder.detect.configuration import assets
 from builder.detect.runtime.named import runtime
 from hart.lazy_pattern import regex
 
@@ -44,6 +45,7 @@ def detect(application: Application) -> Detected | None:
         files={} if start else {ROUTER: Path(__file__).with_name(ROUTER).read_text("utf-8")},
         before=declared.release(application),
         port=Port(number=8000),
+        assets=assets.of_packages(composer.get("require") or {}),
         suffixes=(".php",),
         cache=("composer",) if needs and not lock else (),
         findings=() if start else (note,),

@@ -11,7 +11,7 @@ from builder.detect.application import Application, Detected, Finding, Port, See
 from builder.detect.configuration import compose
 from builder.detect.configuration.fixed_addresses import fixed
 from builder.detect.configuration.needs import Need, needs_of, not_included, programs_of_image, saving_first
-from builder.detect.configuration.service_entries import data_of, listen_of, place_comment
+from builder.detect.configuration.service_entries import assets_of, data_of, listen_of, place_comment
 from builder.detect.configuration.settings import Setting, default_toml, other_variables, schema, settings_of
 from builder.detect.configuration.start_script import script, shown
 from builder.detect.configuration.toml_text import block, quoted
@@ -365,7 +365,7 @@ def plan_toml(
             *place_comment(found, made, home),
             *data_of(made),
             *(listen_of(settings) if opened else []),
-            *(["overlap = true  # the next release starts before this one stops"] if opened and overlap else []),
+            *(["overlap = true  # the next release starts before this one stops"] if overlap and check is not None else []),
             f"run = {block(script(start, settings, made, name, home, needs).splitlines())}",
         ]
     if check is not None:
@@ -373,6 +373,7 @@ def plan_toml(
         lines += [f"deadline_s = {deadline_s}"] if deadline_s else []
         lines += ["", "[service.health]", f"{check[0]} = {quoted(check[1])}"]
     if port is not None and start is not None:
+        lines += assets_of(found)
         lines += ["", "[exports]", 'port = "port"', 'exposes = ["port"]']
     if needs:
         lines += ["", "[binds_optional]", *(f'{need.service.name} = ["port"]' for need in needs)]

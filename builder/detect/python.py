@@ -13,6 +13,7 @@ from typing import Any
 
 from builder.detect import declared, workspace
 from builder.detect.application import Application, Detected, Finding, Hit, Port, Start, Workspace
+from builder.detect.configuration import assets
 from builder.detect.configuration.variables import read_by
 from builder.detect.port import port_of
 from builder.detect.runtime.named import of_pylock, of_python, runtime
@@ -83,6 +84,7 @@ def detect(application: Application) -> Detected | None:
         start=start,
         before=with_python3(release) if release else migration(application, start, needs(application, project)),
         port=port,
+        assets=assets.of_django(application) if static else {},
         suffixes=(".py",),
         findings=tuple(development_server(start)),
         workspace=above,

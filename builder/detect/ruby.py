@@ -6,6 +6,7 @@ import re
 
 from builder.detect import declared
 from builder.detect.application import Application, Detected, Port, Start
+from builder.detect.configuration import assets
 from builder.detect.port import port_of
 from hart.lazy_pattern import regex
 
@@ -51,6 +52,7 @@ def detect(application: Application) -> Detected | None:
         before=declared.release(application)
         or (Start(command="bundle exec rails db:prepare", note="config/application.rb") if rails else None),
         port=port,
+        assets=assets.of_packages(["rails"] * rails),
         suffixes=(".rb", ".ru"),
     )
 

@@ -6,6 +6,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from builder.detect.application import Application, Detected, Port, Start
+from builder.detect.configuration.assets import ALL_FILES
 from builder.detect.release import release
 from builder.detect.runtime.named import runtime
 
@@ -28,6 +29,7 @@ def detect(application: Application) -> Detected | None:
         before=release(application, ()) if folder == "." else None,
         port=Port(number=8080),
         health="/",
+        assets=ALL_FILES,
     )
 
 

@@ -26,6 +26,12 @@ def listen_of(settings: Iterable[Setting]) -> list[str]:
     return [f'listen = ["{host}{{{{cfg.port}}}}"]  # connections wait while the service restarts']
 
 
+def assets_of(found: Detected) -> list[str]:
+    """The table of the folders with scripts and styles."""
+    entries = [f"{quoted(path)} = {quoted(folder)}" for path, folder in found.assets.items()]
+    return ["", "[service.assets]  # open pages find them for an hour after an update", *entries] if entries else []
+
+
 def data_of(made: Sequence[Written]) -> list[str]:
     """The entry of [service] for what the program writes beside its code."""
     paths = [posixpath.normpath(f"app/{entry.path}") + "/" * entry.folder for entry in made if not entry.variable]

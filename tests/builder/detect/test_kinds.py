@@ -694,11 +694,12 @@ def test_programs_of_packages_are_on_path_only_where_one_is_started() -> None:
     [
         ("gunicorn", "", (["{{cfg.host}}:{{cfg.port}}"], True)),
         ("gunicorn", "a second copy meets a lock", (["{{cfg.host}}:{{cfg.port}}"], False)),
-        ("waitress", "", ([], False)),
+        ("waitress", "", ([], True)),
+        ("waitress", None, ([], False)),
     ],
 )
-def test_two_copies_run_if_stead_opens_their_port_and_neither_harms_the_data(
-    server: str, beside: str, expected: tuple[list[str], bool]
+def test_two_copies_run_if_a_trial_has_shown_that_neither_harms_the_data(
+    server: str, beside: str | None, expected: tuple[list[str], bool]
 ) -> None:
     files = {"requirements.txt": f"flask\n{server}\n", "app.py": FLASK}
     service = loads(plan_of(files, Seen(listens=True, health="/", beside=beside)).files["plan.toml"], thing="plan.toml")["service"]

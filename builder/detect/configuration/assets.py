@@ -1,0 +1,39 @@
+"""Where frameworks put the scripts and styles that they publish. Pure.
+
+Rule: only folders that are public as a whole, since a web server serves their files without asking the application.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from builder.detect.application import Application
+from hart.lazy_pattern import regex
+
+ALL_FILES: Final = {"/": "app"}  # of a static site
+OF_PACKAGES: Final = {
+    "next": ("/_next/static", "app/.next/static"),
+    "nuxt": ("/_nuxt", "app/.output/public/_nuxt"),
+    "@sveltejs/adapter-node": ("/_app/immutable", "app/build/client/_app/immutable"),
+    "@remix-run/serve": ("/assets", "app/build/client/assets"),
+    "@react-router/serve": ("/assets", "app/build/client/assets"),
+    "@astrojs/node": ("/_astro", "app/dist/client/_astro"),
+    "laravel/framework": ("/build", "app/public/build"),
+    "rails": ("/assets", "app/public/assets"),
+}
+STATIC_URL: Final = regex(r"""(?m)^STATIC_URL\s*=\s*["']/?([\w-]+(?:/[\w-]+)*)/["']\s*(?:#.*)?$""")
+STATIC_ROOT: Final = regex(r"""(?m)^STATIC_ROOT\s*=\s*(?:os\.path\.join\(|str\()?BASE_DIR\s*[,/]\s*["'](static\w*)/?["']\)?\s*(?:#.*)?$""")
+
+
+def of_packages(names: Collection[str]) -> dict[str, str]:
+    """Of an application that needs these packages."""
+    return dict(found for name, found in OF_PACKAGES.items() if name in names)
+
+
+def of_django(application: Application) -> dict[str, str]:
+    """What `collectstatic` writes, if the settings name it plainly."""
+    for _path, text in application.code(".py"):
+        if (url := STATIC_URL.search(text)) and (root := STATIC_ROOT.search(text)):
+            return {f"/{url[1]}": f"app/{root[1]}"}
+    return {}

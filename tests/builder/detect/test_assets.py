@@ -1,0 +1,34 @@
+"""A plan names the folders with scripts and styles that are public."""
+
+from __future__ import annotations
+
+import pytest
+
+from builder.metadata import service_toml
+from builder.plan.plan_toml import read_plan
+from hart.runtime.assets import assets_of
+from hart.toml import loads
+from tests.builder.detect.test_kinds import EXPRESS, plan_of
+
+NEXT = '{"name": "shop", "scripts": {"build": "next build", "start": "next start"}, "dependencies": {"next": "15"}}'
+DJANGO = {
+    "requirements.txt": "django\ngunicorn\n",
+    "manage.py": 'os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")\n',
+    "shop/wsgi.py": "application = get_wsgi_application()\n",
+}
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ({"index.html": ""}, {"/": "app"}),
+        ({"package.json": NEXT}, {"/_next/static": "app/.next/static"}),
+        ({"package.json": '{"name": "shop"}', "server.js": EXPRESS}, {}),
+        (DJANGO | {"shop/settings.py": "STATIC_URL = 'static/'\nSTATIC_ROOT = BASE_DIR / 'staticfiles'\n"}, {"/static": "app/staticfiles"}),
+        (DJANGO | {"shop/settings.py": "STATIC_URL = '/static/'\nSTATIC_ROOT = BASE_DIR\n"}, {}),
+    ],
+)
+def test_the_package_has_the_folders_of_the_framework(files: dict[str, str], expected: dict[str, str]) -> None:
+    service = read_plan(plan_of(files).files["plan.toml"], thing="plan.toml").service
+    assert service is not None
+    assert assets_of(loads(service_toml(service) or "", thing="service.toml"), thing="service.toml") == expected
