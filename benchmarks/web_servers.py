@@ -130,12 +130,21 @@ class Bench:
         config.write_text(HAPROXY.format(home=self.home, port=port, service=self.service))
         return Server(port, self.start("haproxy", "-db", "-f", str(config)))
 
+    def kamal_proxy(self) -> Server:
+        port, own = free_port(), {"HOME": str(self.home), "XDG_RUNTIME_DIR": str(self.home)}
+        group = self.start("kamal-proxy", "run", f"--http-port={free_port()}", f"--https-port={port}", **own)
+        until_open(port)
+        files = [f"--tls-certificate-path={self.home}/fullchain.pem", f"--tls-private-key-path={self.home}/privkey.pem"]
+        deploy = ["kamal-proxy", "deploy", "bench", f"--target=127.0.0.1:{self.service}", "--host=localhost", "--tls", *files]
+        subprocess.run(deploy, env=os.environ | own, check=True)
+        return Server(port, group)
+
     def web_server(self, program: Path) -> Server:
         """That of Stead, as its service starts it."""
         sockets = [self.stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(2)]
         route = {"group": "bench.default", "domains": ["localhost"], "path": "/", "addresses": [f"127.0.0.1:{self.service}"], "local": True}
         (self.home / "routes.json").write_text(json.dumps({"redirect": True, "routes": [route]}))
-        cfg = {"https-port": 443, "wait-s": 30, "access-log": True, "compression": True, "trusted-proxies": []}
+        cfg = {"https-port": 443, "wait-s": 30, "access-log": True, "compression": True, "trusted-proxies": [], "header-kb": 64}
         settings = {"cfg": cfg, "routes": str(self.home / "routes.json"), "data": str(self.home)}
         (self.home / "settings.json").write_text(json.dumps(settings))
         folder = self.home / "certificates" / "localhost"
@@ -190,6 +199,8 @@ def servers(program: Path | None) -> Iterator[dict[str, Server]]:
         found = {"nginx": bench.nginx_proxy()}
         if shutil.which("haproxy"):
             found["HAProxy"] = bench.haproxy()
+        if shutil.which("kamal-proxy"):  # it listens at all addresses
+            found["kamal-proxy"] = bench.kamal_proxy()
         if program is not None:
             found["web-server (Caddy)"] = bench.web_server(program)
         for server in found.values():

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/caddyserver/caddy/v2"
 	"github.com/caddyserver/certmagic"
@@ -41,8 +43,9 @@ func storeOf(folder string) *store {
 	return found.(*store)
 }
 
-// get returns nil if there is no usable certificate for the host.
+// get returns nil if there is no certificate for the host. One that has ended is the last resort: browsers then say what is wrong.
 func (s *store) get(host string) *tls.Certificate {
+	var ended *tls.Certificate
 	for _, domain := range domainsFor(host)[:2] {
 		domain = strings.Replace(domain, "*", "_", 1)
 		if !safeName.MatchString(domain) {
@@ -62,11 +65,13 @@ func (s *store) get(host string) *tls.Certificate {
 				},
 			})
 		}
-		if certificate := found.(*followed[tls.Certificate]).get(); certificate != nil {
+		certificate := found.(*followed[tls.Certificate]).get()
+		if certificate != nil && time.Now().Before(certificate.Leaf.NotAfter) {
 			return certificate
 		}
+		ended = cmp.Or(ended, certificate)
 	}
-	return nil
+	return ended
 }
 
 // CaddyModule describes the module.

@@ -1,6 +1,9 @@
 package main
 
-import "strconv"
+import (
+	"strconv"
+	"time"
+)
 
 // settings are what Stead writes: the configuration of the service, and where its files are.
 type settings struct {
@@ -9,11 +12,18 @@ type settings struct {
 	Cfg    struct {
 		HTTPSPort      int      `json:"https-port"`
 		WaitS          int      `json:"wait-s"`
+		HeaderKB       int      `json:"header-kb"`
+		UploadMB       int64    `json:"upload-mb"`
+		HTTP3          bool     `json:"http3"`
 		AccessLog      bool     `json:"access-log"`
 		Compression    bool     `json:"compression"`
 		TrustedProxies []string `json:"trusted-proxies"`
 	} `json:"cfg"`
 }
+
+func (s *settings) state() string        { return s.Data + "/state" }
+func (s *settings) certificates() string { return s.Data + "/certificates" }
+func (s *settings) headerMax() int       { return s.Cfg.HeaderKB<<10 + headerRoom }
 
 type (
 	object = map[string]any
@@ -22,25 +32,24 @@ type (
 
 // Times of the server. The first two together are below the plan's stop_timeout_s.
 const (
-	shutdownDelay = "3s"  // in which clients learn that their connections end
-	gracePeriod   = "50s" // for requests in progress
+	shutdownDelay = 3 * time.Second  // in which clients learn that their connections end
+	gracePeriod   = 50 * time.Second // for requests in progress
 	tryInterval   = "100ms"
 	dialTimeout   = "2s" // for another host: those that are lost are known within seconds
-	headerMax     = 64 << 10
 )
 
 // caddyConfig returns the configuration of Caddy.
 func caddyConfig(given settings) object {
 	return object{
 		"admin":   object{"disabled": true, "config": object{"persist": false}},
-		"storage": object{"module": "file_system", "root": given.Data + "/state"},
+		"storage": object{"module": "file_system", "root": given.state()},
 		"logging": object{"logs": object{
 			"default": object{"level": "WARN", "exclude": list{"http.log.access"}},
 			"access":  object{"include": list{"http.log.access"}, "writer": object{"output": "stdout"}, "encoder": accessLog()},
 		}},
 		"apps": object{
 			"tls": object{"automation": object{"policies": list{
-				object{"get_certificate": list{object{"via": "stead", "folder": certificatesOf(given)}}},
+				object{"get_certificate": list{object{"via": "stead", "folder": given.certificates()}}},
 			}}},
 			"http": object{
 				"shutdown_delay": shutdownDelay,
@@ -54,16 +63,12 @@ func caddyConfig(given settings) object {
 	}
 }
 
-func certificatesOf(given settings) string {
-	return given.Data + "/certificates"
-}
-
 func server(given settings, address string, secure bool) object {
 	made := object{
 		"listen":           list{address},
 		"protocols":        list{"h1"},
 		"automatic_https":  object{"disable": true},
-		"max_header_bytes": headerMax,
+		"max_header_bytes": given.headerMax(),
 		// streams, uploads and paused downloads have no limit: the kernel notices clients that are gone
 		"read_idle_timeout":  -1,
 		"write_idle_timeout": -1,
@@ -94,18 +99,17 @@ func handlers(given settings) list {
 		made = append(made, object{"handler": "encode", "encodings": object{"zstd": object{}, "gzip": object{}}, "prefer": list{"zstd", "gzip"}})
 	}
 	return append(made,
-		object{
-			"handler":      "stead",
-			"file":         given.Routes,
-			"certificates": certificatesOf(given),
-			"challenges":   given.Data + "/challenges",
-			"https_port":   strconv.Itoa(given.Cfg.HTTPSPort),
-			"wait_s":       given.Cfg.WaitS,
-		},
+		object{"handler": "stead", "settings": given},
 		object{
 			"handler":           "reverse_proxy",
 			"dynamic_upstreams": object{"source": "stead"},
-			"transport":         object{"protocol": "http", "dial_timeout": dialTimeout, "keep_alive": object{"max_idle_conns_per_host": 256}},
+			"transport": object{
+				"protocol":      "stead",
+				"dial_timeout":  dialTimeout,
+				"keep_alive":    object{"max_idle_conns_per_host": 256},
+				"network_proxy": object{"from": "none"}, // whatever HTTP_PROXY says
+				"compression":   false,
+			},
 			"load_balancing": object{
 				"selection_policy": object{"policy": "first"},
 				"try_duration":     strconv.Itoa(given.Cfg.WaitS) + "s",

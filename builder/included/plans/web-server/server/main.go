@@ -2,18 +2,19 @@
 //
 //	web-server SETTINGS.json
 //
-// It gets its sockets from Stead: descriptor 3 is for http, 4 for https.
+// It gets its sockets from Stead: descriptor 3 is for http, 4 for https, and 5 for HTTP/3 if that is on.
 package main
 
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"runtime/debug"
 
 	"github.com/caddyserver/caddy/v2"
+	"github.com/caddyserver/caddy/v2/modules/caddyhttp"
 
-	_ "github.com/caddyserver/caddy/v2/modules/caddyhttp"
 	_ "github.com/caddyserver/caddy/v2/modules/caddyhttp/encode"
 	_ "github.com/caddyserver/caddy/v2/modules/caddyhttp/encode/gzip"
 	_ "github.com/caddyserver/caddy/v2/modules/caddyhttp/encode/zstd"
@@ -29,6 +30,17 @@ const (
 	garbagePercent = 400
 	memoryLimit    = 512 << 20
 )
+
+// later is a handler that is not there at first.
+type later struct {
+	http.Handler
+	loaded chan struct{}
+}
+
+func (l *later) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	<-l.loaded
+	l.Handler.ServeHTTP(w, r)
+}
 
 func main() {
 	debug.SetGCPercent(garbagePercent)
@@ -56,6 +68,23 @@ func run(arguments []string) error {
 	if err != nil {
 		return err
 	}
+	if err := os.MkdirAll(given.state(), 0o700); err != nil {
+		return err
+	}
 	caddy.TrapSignals()
-	return caddy.Load(config, true)
+	secure := &later{loaded: make(chan struct{})}
+	if given.Cfg.HTTP3 { // first: Caddy says that the service is ready
+		if err := serveHTTP3(given, secure); err != nil {
+			return fmt.Errorf("HTTP/3: %w", err)
+		}
+	}
+	if err := caddy.Load(config, true); err != nil {
+		return err
+	}
+	app, err := caddy.ActiveContext().App("http")
+	if err == nil {
+		secure.Handler = app.(*caddyhttp.App).Servers["https"]
+		close(secure.loaded)
+	}
+	return err
 }

@@ -3,15 +3,8 @@ package main
 import (
 	"encoding/json"
 	"net"
-	"os"
 	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 )
-
-// lookEvery is the time between looks at a file that can change. It is below what a person notices.
-const lookEvery = 50 * time.Millisecond
 
 // route says which members get the requests for some domains and a path. Stead writes routes in the order in which they count.
 type route struct {
@@ -20,6 +13,7 @@ type route struct {
 	Path      string   `json:"path"`
 	Addresses []string `json:"addresses"`
 	Local     bool     `json:"local"`
+	Assets    []assets `json:"assets"` // of the member on this host
 }
 
 // table is what the server follows without a restart.
@@ -67,76 +61,4 @@ func hostOf(host string) string {
 		host = name
 	}
 	return strings.ToLower(strings.TrimSuffix(strings.Trim(host, "[]"), "."))
-}
-
-// followed is a value that is read from files, and again when they have changed.
-type followed[T any] struct {
-	files  []string
-	read   func([][]byte) (T, error)
-	failed func(error)
-	looked atomic.Int64 // time of the last look
-	value  atomic.Pointer[T]
-	mutex  sync.Mutex
-	stamps []stamp
-}
-
-type stamp struct {
-	changed time.Time
-	size    int64
-	file    os.FileInfo
-}
-
-// get returns nil until the files could be read once.
-func (f *followed[T]) get() *T {
-	now, last := time.Now().UnixNano(), f.looked.Load()
-	if now-last < int64(lookEvery) || !f.looked.CompareAndSwap(last, now) {
-		if value := f.value.Load(); value != nil || last != 0 {
-			return value
-		}
-	}
-	f.mutex.Lock()
-	defer f.mutex.Unlock()
-	f.look()
-	return f.value.Load()
-}
-
-func (f *followed[T]) look() {
-	stamps := make([]stamp, len(f.files))
-	for i, file := range f.files {
-		info, err := os.Stat(file)
-		if err != nil {
-			if os.IsNotExist(err) {
-				f.value.Store(nil)
-				f.stamps = nil
-			}
-			return
-		}
-		stamps[i] = stamp{info.ModTime(), info.Size(), info}
-	}
-	if f.stamps != nil {
-		same := true
-		for i, now := range stamps {
-			before := f.stamps[i]
-			same = same && now.changed.Equal(before.changed) && now.size == before.size && os.SameFile(now.file, before.file)
-		}
-		if same {
-			return
-		}
-	}
-	texts := make([][]byte, len(f.files))
-	for i, file := range f.files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			f.failed(err)
-			return
-		}
-		texts[i] = text
-	}
-	f.stamps = stamps // also of files that are invalid, so that they are reported once
-	value, err := f.read(texts)
-	if err != nil {
-		f.failed(err)
-		return
-	}
-	f.value.Store(&value)
 }

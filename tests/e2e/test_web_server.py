@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import json
 import os
 import signal
 import socket
@@ -12,24 +13,37 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+import builder.included
+from benchmarks.changes.clients import REPEATED, Load
+from benchmarks.changes.programs import Application
 from hart.installed.tree import InstalledTree
 from hart.root import Root
+from supervisor import clock
 from tests.builder.workshop import Workshop
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.xdist_group(__name__)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800), pytest.mark.xdist_group(__name__)]
 
 APPLICATION = """
 import http.server, signal, sys, threading
 word, continues = sys.argv[1], threading.Event()
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
+        if self.path == "/breaks":
+            return
+        if self.path.startswith("/js/"):
+            return self.send_error(404)
         if self.headers["Upgrade"]:
             self.send_response_only(101)
             self.send_header("Connection", "Upgrade")
@@ -51,7 +65,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
     def do_POST(self):
-        size = len(self.rfile.read(int(self.headers["Content-Length"])))
+        size = len(self.rfile.read(int(self.headers["Content-Length"] or -1)))
         self.send_response(200)
         self.end_headers()
         self.wfile.write(str(size).encode())
@@ -70,7 +84,7 @@ READY = "[ready]\nhttp = 'http://127.0.0.1:{{cfg.port}}/'\ninterval_s = 0.1\n"
 
 @pytest.fixture(scope="module")
 def workshop(tmp_path_factory: pytest.TempPathFactory) -> Workshop:
-    return Workshop(tmp_path_factory.mktemp("web"))
+    return Workshop(tmp_path_factory.mktemp("web"), origin="bench")
 
 
 @pytest.fixture(scope="module")
@@ -89,10 +103,12 @@ def root(workshop: Workshop, built: Path, tmp_path: Path) -> Root:
     return found
 
 
-def lay_application(root: Root, name: str) -> None:
-    files = {"server.py": APPLICATION, "hooks/run": RUN, "config/service.json": ""}
-    metafiles = {"service.toml": READY, "default.toml": f'port = {free_port()}\nword = "{name}"\n', "EXPORTS": "port=port\n"}
-    lay_package(root, f"t/{name}/1.0/20260101000000", files=files, metafiles=metafiles)
+def lay_application(root: Root, name: str, version: int = 0) -> Path:
+    scripts = dict.fromkeys((f"public/{version}.js", "public/0.js.map", "public/.hidden.js", "private.js"), f"script {version}")
+    files = {"server.py": APPLICATION, "hooks/run": RUN, "config/service.json": "", **scripts}
+    service = f'{READY}[assets]\n"/js" = "public"\n'
+    metafiles = {"service.toml": service, "default.toml": f'port = {free_port()}\nword = "{name}"\n', "EXPORTS": "port=port\n"}
+    return root.path / "pkgs" / str(lay_package(root, f"t/{name}/1.{version}/20260101000000", files=files, metafiles=metafiles))
 
 
 class Clients:
@@ -132,20 +148,23 @@ def served(root: Root, more: str = "") -> Iterator[tuple[Supervised, int, int]]:
     port, secure = free_port(), free_port()
     with supervised(root, "--own-user") as host:
         host.ask("config apply", group="web-server.default", body=f"http-port = {port}\nhttps-port = {secure}\n{more}".encode())
-        for name in ("acme/web-server", "t/shop", "t/blog"):
-            host.load(name)
+        for name in ("bench/web-server", "t/shop", "t/blog"):
+            host.load(name, warm_up_s=0)
         for name in ("shop", "blog"):
             host.ask("config apply", group=f"{name}.default", body=f'web.domains = "{name}.example.org"\n'.encode())
         yield host, port, secure
 
 
-def certify(root: Root, domain: str) -> Path:
+def certify(root: Root, domain: str, days: int = 2) -> Path:
     """A certificate for a domain, where the web server looks for it. Returns the authority's, for clients."""
     folder = root.service("web-server") / "data" / "certificates" / domain.replace("*", "_")
     folder.mkdir(parents=True)
-    files = ["-keyout", str(folder / "privkey.pem"), "-out", str(folder / "fullchain.pem")]
-    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2", *files]
-    subprocess.run([*command, "-subj", "/CN=test", "-addext", f"subjectAltName=DNS:{domain}"], check=True, capture_output=True)
+    key, begin = ec.generate_private_key(ec.SECP256R1()), datetime.fromtimestamp(clock.wall(), UTC) - timedelta(days=10)
+    name, end = x509.Name.from_rfc4514_string("CN=test"), datetime.fromtimestamp(clock.wall(), UTC) + timedelta(days=days)
+    made = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), begin, end)
+    signed = made.add_extension(x509.SubjectAlternativeName([x509.DNSName(domain)]), critical=False).sign(key, hashes.SHA256())
+    (folder / "privkey.pem").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    (folder / "fullchain.pem").write_bytes(signed.public_bytes(Encoding.PEM))
     return folder / "fullchain.pem"
 
 
@@ -235,3 +254,104 @@ def test_a_certificate_is_used_as_soon_as_it_is_there(root: Root) -> None:
         assert get(port, "blog.example.org", "/.well-known/acme-challenge/none") == (200, "blog /.well-known/acme-challenge/none http")
         certify(root, "*.example.org")
         host.until("the other domain has one, too", lambda: get(port, "blog.example.org")[0] == 308)
+
+
+def test_a_certificate_that_has_ended_gives_way_to_a_valid_one(root: Root) -> None:
+    certify(root, "shop.example.org", days=-1)
+    context = ssl.create_default_context(cafile=str(certify(root, "*.example.org")))
+    with (
+        served(root) as (_, _, secure),
+        socket.create_connection(("127.0.0.1", secure), timeout=60) as plain,
+        context.wrap_socket(plain, server_hostname="shop.example.org") as connection,
+    ):
+        assert connection.getpeercert()["subjectAltName"] == (("DNS", "*.example.org"),)
+
+
+def test_requests_move_to_the_next_copy_of_a_service(root: Root, tmp_path: Path) -> None:
+    """Also those that a web server must not repeat, and although the program ends at once at its signal."""
+    application = Application("python", tmp_path, free_port(), drain_s=5)
+    application.release(root)
+    with served(root) as (host, port, _):
+        host.ask("unload", name="shop")
+        host.load("bench/web", warm_up_s=0)
+        host.ask("config apply", group="web.default", body=b'web.domains = "shop.example.org"\n')
+        host.until("it is served", lambda: get(port, "shop.example.org") == (200, "ok"))
+        load = Load(port, rate=100, upload_s=1)
+        with load.running():
+            host.until("a WebSocket is open", lambda: load.connects_s)
+            for _ in range(2):  # the second one ends the trial of the first one
+                host.ask("restart", name="web", wait_s=60)
+            host.until("it was closed, and opened again", lambda: len(load.connects_s) > 1)
+        assert load.failed == {}
+        assert load.results[REPEATED] == 0
+
+
+def test_an_error_names_its_setting(root: Root) -> None:
+    with served(root, "wait-s = 1\nheader-kb = 8\nupload-mb = 1\n") as (host, port, _):
+        until_served(host, port)
+        status, text = get(port, "shop.example.org", Cookie="x" * 9000)
+        assert (status, "have 9 KiB, more than 8 (header-kb of the web server)" in text) == (431, True), text
+        for size, chunked, status in ((1 << 20, False, 200), (1 + (1 << 20), False, 413), (1 + (1 << 20), True, 413)):
+            with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+                with suppress(ConnectionError):  # the answer comes before the end of the upload
+                    connection.request(
+                        "POST", "/", body=iter([bytes(size)]) if chunked else bytes(size), headers={"Host": "shop.example.org"}
+                    )
+                answer = connection.getresponse()
+                assert (answer.status, b"upload-mb" in answer.read()) == (status, status == 413)
+        status, text = get(port, "shop.example.org", "/breaks")
+        assert (status, "closed the connection" in text) == (502, True), text
+        routes = root.service("web-server") / "config" / "routes.json"
+        routes.write_text(json.dumps({"routes": [{"domains": ["*"], "path": "/", "addresses": [f"127.0.0.1:{free_port()}"]}]}))
+        host.until("no member answers", lambda: get(port, "shop.example.org")[0] == 503)
+        assert "within 1 s (wait-s of the web server)" in get(port, "shop.example.org")[1]
+        log = root.service("web-server")
+        host.until("the log has it", lambda: any("header-kb" in each.read_text() for each in log.glob("logs/*.log")))
+
+
+def test_open_pages_find_the_scripts_of_the_release_before_for_an_hour(root: Root) -> None:
+    with served(root) as (host, port, _):
+        until_served(host, port)
+        former = root.path / "pkgs/t/shop/1.0/20260101000000"
+        (former / "public" / "link.js").symlink_to("../private.js")
+        lay_application(root, "shop", 1)
+        host.load("t/shop", force=True)
+        host.until("the next release is known", lambda: get(port, "shop.example.org", "/js/1.js") == (200, "script 1"))
+        host.ask("restart", name="web-server", wait_s=60)
+        host.until("its next copy serves", lambda: "earlier" not in host.row("web-server"))
+        assert get(port, "shop.example.org", "/js/0.js") == (200, "script 0")
+        for path in ("0.js.map", ".hidden.js", "../private.js", "%2e%2e/private.js", "link.js"):
+            assert get(port, "shop.example.org", f"/js/{path}")[0] == 404, path
+        assert get(port, "blog.example.org", "/js/1.js")[0] == 404
+        host.ask("stop", name="web-server", wait_s=60)
+        record = root.service("web-server") / "data" / "state" / "assets.json"
+        earlier = (datetime.fromtimestamp(clock.wall(), UTC) - timedelta(minutes=61)).isoformat()
+        record.write_text(json.dumps([each | {"ended": earlier} if "ended" in each else each for each in json.loads(record.read_text())]))
+        host.ask("start", name="web-server", wait_s=60)
+        assert [get(port, "shop.example.org", f"/js/{version}.js")[0] for version in (0, 1)] == [404, 200]
+
+
+def test_http_3_is_offered_and_its_requests_outlast_a_copy_of_the_web_server(root: Root, tmp_path: Path) -> None:
+    """The kernel gives their packets to the next copy."""
+    client, server = tmp_path / "client", Path(builder.included.__file__).with_name("plans") / "web-server" / "server"
+    subprocess.run(
+        ["go", "build", "-C", server, "-trimpath", "-o", client, Path(__file__).with_name("http3_client.go")],
+        check=True,
+        env=os.environ | {"CGO_ENABLED": "0"},
+    )
+    authority = certify(root, "shop.example.org")
+    with served(root, "redirect-to-https = false\n") as (host, port, secure):
+        until_served(host, port)
+        with (
+            socket.create_connection(("127.0.0.1", secure), timeout=60) as plain,
+            ssl.create_default_context(cafile=str(authority)).wrap_socket(plain, server_hostname="shop.example.org") as connection,
+        ):
+            connection.sendall(b"GET / HTTP/1.1\r\nHost: shop.example.org\r\n\r\n")
+            assert f'Alt-Svc: h3=":{secure}"'.encode() in connection.recv(10_000)
+        asks = [client, authority, f"127.0.0.1:{secure}"]
+        with subprocess.Popen([*asks, "https://shop.example.org/events"], stdout=subprocess.PIPE, text=True) as stream:
+            assert stream.stdout.readline() == "data: first\n"
+            host.ask("restart", name="web-server", wait_s=60)
+            host.until("the earlier copy is to stop", lambda: host.row("web-server").get("earlier", {}).get("state") == "stopping")
+            assert subprocess.check_output([*asks, "https://shop.example.org/continue"], text=True) == "shop /continue https"
+            assert (stream.stdout.read(), stream.wait()) == ("\ndata: last\n\n", 0)

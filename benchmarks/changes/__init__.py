@@ -1,0 +1,1 @@
+"""Programs and clients for interruptions.py."""
