@@ -27,7 +27,7 @@ from supervisor.holder.process import GONE, ChildProcess, adopt
 from supervisor.holder.processtree import group_name, processes_of
 from supervisor.holder.protocol import SERVICE, HeldProcess, StartRequest, to_dict, to_list
 from supervisor.holder.readiness import NotifySocket, ReadinessChannel, ReadyPipe, discard, open_again, open_channel
-from supervisor.holder.registry import ProcessRecord, Registry, as_adopted, as_ended, as_ready, named
+from supervisor.holder.registry import ProcessRecord, Registry, as_adopted, as_ended, as_ready, main_name, named
 from supervisor.holder.spawn import Plumbing, SpawnError, spawn
 from supervisor.holder.standby import PortWatches
 
@@ -230,19 +230,22 @@ class ProcessTable:
             self._watch(name)
 
     def signal(self, service: str, start_id: str, signum: int, *, group: bool) -> bool:
-        process = self._processes.get(service)
-        if process is None or process.record.held.start_id != start_id:
-            return False
-        return process.send(signum, group=group)
+        process = self._find(service, start_id)
+        return process is not None and process.send(signum, group=group)
 
     def forget(self, service: str, start_id: str) -> None:
         """Drop an ended one; one that is not held is forgotten already. RefusedError while it, or what it left, lives."""
-        process = self._processes.get(service)
-        if process is None or process.record.held.start_id != start_id:
+        process = self._find(service, start_id)
+        if process is None:
             return
         if process.running:
             raise RefusedError(f"runs as pid {process.pid}")
-        self._drop(service, process)
+        self._drop(process.record.held.service, process)
+
+    def _find(self, service: str, start_id: str) -> ChildProcess | None:
+        """Also under the name of another copy: the request may have been sent before the answer to `promote` had arrived."""
+        found = ((name, process) for name, process in self._processes.items() if process.record.held.start_id == start_id)
+        return next((process for name, process in found if main_name(name) == main_name(service)), None)
 
     def signal_all(self, signum: int) -> None:
         for process in self._processes.values():

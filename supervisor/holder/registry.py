@@ -109,7 +109,7 @@ class Registry:
                 continue
             record, complaint = self._load(f"{self._directory}/{name}")
             if record is not None and record.held.service != service:
-                if _main(record.held.service) == _main(service):  # a holder was killed while it changed names
+                if main_name(record.held.service) == main_name(service):  # a holder was killed while it changed names
                     record = named(record, service)
                 else:
                     complaint, record = self._set_aside(f"{self._directory}/{name}", "is another service's record"), None
@@ -191,7 +191,7 @@ def _is_copy(service: str, records: Mapping[str, ProcessRecord]) -> bool:
     return any(record.held.start_id == start_id and len(other) < len(service) for other, record in records.items())
 
 
-def _main(service: str) -> str:
+def main_name(service: str) -> str:
     """The service of which this may be another copy, such as `web._next`."""
     return service.partition("._")[0]
 

@@ -169,3 +169,17 @@ async def test_sockets_of_a_forgotten_copy_are_closed_when_another_gets_its_name
     await client.start("web._former", program(stand))
     await client.promote("web", by="web._former", former="web._next")
     socket.create_server(("127.0.0.1", port)).close()
+
+
+async def test_a_copy_is_found_by_its_start_when_its_name_has_just_changed(stand: Stand) -> None:
+    """The supervisor asks under the old name until it has the answer to `promote`."""
+    stand.launch()
+    client = await stand.client()
+    await client.start("web", stand.sleeper())
+    new = await client.start("web._next", stand.sleeper())
+    await client.promote("web", by="web._next", former="web._former")
+    assert not await client.signal("shop", new.start_id, signal.SIGKILL)
+    assert await client.signal("web._next", new.start_id, signal.SIGKILL)
+    await end_of(client, new.start_id)
+    await client.forget("web._next", new.start_id)
+    assert [*await held(client)] == ["web._former"]
