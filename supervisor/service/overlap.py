@@ -226,9 +226,10 @@ class Overlap(ServicePart):
         if self.stands_by and not (all(map(gate.probes_reach, addresses)) and self._same_user):
             await self.end()
         earlier = self._run.process.held_as if self.stands_by and self._run is not None else ""
+        beside = self._service.name if held_as != self._service.name else earlier  # the sockets of one that has just ended are still there
         try:
             if addresses:
-                await asyncio.to_thread(sockets.provide, self._holder, held_as, addresses, beside=earlier)
+                await asyncio.to_thread(sockets.provide, self._holder, held_as, addresses, beside=beside)
             elif earlier:
                 await asyncio.to_thread(sockets.share, self._holder, earlier)
         except SteadError as error:
@@ -312,7 +313,8 @@ class Overlap(ServicePart):
             await run.process.ended(event, wait=True)
             self._run = None
             with service.isolation.border("the names of its copies"):
-                await self._close(run, run.process.held_as)
+                if self._copy.state is not CopyState.SERVES or service.run.process.pid is not None or not self._stays:
+                    await self._close(run, run.process.held_as)  # otherwise connections wait there for the next copy
                 if not self._starting:
                     await self._promote("")
                 with suppress(SteadError, OSError):
@@ -434,6 +436,8 @@ class Overlap(ServicePart):
         service, name, process = self._service, self._service.name, self._service.run.process
         if process.held_as != name and process.pid is not None:
             await service.host.holder.promote(name, by=process.held_as, former=name + FORMER)
+        elif process.held_as != name:
+            await self._close(service.run, process.held_as)
         if self._run is not None:
             self._run.process.hold_as(name + behind)
         process.hold_as(name)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import socket
 import threading
 from collections import Counter
@@ -12,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from hart.errors import ServiceError
+from hart.ident import Ident
 from hart.root import Root
 from supervisor.logs.query import LogQuery, LogReader, find_logs
 from tests.supervisor.real_supervisor import lay_package, supervised
@@ -138,6 +141,28 @@ def test_no_request_fails_during_changes(tmp_path: Path, listen: str) -> None:
         logs, _ = find_logs(root.service("web") / "logs", LogQuery())
         said = "".join(line.text for block in LogReader(logs, LogQuery()).blocks() for line in block.lines)
         assert [word for word in ("one", "two", "five") if f"begins {word}" not in said] == []
+
+
+def test_connections_wait_when_the_earlier_copy_crashes_before_the_next_one_starts(tmp_path: Path) -> None:
+    """The next one gets its socket."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    root, goes_on = Root(tmp_path / "root"), tmp_path / "goes-on"
+    release(root, 0, "one", port, slow=0)
+    with supervised(root, "--own-user") as host:
+        first = host.load("t/web")["pid"]
+        package = root.package(Ident.parse(release(root, 1, "two", port, slow=0)))
+        (package / "hooks" / "init").write_text(f"#!/bin/sh\nuntil test -e {goes_on}; do sleep 0.05; done\n")
+        host.load("t/web", force=True, wait_s=0)
+        host.until("its init hook runs", lambda: host.row("web").get("next", {}).get("state") == "initializing")
+        os.kill(first, signal.SIGKILL)
+        host.until("the earlier copy is gone", lambda: not (host.settings.holder.parent / "held" / "web.json").exists())
+        host.row("web")
+        with socket.create_connection(("127.0.0.1", port), timeout=60) as waiting:
+            waiting.sendall(b"GET / HTTP/1.1\r\n\r\n")
+            goes_on.touch()
+            assert waiting.recv(1000).endswith(b"two")
+        assert listeners(port) == 1
 
 
 def test_a_service_that_is_stopped_or_keeps_failing_leaves_its_port(tmp_path: Path) -> None:

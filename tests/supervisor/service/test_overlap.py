@@ -405,3 +405,21 @@ def test_after_a_copy_has_failed_for_its_port_the_earlier_one_stops_first(root: 
         host.ask("restart", name="web", wait_s=0)
         host.until("the next one starts", lambda: len(host.started("web")) == 3)
         assert len(host.holder.running()) == 1
+
+
+def test_the_next_copy_shares_the_port_of_an_earlier_one_that_has_just_crashed(root: Root, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The holder still has that socket: a port that is in use would roll a good release back."""
+    listens = {"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
+    lay_package(root, WEB, metafiles=listens)
+    with simulated(root) as host, monkeypatch.context() as patch:
+        host.load("t/web")
+        provided, listen = list[tuple[str, str]](), Overlap.listen
+
+        async def after_a_crash(overlap: Overlap, held_as: str, addresses: list[str]) -> None:
+            host.holder.exit("web", 1)
+            await listen(overlap, held_as, addresses)
+
+        patch.setattr(Overlap, "listen", after_a_crash)
+        patch.setattr(sockets, "provide", lambda _, held_as, __, beside="": provided.append((held_as, beside)))
+        host.ask("restart", name="web", wait_s=60)
+        assert provided == [("web._next", "web")]
