@@ -7,7 +7,8 @@ moment of that change, and waits until the host is at rest. Then this must hold:
 - Each service has one process and one listening socket. That process answers, and the status names it and its release.
 - A service never had three copies.
 - The change is complete, unless it was a copy of that service that was killed.
-- A killed supervisor or holder has failed no request. Another kill has failed at most the one in progress, and no connection was refused.
+- A killed supervisor or holder has failed no request. Another kill has failed at most two, the one in progress and one that waited at the
+  socket of that copy, and no connection was refused.
 
 Most of a round is waiting, so several hosts run at a time. Without the web server the client asks the services directly.
 """
@@ -264,7 +265,7 @@ class Rounds:
         if not killed or victim not in site.ports:
             must(not failures, f"requests have failed: {said}")
         elif PROXY in site.ports:
-            must(len(failures) <= 1 and not any(isinstance(each, ConnectionRefusedError) for each in failures), f"requests failed: {said}")
+            must(len(failures) <= 2 and not any(isinstance(each, ConnectionRefusedError) for each in failures), f"requests failed: {said}")
         for name in site.ports:
             must(not (self._host.data(name) / "thrice").exists(), f"{name} had three copies")
         self.facts["failed_requests"] += len(failures)
