@@ -100,10 +100,11 @@ class Overlap(ServicePart):
 
     @property
     def possible(self) -> bool:
-        """Whether the next copy can start beside the present one. Not if that could not get the service's name in the holder."""
+        """Whether the next copy can start beside the present one. Not if that could not get the service's name in the holder, or has
+        ended: its exit may be in the queue already."""
         service = self._service
         can_hold = service.host.holder.promotes and service.run.process.held_as == service.name
-        return self._may_overlap and self._run is None and can_hold and self._can_share
+        return self._may_overlap and self._run is None and can_hold and self._can_share and service.run.process.lives
 
     @property
     def _can_share(self) -> bool:

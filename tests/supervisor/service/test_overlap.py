@@ -423,3 +423,20 @@ def test_the_next_copy_shares_the_port_of_an_earlier_one_that_has_just_crashed(r
         patch.setattr(sockets, "provide", lambda _, held_as, __, beside="": provided.append((held_as, beside)))
         host.ask("restart", name="web", wait_s=60)
         assert provided == [("web._next", "web")]
+
+
+def test_a_process_that_has_ended_does_not_become_the_earlier_copy(root: Root) -> None:
+    """Its end would never be reported again, and every later change would wait for it."""
+    lay_package(root, WEB, metafiles=OVERLAP)
+    with simulated(root) as host:
+        host.load("t/web")
+        lay_package(root, WEB_2, metafiles=OVERLAP, files={"hooks/init": "#!/bin/sh\n"})
+        host.does("web", "init", Program(after_s=5), Program(after_s=0))
+        host.load("t/web", force=True, wait_s=0)
+        host.until("the next copy is prepared", lambda: host.started("web", "init"))
+        host.holder.exit("web", 1)
+        host.kill_supervisor()
+        host.until("the next release serves", lambda: serving(host) == WEB_2)
+        before = host.row("web")["pid"]
+        host.ask("restart", name="web", wait_s=0)
+        host.until_again("web", before)
