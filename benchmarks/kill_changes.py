@@ -2,13 +2,14 @@
 
 A host runs the packaged web server, a service that opens its port itself, and one that gets it from Stead. A client asks both through the
 web server all the time. A round begins a restart, a new release or a new configuration of one of the three, kills one process at a random
-moment of that change, and waits until the host is at rest. Then this must hold:
+moment of that change, and waits until the host is at rest. Some kills of supervisor or holder take a copy of that service with
+them. Then this must hold:
 
 - Each service has one process and one listening socket. That process answers, and the status names it and its release.
 - A service never had three copies.
 - The change is complete, unless it was a copy of that service that was killed.
-- A killed supervisor or holder has failed no request. Another kill has failed at most two, the one in progress and one that waited at the
-  socket of that copy, and no connection was refused.
+- A supervisor or holder that was killed alone has failed no request. A killed copy has failed at most two, the one in progress and one
+  that waited at its socket, and no connection was refused.
 
 Most of a round is waiting, so several hosts run at a time. Without the web server the client asks the services directly.
 """
@@ -39,6 +40,8 @@ from tests.ports import free_port
 HOSTS = 10
 OWN, HANDED, PROXY = "own-port", "handed-port", "web-server"
 RELEASES = ("1.0/20260101000000", "1.1/20260102000000")
+OPTIONS = {"warm_up_s": 0.3}
+WITH_A_COPY = 0.25  # of the kills of supervisor and holder: a copy of the changing service dies with it
 ASK_EVERY_S, LOOK_EVERY_S = 0.1, 0.25
 
 # Answers with its pid, release and configuration, and notes when two other copies run. Arguments: these two, the port, its data directory.
@@ -127,7 +130,7 @@ class Site:
         for name in self.ports:
             if name != PROXY:
                 self.configure(name, "first")
-            self.host.ask("load", ident=f"t/{name}/{RELEASES[0]}", options={}, wait_s=0)
+            self.host.ask("load", ident=f"t/{name}/{RELEASES[0]}", options=OPTIONS, wait_s=0)
         self.until_at_rest()
 
     def configure(self, name: str, word: str) -> None:
@@ -254,21 +257,26 @@ class Rounds:
         if moment.after:
             until(lambda: site.holds(changed + moment.after) or site.holds(f"{changed}._former"), "a second copy runs", 0.02)
         time.sleep(self._chance.uniform(moment.from_s, moment.to_s))
-        copies = site.copies() if victim in site.ports else {victim: [supervisor]}
-        must(len(copies[victim]) <= 2, f"it has the processes {copies[victim]}")
+        with_copy = victim not in site.ports and self._chance.random() < WITH_A_COPY
+        copies = (site.copies() if victim in site.ports or with_copy else {}) | {"supervisor": [supervisor], "holder": []}
+        must(all(len(pids) <= 2 for pids in copies.values()), f"the processes are {copies}")
         is_on = not moment.after or site.holds(f"{changed}._next") or site.holds(f"{changed}._former")
         began = time.monotonic()
+        with_copy = with_copy and is_on and self._kill(changed, copies[changed])
         killed = is_on and self._kill(victim, copies[victim])
-        site.until_at_rest(**({} if killed and victim == changed else {changed: wanted}))
+        site.until_at_rest(**({} if with_copy or (killed and victim == changed) else {changed: wanted}))
         failures = self._client.failures()
-        said = [f"{error.__notes__[0]}: {error}" for error in failures]
-        if not killed or victim not in site.ports:
-            must(not failures, f"requests have failed: {said}")
-        elif PROXY in site.ports:
-            must(len(failures) <= 2 and not any(isinstance(each, ConnectionRefusedError) for each in failures), f"requests failed: {said}")
+        said = f"requests have failed: {[f'{error.__notes__[0]}: {error}' for error in failures]}"
+        if with_copy:
+            self.facts.update({"with_a_copy": 1, "failed_requests_of_these": len(failures)})
+        elif killed and victim in site.ports:
+            refused = any(isinstance(each, ConnectionRefusedError) for each in failures)
+            must(PROXY not in site.ports or (len(failures) <= 2 and not refused), said)
+            self.facts["failed_requests"] += len(failures)
+        else:
+            must(not failures, said)
         for name in site.ports:
             must(not (self._host.data(name) / "thrice").exists(), f"{name} had three copies")
-        self.facts["failed_requests"] += len(failures)
         if killed:
             self.report.times.append(time.monotonic() - began)
         return killed
@@ -277,7 +285,7 @@ class Rounds:
         """Returns what its answers have afterwards."""
         if change == "release":
             release = next(each for each in RELEASES if not before["release"].endswith(each))
-            self._host.ask("load", ident=f"t/{name}/{release}", options={}, force=True, wait_s=0)
+            self._host.ask("load", ident=f"t/{name}/{release}", options=OPTIONS, force=True, wait_s=0)
             return {"release": release}
         if change == "configuration":
             word = f"word{self._chance.getrandbits(32)}"
@@ -297,7 +305,8 @@ class Rounds:
             return True
         with suppress(ProcessLookupError):
             must(pids, "it has no process")
-            os.kill(self._chance.choice(pids), signal.SIGKILL)
+            os.kill(pid := self._chance.choice(pids), signal.SIGKILL)
+            until(lambda: not procfs.lives(pid), "it has ended")
             return True
         return False
 
