@@ -435,6 +435,8 @@ class Overlap(ServicePart):
     async def _promote(self, behind: str) -> None:
         """The service's present process gets the service's name, and the earlier one, if it is there, this text behind it."""
         service, name, process = self._service, self._service.name, self._service.run.process
+        if self._run is not None and not process.lives:
+            return  # it has just ended: the earlier one keeps the name, and gets the requests back
         if process.held_as != name and process.pid is not None:
             await service.host.holder.promote(name, by=process.held_as, former=name + FORMER)
         elif process.held_as != name:

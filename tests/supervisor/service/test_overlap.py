@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -440,3 +442,26 @@ def test_a_process_that_has_ended_does_not_become_the_earlier_copy(root: Root) -
         before = host.row("web")["pid"]
         host.ask("restart", name="web", wait_s=0)
         host.until_again("web", before)
+
+
+def test_the_earlier_copy_keeps_its_name_when_the_next_one_ends_as_it_gets_the_requests(
+    root: Root, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Under another name than the holder's it would get no signal, and no later change would have two copies."""
+    lay_package(root, WEB, metafiles=OVERLAP)
+    with simulated(root) as host:
+        first, choose = host.load("t/web")["pid"], Overlap._choose
+
+        async def with_a_crash(overlap: Overlap, place: int) -> None:
+            if place == 1 and len(host.started("web")) == 2:
+                host.holder.exit("web._next", 1)
+                await asyncio.sleep(0.01)
+            await choose(overlap, place)
+
+        monkeypatch.setattr(Overlap, "_choose", with_a_crash)
+        with suppress(ServiceError):
+            host.ask("restart", name="web", wait_s=60)
+        host.wait(30)
+        assert host.row("web")["pid"] == first
+        host.ask("restart", name="web", wait_s=0)
+        host.until("two copies run", lambda: len(host.holder.running()) == 2)
