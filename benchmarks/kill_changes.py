@@ -6,7 +6,7 @@ moment of that change, and waits until the host is at rest. Some kills of superv
 them. Then this must hold:
 
 - Each service has one process and one listening socket. That process answers, and the status names it and its release.
-- A service never had three copies.
+- A service never had three copies, and the supervisor has reported no internal error.
 - The change is complete, unless it was a copy of that service that was killed.
 - A supervisor or holder that was killed alone has failed no request. A killed copy has failed at most two, the one in progress and one
   that waited at its socket, and no connection was refused.
@@ -245,7 +245,8 @@ class Rounds:
                 if self._round(changed, change, moment, victim):
                     break
             except (BrokenError, SteadError) as error:
-                raise BrokenError(f"{change} of {changed}, KILL to {victim} when {moment.name}: {error}") from error
+                which = f"kill {len(self.report.times) + 1} of this host"
+                raise BrokenError(f"{which}: {change} of {changed}, KILL to {victim} when {moment.name}: {error}") from error
         self.report.count(kind)
         self.facts[moment.name] += 1
 
@@ -277,6 +278,7 @@ class Rounds:
             must(not failures, said)
         for name in site.ports:
             must(not (self._host.data(name) / "thrice").exists(), f"{name} had three copies")
+        must(b"internal error" not in self._host.log.read_bytes(), "the supervisor has reported an internal error")
         if killed:
             self.report.times.append(time.monotonic() - began)
         return killed
