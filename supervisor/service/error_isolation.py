@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
+from hart.errors import UnavailableError
 from supervisor import clock
 from supervisor.spec.restart_backoff import wait_s
 from supervisor.text import one_line
@@ -28,6 +29,10 @@ LASTS_S: Final = 300.0  # for which a service shows an error that did not occur 
 
 def report(host: HostPort, subject: str, what: str, error: Exception, *, hide: Callable[[str], str] = str, kind: str = "service") -> str:
     """Write the traceback to the journal, and return the error as one line. `hide` removes what not everybody may see."""
+    if isinstance(error, UnavailableError) and error.thing == "holder":  # no bug: it was killed, and the next supervisor goes on
+        because = f"{what}: {error.thing}: {error.cause}"
+        host.journal.write(kind, subject, because, level="warning")
+        return because
     words = one_line(hide(f"{type(error).__name__}: {error}"), WORDS_MAX)
     because = f"internal error in {what}: {words}; please report it with the traceback in {host.journal.path}"
     text = hide("".join(traceback.format_exception(error)))[-TRACEBACK_MAX:]

@@ -7,6 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from hart.errors import UnavailableError
 from supervisor.journal.writer import Journal
 from supervisor.service.error_isolation import Borders, Isolation
 
@@ -34,3 +35,11 @@ def test_a_service_shows_its_errors_without_values_of_its_configuration(tmp_path
         int("planted")
     assert "invalid literal for int() with base 10: '***'" in isolation.trouble
     assert "planted'" not in (tmp_path / "journal").read_text()
+
+
+def test_a_lost_holder_is_no_error_to_report(tmp_path: Path) -> None:
+    host: Any = SimpleNamespace(journal=Journal(tmp_path / "journal"), changed=SimpleNamespace(notify_all=lambda: None))
+    isolation = Isolation(host, "web")
+    with isolation.border("the names of its copies"):
+        raise UnavailableError("holder", "closed the connection")
+    assert isolation.trouble == "the names of its copies: holder: closed the connection"
