@@ -228,13 +228,14 @@ class Overlap(ServicePart):
             await self.end()
         earlier = self._run.process.held_as if self.stands_by and self._run is not None else ""
         beside = self._service.name if held_as != self._service.name else earlier  # the sockets of one that has just ended are still there
+        has_other = self.active  # also one that an earlier supervisor has left
         try:
             if addresses:
                 await asyncio.to_thread(sockets.provide, self._holder, held_as, addresses, beside=beside)
             elif earlier:
                 await asyncio.to_thread(sockets.share, self._holder, earlier)
         except SteadError as error:
-            if not earlier:
+            if not has_other:
                 raise
             self._service.host.journal.write("service", self._service.name, f"its earlier copy stops first: {error.cause}")
             await self.end()

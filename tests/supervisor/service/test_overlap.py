@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hart.errors import ServiceError
+from hart.errors import ConflictError, ServiceError
 from hart.root import Root
 from hart.runtime.probes import Address
 from supervisor import clock
@@ -465,3 +465,23 @@ def test_the_earlier_copy_keeps_its_name_when_the_next_one_ends_as_it_gets_the_r
         assert host.row("web")["pid"] == first
         host.ask("restart", name="web", wait_s=0)
         host.until("two copies run", lambda: len(host.holder.running()) == 2)
+
+
+def test_a_start_waits_for_the_port_of_a_copy_that_a_crash_has_left(root: Root, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Holder and earlier copy died together. A port that is in use would count as a failure of the service."""
+    listens = {"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'}
+    lay_package(root, WEB, metafiles=listens)
+    with simulated(root) as host, monkeypatch.context() as patch:
+
+        def provide(_: Path, held_as: str, __: list[str], beside: str = "") -> None:
+            if not beside and host.holder.running():
+                raise ConflictError(f"service {held_as}", "port 8080 is in use by another process")
+
+        patch.setattr(sockets, "provide", provide)
+        host.load("t/web")
+        host.ask("restart", name="web", wait_s=0)
+        host.until("two copies run", lambda: len(host.holder.running()) == 2)
+        with host.without_supervisor():
+            host.exit("web", code=1)
+        host.until("one copy serves", lambda: serving(host) and [*host.holder.running()] == ["web"])
+        assert not [each for each in host.row("web")["why"] if "in use" in each["because"]]
