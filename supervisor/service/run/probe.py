@@ -159,7 +159,9 @@ def _last_known(_: str) -> list[str]:
     return []
 
 
-def own_address(own: tuple[str, int], peer: tuple[str, int]) -> Server | None:
+def own_address(own: tuple[str, int], peer: tuple[str, int] | None) -> Server | None:
     """The address of the peer, when that is on this host: the kernel then gives the connection the same source address. Pure."""
+    if peer is None:  # it has reset the connection already
+        return None
     host = literal(peer[0].partition("%")[0])
     return (host, peer[1]) if is_loopback(host) or own[0] == peer[0] else None

@@ -127,3 +127,8 @@ async def test_an_answer_is_of_this_host_where_the_connection_comes_from_the_add
     own: tuple[str, int], peer: tuple[str, int], local: tuple[str, int] | None
 ) -> None:
     assert own_address(own, peer) == local
+
+
+async def test_a_connection_that_was_reset_at_once_has_no_peer() -> None:
+    """asyncio gives None for it. The probe then fails for the reset, not for a TypeError."""
+    assert own_address(("127.0.0.1", 40000), None) is None
