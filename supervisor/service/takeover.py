@@ -6,7 +6,8 @@ or until it is to stop.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import asyncio
+from collections.abc import Iterable, Sequence
 
 from hart.errors import NotFoundError, SteadError
 from hart.limits import SHUTDOWN_TIMEOUT_S
@@ -20,13 +21,15 @@ from supervisor.service.driver import until_unloaded
 from supervisor.service.host import ServicesHost
 from supervisor.service.instance import Service
 from supervisor.service.manager import add, border, carry, start
+from supervisor.service.overlap import FORMER, NEXT
 from supervisor.service.processes.follow import add_process
+from supervisor.service.run import sockets
 from supervisor.service.run.process import KILL, age_s
 from supervisor.spec.spec import STOPPED, UNLOADED, ServiceSpec
 from supervisor.storage.record import recorded_services
 
 
-async def take_over(host: ServicesHost, held: Iterable[HeldProcess]) -> None:
+async def take_over(host: ServicesHost, held: Sequence[HeldProcess]) -> None:
     """Attach to the processes in the holder. One that is no longer wanted is stopped the usual way; an unknown one is killed.
 
     If a spec file is unreadable, the last used spec counts. Without one, a running process is left alone, and nothing is started."""
@@ -35,6 +38,7 @@ async def take_over(host: ServicesHost, held: Iterable[HeldProcess]) -> None:
     for name, spec in before.items():
         host.specs.expect(name, spec)
     host.specs.convert()
+    await close_left_sockets(host, records, {each.service for each in held})
     seen = host.specs.read_changes()
     for each in sorted(held, key=lambda each: "." in each.service):  # a service comes before its other processes
         if host.inits.found(each):
@@ -64,6 +68,12 @@ async def take_over(host: ServicesHost, held: Iterable[HeldProcess]) -> None:
             if service.spec.wanted:
                 start(service, "its spec file cannot be read, and it was up before")
     await attach_again(host)
+
+
+async def close_left_sockets(host: ServicesHost, services: Iterable[str], held: set[str]) -> None:
+    """Those of second copies without a process, of services that have no process to take over either."""
+    for name in {service + behind for service in services if service not in held for behind in (NEXT, FORMER)} - held:
+        await asyncio.to_thread(sockets.close, host.settings.holder, name)
 
 
 async def attach_again(host: ServicesHost) -> None:

@@ -485,3 +485,16 @@ def test_a_start_waits_for_the_port_of_a_copy_that_a_crash_has_left(root: Root, 
             host.exit("web", code=1)
         host.until("one copy serves", lambda: serving(host) and [*host.holder.running()] == ["web"])
         assert not [each for each in host.row("web")["why"] if "in use" in each["because"]]
+
+
+def test_sockets_of_a_next_copy_that_was_never_started_are_closed(root: Root, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also if the earlier copy is gone, so that the next supervisor finds no process. They would keep the port in use after a stop."""
+    lay_package(root, WEB, metafiles={"service.toml": f'listen = ["8080"]\noverlap = true\n{SERVICE_TOML}'})
+    with simulated(root) as host, monkeypatch.context() as patch:
+        first, closed = host.load("t/web")["pid"], list[str]()
+        with host.without_supervisor():
+            host.exit("web", code=1)
+            host.holder._held.clear()
+            patch.setattr(sockets, "close", lambda _, held_as: closed.append(held_as))
+        host.until_again("web", first)
+        assert sorted(closed) == ["web._former", "web._next"]
