@@ -172,7 +172,8 @@ class Seen:
     what it changed beside its code; folders end with a slash. `needs`: variables without which it ends. `refused`: the service that did not
     answer it, by the name of its bind. `problem`: why it did not run.
     `depends_on_code`: other code may run. `was_slow`: the next start may show more. `unwell`: the error that its health path answered.
-    `arguments`: what its command lacked. `beside`: why two copies cannot work at the same time on the same data; empty if they can."""
+    `arguments`: what its command lacked. `beside`: why two copies cannot work at the same time on the same data; empty if they can.
+    `shares`: both have used the same data, so this holds also for a program that keeps some."""
 
     listens: bool = False
     port: Port | None = None
@@ -188,6 +189,7 @@ class Seen:
     unwell: int = 0
     arguments: str = ""
     beside: str | None = None
+    shares: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

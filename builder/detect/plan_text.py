@@ -61,6 +61,8 @@ def write(
     made = writes.files(application, commands(start, found.before, *(each.start for each in others)), *found.suffixes) if start else ()
     made = writes.with_seen(application, made, seen.written) if seen is not None else made
     made = former.kept(made) if former is not None and start is not None else made
+    if seen is not None and seen.beside == "" and made and not seen.shares:  # its code writes data, and the trial has not seen how
+        seen = replace(seen, beside=None)
     home = linked_beside(found, made)
     needs = needs_of(application, found.suffixes, seen.refused if seen else "") if start is not None else ()
     settings, variables = configuration(application, found, start, port, made, needs, seen.needs if seen is not None else ())

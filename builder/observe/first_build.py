@@ -48,7 +48,7 @@ from hart.target import host_target
 from hart.toml import loads
 
 LISTENS_S: Final = 45.0  # a server on a busy machine
-FORMAT: Final = 3  # raise it when a start shows more than before
+FORMAT: Final = 4  # raise it when a start shows more than before
 DEFAULTS: Final = "default.toml"
 EXAMPLE: Final = "0123456789abcdef" * 4  # of a variable: long enough for a key
 NEEDS_MAX: Final = 4  # variables, each found by another start
@@ -220,12 +220,12 @@ class Trial:
         option = f"{self.arguments} {option}".strip()
         return SecondCopy(first_port=CONFIGURED, port=SECOND, config=config, environ=environ, option=option)
 
-    def beside(self, facts: Facts, moved: Port | None) -> str | None:
-        """What two copies do to each other."""
+    def beside(self, facts: Facts, moved: Port | None) -> tuple[str | None, bool]:
+        """What two copies do to each other, and whether they have used the same data."""
         if moved is not None and not moved.fixed:
             facts = self.start(None, *told(moved, CONFIGURED), second=self.second(moved))
-        service = self.session.plan.service
-        return beside_itself(facts, keeps_data=bool(facts.written or (service and service.data)))
+        service, shares = self.session.plan.service, facts.second is not None and bool(facts.second["shared"])
+        return beside_itself(facts, keeps_data=bool(facts.written or (service and service.data))), shares
 
     def without_port(self, facts: Facts) -> Seen:
         """What is known of a program that does not listen."""
@@ -242,6 +242,7 @@ class Trial:
         answers = facts.answers.get(port, {})
         path = health_path(answers, self.guessed)
         status = answers.get(path or "", 0)
+        beside, shares = self.beside(facts, moved)
         return Seen(
             port=moved,
             after_s=round(facts.ports[port], 1),
@@ -250,7 +251,8 @@ class Trial:
             written=data_of(facts.written, self.code),
             unwell=status if is_error(status) else 0,
             arguments=self.arguments,
-            beside=self.beside(facts, moved),
+            beside=beside,
+            shares=shares,
         )
 
 

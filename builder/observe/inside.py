@@ -28,6 +28,7 @@ END_S = 5.0
 STOPPED = -signal.SIGTERM  # the exit code of a command that we had to stop
 SQLITE = b"SQLite format 3\0"
 SIDE = re.compile(r"-(?:wal|shm|journal)$")  # of SQLite
+LOG = re.compile(r"(?i)\.(?:log|pid)$|/logs?/[^/]*$")  # they show nothing of what becomes of the data
 FILES_MAX = 2000  # of a program that writes very many, the first ones tell enough
 OUTPUT_MAX = 20_000  # bytes of the program's last words
 
@@ -199,8 +200,9 @@ def second_copy(child: subprocess.Popen[bytes], task: dict[str, Any], since: flo
             if status(wanted["port"], "/"):
                 visit(wanted["port"], task["visits_s"])
         after = data_files(task, since)
+        first, both = ({path: each for path, each in files.items() if not LOG.search(path)} for files in (before, after))
         found = {
-            "shared": bool(before) and (after != before or all(is_shared for _, _, is_shared in before.values())),
+            "shared": bool(first) and (both != first or all(is_shared for _, _, is_shared in first.values())),
             "listens": listens,
             "code": second.poll(),
             "first_code": child.poll(),

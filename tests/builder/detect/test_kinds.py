@@ -704,3 +704,12 @@ def test_two_copies_run_if_a_trial_has_shown_that_neither_harms_the_data(
     files = {"requirements.txt": f"flask\n{server}\n", "app.py": FLASK}
     service = loads(plan_of(files, Seen(listens=True, health="/", beside=beside)).files["plan.toml"], thing="plan.toml")["service"]
     assert (service.get("listen", []), service.get("overlap", False)) == expected
+
+
+@pytest.mark.parametrize("shares", [False, True])
+def test_a_program_that_writes_data_has_two_copies_only_if_both_were_seen_to_use_them(shares: bool) -> None:
+    """One that reads a file at its start would erase what the other one has written since."""
+    code = f"{EXPRESS}\nconst file = process.env.DATA_FILE || 'notes.json'\nfs.writeFileSync(file, '[]')\n"
+    written = plan_of({"package.json": '{"name": "notes"}', "server.js": code}, Seen(listens=True, health="/", beside="", shares=shares))
+    assert "DATA_FILE" in written.files["plan.toml"]
+    assert loads(written.files["plan.toml"], thing="plan.toml")["service"].get("overlap", False) is shares
