@@ -19,7 +19,7 @@ from hart.wire import decode_map, encode
 from supervisor import clock
 from supervisor.certificates import account, documents, schedule
 from supervisor.certificates.attempt import Attempt, Begin
-from supervisor.certificates.documents import ACCOUNT, StoredCertificate
+from supervisor.certificates.documents import ACCOUNT, BINDING, StoredCertificate
 from supervisor.certificates.order_process import begin_order
 from supervisor.certificates.schedule import CertificateRequest, Stage, Standing
 from supervisor.certificates.service_files import CERTIFICATES, ServiceFiles
@@ -198,6 +198,9 @@ class Certificates(HostPart):
         able = self._able(group)
         if me not in able:
             return
+        first = min(known.keys() - stored.keys(), default=None)
+        if first and (opened := account.trusted(host, group)) is not None and BINDING in opened.fields and "uri" not in opened.fields:
+            known = {first: known[first]}  # a binding can be for one use: the other names wait for the account
         at_risk = {each.hex() for each in hosts_at_risk(host.records, map(bytes.fromhex, able))}
         if (chosen := schedule.choose(known, me, able, clock.wall(), at_risk)) is not None:
             attempt = Attempt(host, group, chosen, records[chosen], authority, self._begin, partial(self._lacking, group))

@@ -16,7 +16,7 @@ from hart.errors import UnavailableError, UsageError
 from supervisor.certificates.documents import INTERNAL
 
 LINE_MAX: Final = 1 << 20  # bytes: a certificate with its chain has some KiB
-ORDER_S: Final = 420.0  # for all of it, below CLAIM_S of schedule.py
+ORDER_S: Final = 540.0  # for all of it, below CLAIM_S of schedule.py
 MISSING: Final = b"No module named"
 
 

@@ -16,7 +16,7 @@ from hart.limits import COMMAND_WAIT_S
 from hart.toml import dumps
 from supervisor import clock
 from supervisor.certificates import account
-from supervisor.certificates.documents import ACCOUNT, managing_command
+from supervisor.certificates.documents import ACCOUNT, DNS, managing_command
 from supervisor.commands.command import Command, administer, own_host
 from supervisor.commands.config import apply_change, members, signed
 from supervisor.commands.config_change import Order
@@ -210,6 +210,9 @@ async def forget(host: Host, group: str, name: str, by: str) -> None:
     record = host.records.get(sealed.record_key(group, name))
     if record is None or record.body is None:
         raise NotFoundError(f"secret {name} of {group}", "is not stored", next=f"stead config secret-readers {group}")
+    if name in (ACCOUNT, DNS) and managing_command(host.records, group, name):
+        because = "belongs to its certificates, which are not renewed without it"
+        raise ConflictError(f"secret {name} of {group}", because, next=f"stead certificate authority {group} none")
     await host.ring.put(record.key, None, expect=record.version.major)
     host.journal.write("config", group, f"secret {name} is removed from the ring", by=by)
 

@@ -47,7 +47,8 @@ class DnsProgram:
         done = run_program([*call, text], cwd=Path("/"), environ=self._environ, deadline_s=PROGRAM_S)
         if not done.ok:
             cause = done.because or f"ended with exit code {done.code}"
-            raise UnavailableError(self._path, cause, next=f"see its output: {shlex.join(call)} test")
+            by_hand = (shlex.join([self._path, each, f"{name}.", "test"]) for each in ("present", "cleanup"))
+            raise UnavailableError(self._path, cause, next=f"see its output: {'; '.join(by_hand)}")
 
 
 def open_provider(settings: Fields, host: ProviderHost) -> DnsProgram:

@@ -403,3 +403,21 @@ def test_an_account_binding_reaches_the_order_and_stays_with_the_account(host: S
     typed(host, "add", "web", NAME, "other.example.com")
     assert [order["account"]["binding"] for order in authority.orders] == [{"kid": "kid-1", "key": key}] * 2
     assert key not in host.log()
+
+
+def test_other_names_wait_until_a_binding_has_opened_the_account(host: Simulated, authority: Authority, tmp_path: Path) -> None:
+    """Two hosts would use it at the same time, each for one name."""
+    (tmp_path / "eab.key").write_text("c2VjcmV0IG9mIHRoZSB0ZXN0cw")
+    typed(host, "authority", "web", "google", "--agree-tos", "--eab-kid", "kid-1", "--eab-key", str(tmp_path / "eab.key"))
+    authority.hangs = True
+    host.stead("certificate", "add", "web", NAME, "a.example.com", "b.example.com")
+    host.kill_supervisor()  # its claim stays, as that of another host would
+    host.wait(20)
+    assert {order["name"] for order in authority.orders} == {"a.example.com"}
+
+
+def test_the_account_is_not_forgotten_while_it_is_needed(with_authority: Simulated) -> None:
+    forget = ("config", "secret-readers", "web.default", "--forget", ACCOUNT)
+    assert "next: stead certificate authority web.default none" in with_authority.stead(*forget).stderr
+    typed(with_authority, "authority", "web", "none")
+    assert with_authority.stead(*forget).returncode == 0
