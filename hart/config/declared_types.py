@@ -1,7 +1,8 @@
 """Values in the types that a schema declares. Pure.
 
 Rule: a value is converted only if nothing of it is lost: 10 and true to text, "8080" to a number, 8080.0 to a whole one, as converters from
-spreadsheets write it. A fraction does not become text: TOML reads 3.10 as 3.1. What does not fit stays as it is, and the schema refuses it.
+spreadsheets write it; "a,b" to a list.
+A fraction does not become text: TOML reads 3.10 as 3.1. What does not fit stays as it is, and the schema refuses it.
 """
 
 from __future__ import annotations
@@ -30,6 +31,8 @@ def as_declared(config: Mapping[str, Any], schema: Schema) -> dict[str, Any]:
         if isinstance(value, Mapping):
             declared, others = document.properties(here), document.others(here)
             return {key: convert(inner, declared.get(key, others)) for key, inner in value.items()}
+        if isinstance(value, str) and kinds_of(here) == {"array"} and not value.startswith("["):
+            value = [word.strip() for word in value.split(",") if word.strip()]
         if isinstance(value, list | tuple):
             return [convert(inner, document.entries(here)) for inner in value]
         return converted(value, kinds_of(here))

@@ -60,3 +60,8 @@ def test_an_environment_variable_needs_no_table_on_the_command_line() -> None:
     """A setting that the plan has made of it comes first."""
     given = {"port": 1, "SHOP_NAME": "Books", "MAX_ITEMS": 10, "misspelt": 2, "env": {"A": "b"}}
     assert placed(given, SCHEMA) == {"port": 1, "shop_name": "Books", "misspelt": 2, "env": {"A": "b", "MAX_ITEMS": 10}}
+
+
+@pytest.mark.parametrize(("given", "taken"), [("1", [1]), ("1, 2", [1, 2]), ("", []), ("[1]", "[1]")])
+def test_words_between_commas_are_a_list(given: str, taken: object) -> None:
+    assert as_declared({"ids": given}, SCHEMA) == {"ids": taken}
