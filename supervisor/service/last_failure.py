@@ -9,9 +9,11 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from hart.errors import SteadError
 from hart.files import write_atomic
+from hart.lazy_pattern import regex
 from hart.limits import FACT_BECAUSE, FAILED_START_MAX, LOG_WORDS, LOG_WORDS_LINE, LOG_WORDS_LINES
 from supervisor import clock
 from supervisor.groups.census import Trouble
@@ -20,6 +22,10 @@ from supervisor.lifecycle.job_runs import JobOutcome, Run
 from supervisor.logs.reader import FAILED, TIME, is_stamped, last_words
 from supervisor.service.ports import ServicePart, ServicePort
 from supervisor.text import one_line
+
+TRACE_LINES: Final = 60  # from the cause of a crash to the end of the output
+TRACE_END: Final = regex(r"^Node\.js v\d|\.go:\d+(?: \+0x\w+)?$|^\s*at \S+\(.*\)$|^\s*\.\.\. \d+ (?:more|common frames omitted)$")
+CAUSE: Final = regex(r"^\w*Error(?: \[\w+\])?: |^(?:panic|fatal error): |^Exception in thread |^Caused by: ")
 
 
 class StartLog(ServicePart):
@@ -61,8 +67,10 @@ class StartLog(ServicePart):
         service = self._service
         if service.run.prepared is None or not self._name:
             return []
-        lines = last_words(service.run.prepared.service_dir / "logs" / f"{self._name}.log", most + 1, since_s=self._began)
-        return [one_line(service.secrets.hide(line), LOG_WORDS_LINE) for line in without_notes(lines, self._name)[-most:]]
+        lines = last_words(service.run.prepared.service_dir / "logs" / f"{self._name}.log", max(most + 1, TRACE_LINES), since_s=self._began)
+        return [
+            one_line(service.secrets.hide(line), LOG_WORDS_LINE) for line in without_trace(without_notes(lines, self._name), most)[-most:]
+        ]
 
     def output(self) -> list[str]:
         """As many of them as are looked at for a reason."""
@@ -78,6 +86,14 @@ class StartLog(ServicePart):
 def without_notes(lines: list[str], log: str) -> list[str]:
     """What the program said, without the supervisor's own line after the end of a hook. Pure."""
     return [line for line in lines if not line.startswith(f"# {log} ")]
+
+
+def without_trace(lines: list[str], most: int) -> list[str]:
+    """Node, Go and Java print the cause first, and then where it happened. Pure."""
+    if most < len(lines) and TRACE_END.search(lines[-1]):
+        causes = [number for number, line in enumerate(lines, 1) if CAUSE.search(line)]
+        return lines[: causes[-1]] if causes else lines
+    return lines
 
 
 def with_last_words(because: str, conflict: str, last_lines: list[str]) -> str:

@@ -1,0 +1,24 @@
+"""The reason of a crash is its cause, wherever the language prints that."""
+
+from __future__ import annotations
+
+import pytest
+
+from supervisor.service.last_failure import without_trace
+
+NODE = [
+    "  throw err;",
+    "Error: Cannot find module 'pg'",
+    "    at Module._load (node:internal)",
+    "  code: 'MODULE_NOT_FOUND'",
+    "}",
+    "Node.js v20.1.0",
+]
+GO = ["starting", "panic: no such table", "goroutine 1 [running]:", "main.main()", "\t/app/web.go:20 +0x133"]
+JAVA = ['Exception in thread "main" X', "\tat A.b(A.java:1)", "Caused by: java.net.BindException", "\tat A.c(A.java:2)", "\t... 3 more"]
+OTHER = ["Error: the first attempt failed", "retrying", "connected", "out of memory"]
+
+
+@pytest.mark.parametrize(("lines", "cause"), [(NODE, 1), (GO, 1), (JAVA, 2), (OTHER, 3)])
+def test_the_last_line_is_the_cause(lines: list[str], cause: int) -> None:
+    assert without_trace(lines, 3)[-1] == lines[cause]
