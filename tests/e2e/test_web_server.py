@@ -26,6 +26,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 import builder.included
 from benchmarks.changes.clients import REPEATED, Load
 from benchmarks.changes.programs import Application
+from hart.errors import SteadError
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from supervisor import clock
@@ -77,6 +78,7 @@ signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown
 server.serve_forever()
 server.server_close()  # when the requests in progress have ended
 """
+SCRIPTS = ("public/{}.js", "public/{}.js.map", "public/.{}.js")
 UPLOAD = 50_000_000
 RUN = '#!/bin/sh\nexec python3 {{pkg.path}}/server.py "{{cfg.word}}" {{cfg.port}}\n'
 READY = "[ready]\nhttp = 'http://127.0.0.1:{{cfg.port}}/'\ninterval_s = 0.1\n"
@@ -104,7 +106,7 @@ def root(workshop: Workshop, built: Path, tmp_path: Path) -> Root:
 
 
 def lay_application(root: Root, name: str, version: int = 0) -> Path:
-    scripts = dict.fromkeys((f"public/{version}.js", "public/0.js.map", "public/.hidden.js", "private.js"), f"script {version}")
+    scripts = dict.fromkeys((*(name.format(version) for name in SCRIPTS), "private.js"), f"script {version}")
     files = {"server.py": APPLICATION, "hooks/run": RUN, "config/service.json": "", **scripts}
     service = f'{READY}[assets]\n"/js" = "public"\n'
     metafiles = {"service.toml": service, "default.toml": f'port = {free_port()}\nword = "{name}"\n', "EXPORTS": "port=port\n"}
@@ -312,23 +314,25 @@ def test_an_error_names_its_setting(root: Root) -> None:
 def test_open_pages_find_the_scripts_of_the_release_before_for_an_hour(root: Root) -> None:
     with served(root) as (host, port, _):
         until_served(host, port)
+        assert get(port, "shop.example.org", "/js/0.js")[0] == 404, "what the service refuses of its own release stays refused"
         former = root.path / "pkgs/t/shop/1.0/20260101000000"
         (former / "public" / "link.js").symlink_to("../private.js")
         lay_application(root, "shop", 1)
         host.load("t/shop", force=True)
-        host.until("the next release is known", lambda: get(port, "shop.example.org", "/js/1.js") == (200, "script 1"))
+        host.until("it is replaced", lambda: get(port, "shop.example.org", "/js/0.js") == (200, "script 0"))
         host.ask("restart", name="web-server", wait_s=60)
         host.until("its next copy serves", lambda: "earlier" not in host.row("web-server"))
         assert get(port, "shop.example.org", "/js/0.js") == (200, "script 0")
-        for path in ("0.js.map", ".hidden.js", "../private.js", "%2e%2e/private.js", "link.js"):
+        for path in ("0.js.map", ".0.js", "../private.js", "%2e%2e/private.js", "link.js"):
             assert get(port, "shop.example.org", f"/js/{path}")[0] == 404, path
-        assert get(port, "blog.example.org", "/js/1.js")[0] == 404
+        assert get(port, "blog.example.org", "/js/0.js")[0] == 404
         host.ask("stop", name="web-server", wait_s=60)
         record = root.service("web-server") / "data" / "state" / "assets.json"
         earlier = (datetime.fromtimestamp(clock.wall(), UTC) - timedelta(minutes=61)).isoformat()
         record.write_text(json.dumps([each | {"ended": earlier} if "ended" in each else each for each in json.loads(record.read_text())]))
         host.ask("start", name="web-server", wait_s=60)
-        assert [get(port, "shop.example.org", f"/js/{version}.js")[0] for version in (0, 1)] == [404, 200]
+        until_served(host, port)
+        assert get(port, "shop.example.org", "/js/0.js")[0] == 404
 
 
 def test_http_3_is_offered_and_its_requests_outlast_a_copy_of_the_web_server(root: Root, tmp_path: Path) -> None:
@@ -355,3 +359,21 @@ def test_http_3_is_offered_and_its_requests_outlast_a_copy_of_the_web_server(roo
             host.until("the earlier copy is to stop", lambda: host.row("web-server").get("earlier", {}).get("state") == "stopping")
             assert subprocess.check_output([*asks, "https://shop.example.org/continue"], text=True) == "shop /continue https"
             assert (stream.stdout.read(), stream.wait()) == ("\ndata: last\n\n", 0)
+
+
+def test_a_name_without_a_certificate_is_refused_and_no_authority_is_asked(root: Root) -> None:
+    with served(root) as (host, port, secure):
+        until_served(host, port)
+        with socket.create_connection(("127.0.0.1", secure), timeout=60) as plain, pytest.raises(ssl.SSLError, match="alert"):
+            ssl.create_default_context().wrap_socket(plain, server_hostname="other.example.org")
+        assert not any("obtain" in each.read_text() for each in root.service("web-server").glob("logs/*.log"))
+
+
+def test_a_setting_that_caddy_refuses_gets_no_requests(root: Root) -> None:
+    with served(root) as (host, port, secure):
+        settings = f'http-port = {port}\nhttps-port = {secure}\ntrusted-proxies = "10.0.0.0/33"\n'
+        with suppress(SteadError):
+            host.ask("config apply", group="web-server.default", body=settings.encode())
+        host.until("it is rolled back", lambda: "rolled back" in host.log())
+        assert [line for line in host.log().splitlines() if "rolled back" in line and "10.0.0.0/33" in line], host.log()
+        assert host.log().count("web-server: ready: it reported") == 1

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"net/http"
 	"os"
 	"path"
@@ -24,6 +23,12 @@ import (
 
 // assetsKept is the time for which open pages find the assets of a release that has been replaced.
 const assetsKept = time.Hour
+
+// newsTime is the time in which Stead writes new routes.
+const newsTime = 500 * time.Millisecond
+
+// ofAnswer are the header fields that describe the service's own answer. Its rules for browsers, such as those for other origins, stay.
+var ofAnswer = []string{"Content-Length", "Content-Encoding", "Content-Disposition", "Etag", "Last-Modified", "Expires", "Set-Cookie"}
 
 // assetTypes are what pages load later. Nothing else is served from a package, such as source maps or a template.
 var assetTypes = map[string]string{
@@ -116,18 +121,17 @@ func writeJSON(file string, value any) error {
 	return errors.Join(os.WriteFile(beside, text, 0o600), os.Rename(beside, file))
 }
 
-// serve lets the service answer. If that does not know an asset, it comes from a release that has it. Single-page applications answer
-// with their page instead of 404.
-func (all *releases) serve(w http.ResponseWriter, r *http.Request, group string, service caddyhttp.Handler) error {
+// serve lets the service answer. If that does not know an asset, it comes from a former release. Single-page applications answer with
+// their page instead of 404.
+func (all *releases) serve(w http.ResponseWriter, r *http.Request, group string, routes *followed[table], service caddyhttp.Handler) error {
 	kind, isAsset := assetTypes[strings.ToLower(path.Ext(r.URL.Path))]
 	if !isAsset || (r.Method != http.MethodGet && r.Method != http.MethodHead) {
 		return service.ServeHTTP(w, r)
 	}
 	var file *os.File
-	ours := w.Header().Clone()
 	answer := caddyhttp.NewResponseRecorder(w, new(bytes.Buffer), func(status int, header http.Header) bool {
 		if status == http.StatusNotFound || (status == http.StatusOK && strings.HasPrefix(header.Get("Content-Type"), "text/html")) {
-			file = all.open(group, r.URL.Path, time.Now())
+			file = all.former(group, r.URL.Path, routes)
 		}
 		return file != nil
 	})
@@ -136,17 +140,34 @@ func (all *releases) serve(w http.ResponseWriter, r *http.Request, group string,
 		return err
 	}
 	defer file.Close()
-	clear(w.Header())
-	maps.Copy(w.Header(), ours)
+	for _, name := range ofAnswer {
+		w.Header().Del(name)
+	}
 	w.Header().Set("Content-Type", kind)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	w.Header().Set("Cache-Control", fmt.Sprintf("max-age=%.0f", assetsKept.Seconds()))
+	w.Header().Set("Cache-Control", "no-cache") // so that its hour is not extended
 	http.ServeContent(w, r, "", time.Time{}, file)
 	return nil
 }
 
-// open returns nil if no release has such a file. Links do not lead out of a folder, and hidden files stay so.
-func (all *releases) open(group, asked string, now time.Time) *os.File {
+// former returns the file of a former release; nil also if the present one has it, since the service then refuses it on purpose. The
+// routes tell of a new release a moment after it has got its first requests.
+func (all *releases) former(group, asked string, routes *followed[table]) *os.File {
+	for until := time.Now().Add(newsTime); ; time.Sleep(lookEvery) {
+		routes.get()
+		file, isPresent := all.open(group, asked, time.Now())
+		if !isPresent {
+			return file
+		}
+		file.Close()
+		if time.Now().After(until) {
+			return nil
+		}
+	}
+}
+
+// open returns the file of the newest release that has it, or nil. Links do not lead out of a folder, and hidden files stay so.
+func (all *releases) open(group, asked string, now time.Time) (file *os.File, isPresent bool) {
 	for _, each := range *all.known.Load() {
 		name, below := strings.CutPrefix(asked, strings.TrimSuffix(each.Path, "/")+"/")
 		if each.Group != group || !below || !each.counts(now) || !fs.ValidPath(name) || strings.Contains("/"+name, "/.") {
@@ -154,10 +175,10 @@ func (all *releases) open(group, asked string, now time.Time) *os.File {
 		}
 		if file, err := os.OpenInRoot(each.Folder, name); err == nil {
 			if found, err := file.Stat(); err == nil && found.Mode().IsRegular() {
-				return file
+				return file, each.Ended.IsZero()
 			}
 			file.Close()
 		}
 	}
-	return nil
+	return nil, false
 }

@@ -48,9 +48,16 @@ func caddyConfig(given settings) object {
 			"access":  object{"include": list{"http.log.access"}, "writer": object{"output": "stdout"}, "encoder": accessLog()},
 		}},
 		"apps": object{
-			"tls": object{"automation": object{"policies": list{
-				object{"get_certificate": list{object{"via": "stead", "folder": given.certificates()}}},
-			}}},
+			"tls": object{
+				"disable_ocsp_stapling": true,
+				"automation": object{
+					"on_demand": object{"permission": object{"module": "stead"}},
+					"policies": list{object{
+						"get_certificate": list{object{"via": "stead", "folder": given.certificates()}},
+						"issuers":         list{object{"module": "stead"}},
+					}},
+				},
+			},
 			"http": object{
 				"shutdown_delay": shutdownDelay,
 				"grace_period":   gracePeriod,

@@ -91,7 +91,7 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	if leaving, _ := r.Context().Value(caddy.ReplacerCtxKey).(*caddy.Replacer).Get("http.shutting_down"); leaving == true {
+	if leaving, _ := r.Context().Value(caddy.ReplacerCtxKey).(*caddy.Replacer).Get("http.shutting_down"); leaving == true && r.ProtoMajor < 3 {
 		w.Header().Set("Connection", "close") // the client's next request goes to the next copy
 	}
 	var found *route
@@ -112,7 +112,7 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 		return err
 	}
 	caddyhttp.SetVar(r.Context(), choiceKey, &choice{routes: h.routes, host: host, path: r.URL.Path, first: h.turn.Add(1)})
-	return h.Settings.explained(r, h.releases.serve(w, r, found.Group, next))
+	return h.Settings.explained(r, h.releases.serve(w, r, found.Group, h.routes, next))
 }
 
 // cameByTLS tells whether a trusted balancer in front has received the request by https.

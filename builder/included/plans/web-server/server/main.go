@@ -7,9 +7,11 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
+	"regexp"
 	"runtime/debug"
 
 	"github.com/caddyserver/caddy/v2"
@@ -30,6 +32,9 @@ const (
 	garbagePercent = 400
 	memoryLimit    = 512 << 20
 )
+
+// modules is Caddy's way to the cause of an error, which an operator's configuration does not have.
+var modules = regexp.MustCompile(`(?:loading|provision|server|position|route|setting up) [^:]*: `)
 
 // later is a handler that is not there at first.
 type later struct {
@@ -70,6 +75,10 @@ func run(arguments []string) error {
 	}
 	if err := os.MkdirAll(given.state(), 0o700); err != nil {
 		return err
+	}
+	var tried caddy.Config // Caddy says that the service is ready also after a configuration that it has refused
+	if err := errors.Join(json.Unmarshal(config, &tried), caddy.Validate(&tried)); err != nil {
+		return errors.New(modules.ReplaceAllString(err.Error(), ""))
 	}
 	caddy.TrapSignals()
 	secure := &later{loaded: make(chan struct{})}
