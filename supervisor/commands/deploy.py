@@ -37,10 +37,13 @@ def need(host: Host, group: ServiceGroup) -> Rollout:
     change = host.rollouts.change(group)
     if change is None:
         need_known(host, group)
+        service = host.services.get(group.service)
+        before = service.records.current.previous if service is not None and service.spec.service_group == group else None
+        back = f"; its release before on this host: stead svc load {before} --force" if before is not None else ""
         raise NotFoundError(
             f"rollout of {group}",
             "there has not been one",
-            next=f"stead deploy start {group} --release RELEASE; for the updates of one host: stead why {group.service}",
+            next=f"stead deploy start {group} --release RELEASE; for the updates of one host: stead why {group.service}{back}",
         )
     return change
 

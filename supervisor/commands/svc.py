@@ -284,9 +284,13 @@ async def ready(host: Host, name: str, wait_s: float, say: Say, *, restarted: bo
             return service.settled and (is_ready or given_up or stopped or held_back)
 
         if not await host.changed.until(over, min(wait_s, SILENT_S)) and wait_s > SILENT_S:
-            if machine.state is ServiceState.WAITING:
+            if machine.state is ServiceState.WAITING or machine.warming or service.overlap.waits:
                 say(f"{name} waits: {why(service)}")
-            await host.changed.until(over, wait_s - SILENT_S)
+            await host.changed.until(over, wait_s - SILENT_S + (service.spec.warm_up_s or 0.0))
+        if service.overlap.waits:
+            raise ServiceError(
+                f"service {name}", f"is not changed yet, and goes on by itself: {why(service)}", next=f"stead svc status {name}"
+            )
         if (back := service.trial.returned) is not None and back is not returned:
             raise rolled_back(service, back)
         if machine.state is ServiceState.READY and service.starting:

@@ -52,6 +52,7 @@ DOING: Final = {
     CopyState.STOPPING: "has got the stop signal",
 }
 STANDS_BY: Final = frozenset({CopyState.SERVES, CopyState.KEPT})
+CAN_RETURN: Final = STANDS_BY | {CopyState.FINISHING}  # at an operator's rollback
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

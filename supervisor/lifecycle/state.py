@@ -332,7 +332,7 @@ class StateMachine:
     def pass_start(self, because: str) -> None:
         """It is ready, unless its warm-up comes first."""
         if self.warm_up_s:
-            self.report(self.state, f"{because}; warm-up: the earlier copy gets the requests for {lasted(self.warm_up_s)} more")
+            self.report(self.state, f"{because}; warm-up: the earlier copy gets the requests for {lasted(self.warm_up_s)}")
             self.deadline, self.warm_up_s, self.warming = self.now + self.warm_up_s, 0.0, True
         elif not self.warming:
             self.enter_ready(because)

@@ -75,6 +75,8 @@ class RenderContext(Protocol):
     def environ(self) -> Mapping[str, str]: ...
     @property
     def journal(self) -> Journal: ...
+    @property
+    def groups(self) -> Groups: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -316,6 +318,8 @@ def configure(
         shown = "; ".join(f"{problem.key}: {problem.message}" if problem.key else problem.message for problem in problems[:5])
         missing = [problem.key for problem in problems if problem.is_missing]
         following = how_to_set(str(spec.service_group), missing[0]) if missing else f"stead config show {spec.service_group}"
+        if any(problem.key == TABLE for problem in problems) and not has_own_web(prepared):
+            following = f"for a web server in front: stead config apply {spec.service_group} {TABLE}.domains=shop.example.org"
         data = {"missing": " ".join(missing), "group": str(spec.service_group)} if len(missing) == len(problems) else {}
         error = ConfigError(f"configuration of {spec.service_group}", shown, next=following, **data)
         raise for_everybody(host, error, prepared, cfg, secrets)

@@ -12,7 +12,7 @@ from hart.errors import InputError, TemplateError
 from hart.runtime.package_view import PackageView
 from supervisor.groups.census import Census, GroupMember
 from supervisor.groups.config import ConfigDocument
-from supervisor.groups.web_routes import web_routes
+from supervisor.groups.web_routes import WebRoute, absent_tables, web_routes
 from supervisor.groups.web_table import without_web_table
 from supervisor.render import context
 from supervisor.render.binds import outlook
@@ -88,7 +88,12 @@ def view(
     own_cfg = cfg if web_table_of(spec, prepared, cfg) is None else without_web_table(cfg)
     with_secrets = filled(f"service {spec.name}", own_cfg, secrets)
     seen = context.render_context(place, with_secrets, census, member_of(host, spec, prepared, cfg), binds)
-    return seen | ({"routes": [route.view() for route in web_routes(census, host.sys.member_id)]} if prepared.routes else {})
+    return seen | ({"routes": [route.view() for route in routes_of(host, census)]} if prepared.routes else {})
+
+
+def routes_of(host: RenderContext, census: Census) -> list[WebRoute]:
+    """For a web server on this host."""
+    return web_routes(census, host.sys.member_id, absent_tables(census, host.groups))
 
 
 def member_of(host: RenderContext, spec: ServiceSpec, prepared: PreparedRelease, cfg: Mapping[str, Any]) -> GroupMember:

@@ -12,14 +12,13 @@ from hart.errors import InputError, SteadError
 from hart.runtime import service_dir
 from supervisor.groups.census import Census, ConfigReport
 from supervisor.groups.config import NONE_YET, ConfigDocument
-from supervisor.groups.web_routes import web_routes
 from supervisor.lifecycle import order
 from supervisor.lifecycle.events import UP
 from supervisor.render.binds import members_of_binds, outlook
 from supervisor.render.config_fallback import newest_taken
 from supervisor.render.config_state import ConfigState, report_of
 from supervisor.render.release import PreparedRelease, Rendering, configure, configure_newest
-from supervisor.render.rendering import render_release
+from supervisor.render.rendering import render_release, routes_of
 from supervisor.render.secret_values import SecretsUnreadError, clean
 from supervisor.render.secrets import secret_texts
 from supervisor.render.templates import template_paths
@@ -54,7 +53,7 @@ class ServiceConfiguration:
         others = order.missing(spec, service.others) if spec.after or spec.requires_ready else None
         documents = host.groups.mark(group, service.records.current.pin)
         prepared, here = service.run.prepared, host.sys.member_id
-        routes = web_routes(census, here) if prepared is not None and prepared.routes else None
+        routes = routes_of(host, census) if prepared is not None and prepared.routes else None
         before, now = self._watched, WatchedState(outlook(spec, census, here), documents, host.files.records(group), others, routes)
         self._watched = now
         return before, now

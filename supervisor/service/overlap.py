@@ -17,14 +17,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, assert_never
 
-from hart.errors import SteadError
+from hart.errors import ConflictError, SteadError
 from hart.ident import Ident
 from hart.limits import WARM_UP_S
+from hart.version import ident_key
 from supervisor import clock
 from supervisor.holder.protocol import HeldProcess
 from supervisor.holder_client import Exited, exit_of
 from supervisor.lifecycle.events import Event, Happened, ServiceHealth, ServiceState
-from supervisor.lifecycle.overlap import ACCEPTS_S, STANDS_BY, CopyState, CopyStep, EarlierCopy, NextCopy
+from supervisor.lifecycle.overlap import ACCEPTS_S, CAN_RETURN, STANDS_BY, CopyState, CopyStep, EarlierCopy, NextCopy
 from supervisor.render.release import PreparedRelease, Rendering
 from supervisor.service.port_conflict import TAKEN
 from supervisor.service.ports import ServicePart, ServicePort
@@ -37,7 +38,8 @@ NEXT, FORMER = "._next", "._former"  # behind the service's name; the process of
 LOOK_S: Final = 5.0  # between looks, if nothing happens before
 OPENS_S: Final = 60.0  # after its start: by then it has opened its port
 NOT_YET: Final = "does not listen at port"
-FINISHED_S: Final = 0.2  # between looks whether it has answered its last requests
+FINISHED_S: Final = 0.5  # between looks whether it has answered its last requests: each reads all connections of the host
+LISTENS_S: Final = 0.2  # between looks whether the next one has opened its port
 
 
 class Overlap(ServicePart):
@@ -84,9 +86,11 @@ class Overlap(ServicePart):
 
     @property
     def warm_up_s(self) -> float:
-        """For a next copy that starts now."""
-        said = self._service.spec.warm_up_s
-        return 0.0 if self.stands_in is None else said if said is not None else WARM_UP_S * self._has_domains
+        """For a next copy that starts now. An older release has none: the present one may be the reason for it."""
+        earlier, release, said = self.stands_in, self._service.release, self._service.spec.warm_up_s
+        if earlier is None or earlier.prepared is None or release is None or ident_key(release) < ident_key(earlier.prepared.package.ident):
+            return 0.0
+        return said if said is not None else WARM_UP_S * self._has_domains
 
     @property
     def _has_domains(self) -> bool:
@@ -126,14 +130,21 @@ class Overlap(ServicePart):
     def postpones(self, happened: Happened) -> bool:
         """Whether a restart has to wait until the earlier copy is gone, so that the next one can start beside the present one. Not if the
         earlier one is wanted back."""
-        run, choice = self._run, self._service.records.current.choice
-        if run is None or not self._may_overlap or (self.stands_by and not self._service.machine.serving):
+        if self._run is None or not self._may_overlap or (self.stands_by and not self._service.machine.serving):
             return False
-        earlier = run.prepared.package.ident if self.stands_by and run.prepared is not None else None
-        if choice is not None and earlier == choice.release != self._service.release:
+        if self._is_wanted_back:
             return False
         self._postponed = happened
+        self._service.explain("the change waits until the earlier copy has ended its requests")
         return True
+
+    @property
+    def _is_wanted_back(self) -> bool:
+        """Whether the earlier copy has the release that is to run, and has not got its signal."""
+        run, choice = self._run, self._service.records.current.choice
+        if run is None or run.prepared is None or choice is None or not run.process.lives or self._copy.state not in CAN_RETURN:
+            return False
+        return run.prepared.package.ident == choice.release != self._service.release
 
     @property
     def waits(self) -> bool:
@@ -191,7 +202,7 @@ class Overlap(ServicePart):
         """The next copy is about to stop: the earlier one gets the requests before that, and the next one ends those that it has."""
         service = self._service
         async with self._step:
-            if (run := self._run) is not None and self._copy.state is CopyState.KEPT:
+            if (run := self._run) is not None and (self._copy.state is CopyState.KEPT or (self.replaced and self._is_wanted_back)):
                 await self._act(self._copy.take(recalled=True), run)
         if not self.stands_by or not self._given or service.run.process.pid is None:
             return
@@ -235,7 +246,7 @@ class Overlap(ServicePart):
             elif earlier:
                 await asyncio.to_thread(sockets.share, self._holder, earlier)
         except SteadError as error:
-            if not has_other:
+            if not has_other or (earlier and isinstance(error, ConflictError)):  # the end of the earlier copy would not help
                 raise
             self._service.host.journal.write("service", self._service.name, f"its earlier copy stops first: {error.cause}")
             await self.end()
@@ -354,7 +365,7 @@ class Overlap(ServicePart):
                     step = self._copy.step(self._next, clock.now(), busy=busy)
                     await self._act(step, run)
             if self._copy.state is CopyState.FINISHING or not self._listens:
-                left_s = FINISHED_S
+                left_s = FINISHED_S if self._listens else LISTENS_S
             elif self._copy.deadline is not None:
                 left_s = min(LOOK_S, max(0.0, self._copy.deadline - clock.now()))
             if step is CopyStep.KEEP:
@@ -412,7 +423,12 @@ class Overlap(ServicePart):
         service.records.resume_run(self._record)
         service.host.tasks.create_task(self._close_next(given_up), name=f"{service.name} sockets")
         up_s = max(0.0, clock.wall() - self._record.ready_at)
-        found = Happened(event=Event.ATTACHED, because=f"the copy before it serves on: {because}", plan=run.prepared.plan, was_ready=True)
+        found = Happened(
+            event=Event.ATTACHED,
+            because=f"the copy before it serves on, in place of the next one: {because}",
+            plan=run.prepared.plan,
+            was_ready=True,
+        )
         service.post(replace(found, was_healthy=True, up_s=up_s, state_s=up_s))
         service.queue_rerender()
 

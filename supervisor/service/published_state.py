@@ -62,7 +62,8 @@ class PublishedState:
         run = earlier or service.run
         if run.prepared is None or run.cfg is None or (machine.state is ServiceState.DOWN and earlier is None):
             return None
-        member = member_of(service.host, service.spec, run.prepared, run.cfg)
+        serves_on = run.prepared.plan.overlap and run.process.pid is not None  # at its former port, until its next copy does
+        member = member_of(service.host, service.spec, run.prepared, (run.applied_cfg if serves_on else None) or run.cfg)
         return replace(
             member,
             serving=service.serving,

@@ -64,6 +64,8 @@ class Reconfiguration(ServicePart):
             service.published.update()
             return None
         service.run.use(service.run.prepared, rendering)
+        if verdict.act is not FileAction.RESTART:
+            service.run.apply()
         match verdict.act:
             case FileAction.NOTHING:
                 service.config_trial.changed_nothing()

@@ -74,7 +74,8 @@ def change_row(service: Service) -> dict[str, Any]:
     if (replaced := service.overlap.replaced) is not None:
         run, state = replaced
         release = str(run.prepared.package.ident) if run.prepared is not None else None
-        return {"earlier": {"release": release, "state": str(state), "pid": run.process.pid, "because": DOING[state]}}
+        because = f"{status_reason(service)}; the earlier copy {DOING[state]}"
+        return {"because": because, "earlier": {"release": release, "state": str(state), "pid": run.process.pid, "because": DOING[state]}}
     earlier, machine = service.overlap.stands_in, service.machine
     if earlier is None or earlier.prepared is None:
         return {}
@@ -139,7 +140,7 @@ def status_reason(service: Service) -> str:
         parts = [f"next run at {clock.stamp(service.job.next_run or 0.0)}; last: {last}"]
     if machine.state is ServiceState.INITIALIZING and (progress := service.init.progress or service.release_hook.progress):
         parts = [machine.because, progress] if machine.stop_because else [progress]
-    if machine.state is ServiceState.STARTING and service.run.awaited:
+    if machine.state is ServiceState.STARTING and service.run.awaited and not machine.warming:
         parts.append(f"not ready yet: {service.run.awaited}")
     parts += conflicts(service) if machine.state in PAUSED else []
     parts += quoted_lines(service.start_log.shown)

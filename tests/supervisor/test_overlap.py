@@ -17,6 +17,7 @@ from hart.errors import ServiceError
 from hart.ident import Ident
 from hart.root import Root
 from supervisor.logs.query import LogQuery, LogReader, find_logs
+from tests.ports import free_port
 from tests.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = pytest.mark.slow
@@ -187,3 +188,15 @@ def is_free(port: int) -> bool:
     except OSError:
         return False
     return True
+
+
+def test_a_port_that_another_program_has_does_not_stop_the_earlier_copy(tmp_path: Path) -> None:
+    root, port = Root(tmp_path / "root"), free_port()
+    release(root, 0, "one", port, slow=0)
+    with supervised(root) as host, socket.socket(type=socket.SOCK_DGRAM) as other:
+        other.bind(("127.0.0.1", port))
+        first = host.load("t/web")["pid"]
+        release(root, 1, "two", port, listen=LISTEN.replace("]", ', "udp:127.0.0.1:{{cfg.port}}"]'), slow=0)
+        with pytest.raises(ServiceError, match=f"UDP port {port} is in use"):
+            host.load("t/web", force=True)
+        assert host.row("web")["pid"] == first

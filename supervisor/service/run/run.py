@@ -29,6 +29,7 @@ class ServiceRun:
         self.prepared: PreparedRelease | None = None
         self.rendering: Rendering | None = None
         self.cfg: Mapping[str, Any] | None = None  # configuration of the last rendering; after a takeover, of the running process
+        self.applied_cfg: Mapping[str, Any] | None = None  # that of the process, while `cfg` waits for its next copy
         self.bound_members: dict[str, tuple[GroupMember, ...]] = {}  # the last serving members of each bind
         self.awaited = ""  # last answer of the readiness probe, or the service's own status
         self.took_s = 0.0  # from the start of the process until it served; 0: not yet, or started by an earlier supervisor
@@ -41,6 +42,10 @@ class ServiceRun:
     def use(self, prepared: PreparedRelease, rendering: Rendering) -> None:
         """These files are in force now, or with the next start."""
         self.prepared, self.rendering, self.cfg = self._placed(prepared), rendering, rendering.cfg
+
+    def apply(self) -> None:
+        """The process has the configuration of the last rendering."""
+        self.applied_cfg = self.cfg
 
     def bind(self, members: dict[str, tuple[GroupMember, ...]]) -> None:
         """The files name these members of other groups."""
@@ -60,6 +65,7 @@ class ServiceRun:
         assert self.prepared is not None
         assert self.rendering is not None
         self.process.expect()
+        self.apply()
         self.taken_over, self.took_s, self.awaited = False, 0.0, self.prepared.probes.awaited
         return self.prepared, self.rendering
 
@@ -82,7 +88,7 @@ class ServiceRun:
 
     def found_configuration(self, cfg: Mapping[str, Any]) -> None:
         """The process was found with this configuration."""
-        self.cfg = cfg
+        self.cfg = self.applied_cfg = cfg
 
     def leave_unattached(self, held: HeldProcess) -> None:
         """This is its process, which is not taken over yet."""

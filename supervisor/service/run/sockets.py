@@ -25,16 +25,23 @@ SO_SNDBUFFORCE, SO_RCVBUFFORCE = 32, 33
 
 def provide(holder: Path, held_as: str, addresses: Sequence[str], *, beside: str = "") -> None:
     """Have the holder keep these sockets for the process that is started next under this name. `beside`: another copy listens there, and
-    goes on to get the connections. ConflictError: another program has the port; ServiceError."""
+    goes on to get the connections. ConflictError: another program has the port; ServiceError: also if that copy has it for itself."""
+    if twice := [address for address, count in Counter(addresses).items() if count > 1]:
+        raise ConflictError(f"service {held_as}", f"its configuration names {twice[0]} for two of its ports")
     with _kept(holder, beside) as others, _kept(holder, held_as) as before:
         if [*before] == [*addresses] and not beside:
             return
         if beside:
             gate.choose(others.values(), 0)
-        opened = {
-            each: _open(held_as, each, alone=each not in others) if beside or each not in before else before.pop(each) for each in addresses
-        }
+        opened: dict[str, socket.socket] = {}
         with _closing(opened):
+            for each in addresses:
+                try:
+                    opened[each] = _open(held_as, each, alone=each not in others) if beside or each not in before else before.pop(each)
+                except ConflictError:
+                    if _port_of(each) in map(_port_of, others):
+                        raise ServiceError(held_as, f"it has port {listen_address(each)[1]} for itself") from None
+                    raise
             holder_sockets.keep(holder, held_as, opened)
 
 
@@ -80,6 +87,10 @@ def close(holder: Path, held_as: str) -> None:
     """Nobody listens there any more."""
     with suppress(SteadError):  # the holder is gone, and its sockets with it
         holder_sockets.keep(holder, held_as, {})
+
+
+def _port_of(address: str) -> tuple[bool, int]:
+    return address.startswith(UDP), listen_address(address)[1]
 
 
 def _is_shared(opened: socket.socket) -> bool:

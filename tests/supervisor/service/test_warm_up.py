@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from hart.errors import ServiceError
 from hart.root import Root
 from supervisor import clock
 from supervisor.service.run import connections
-from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, lay_package
+from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
 from tests.supervisor.service.test_overlap import WEB, WEB_2, serving
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 
@@ -29,7 +30,8 @@ def changing(tmp_path: Path, probes: str = "none", *, domains: bool = True, **op
     """The next release has just been started."""
     root = Root(tmp_path)
     metafiles = {"service.toml": f"overlap = true\n{PROBES[probes]}", "default.toml": f"port = 80\n{DEFAULT}", "EXPORTS": "port=port\n"}
-    lay_package(root, WEB, metafiles=metafiles)
+    files = {"config/port": "{{cfg.port}}", "config/service.json": config()}
+    lay_package(root, WEB, metafiles=metafiles, files=files)
     (root.service("web") / "data").mkdir(parents=True)
     (root.service("web") / "data" / "well").touch()
     with simulated(root) as host:
@@ -37,7 +39,7 @@ def changing(tmp_path: Path, probes: str = "none", *, domains: bool = True, **op
         if domains:
             host.apply("web.default", 1, 'web.domains = "shop.example.org"\n')
         host.wait(30)
-        lay_package(root, WEB_2, metafiles=metafiles)
+        lay_package(root, WEB_2, metafiles=metafiles, files=files)
         host.load("t/web", force=True, wait_s=0)
         host.until("two copies run", lambda: len(host.holder.running()) == 2)
         yield host
@@ -56,7 +58,7 @@ def seconds_until(host: Simulated, release: str) -> float:
 def test_a_service_with_domains_gets_requests_ten_seconds_after_it_is_ready(tmp_path: Path, probes: str) -> None:
     with changing(tmp_path, probes) as host:
         assert 10 <= seconds_until(host, WEB_2) <= 13
-        assert "warm-up: the earlier copy gets the requests for 10 s more" in host.stead("why", "web").stdout
+        assert "warm-up: the earlier copy gets the requests for 10 s" in host.stead("why", "web").stdout
 
 
 @pytest.mark.parametrize(("domains", "options", "seconds"), [(False, {}, 0), (False, {"warm_up_s": 20}, 20), (True, {"warm_up_s": 0}, 0)])
@@ -104,3 +106,48 @@ def test_a_copy_that_is_taken_back_answers_its_last_requests(tmp_path: Path, mon
         assert serving(host) == WEB
         host.wait(10)
         assert (len(host.holder.running()), serving(host)) == (1, WEB)
+
+
+def test_a_rollback_takes_the_earlier_copy_back_while_it_ends_its_requests(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with changing(tmp_path) as host:
+        first = host.row("web")["pid"]
+        monkeypatch.setattr(connections, "answers", lambda pid, *_: pid == first)
+        host.until("it only ends a stream", lambda: host.row("web").get("earlier", {}).get("state") == "finishing")
+        host.load(WEB, force=True, wait_s=0)
+        assert seconds_until(host, WEB) <= 1
+        host.wait(100)
+        assert (host.row("web")["pid"], len(host.holder.running())) == (first, 1)
+
+
+def test_an_older_release_has_no_warm_up(tmp_path: Path) -> None:
+    with changing(tmp_path) as host:
+        host.until("only one copy runs", lambda: len(host.holder.running()) == 1)
+        host.load(WEB, force=True, wait_s=0)
+        assert seconds_until(host, WEB) <= 2
+
+
+def test_a_command_says_that_its_change_waits_for_the_earlier_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with changing(tmp_path) as host:
+        monkeypatch.setattr(connections, "answers", lambda *_: True)
+        seconds_until(host, WEB_2)
+        with pytest.raises(ServiceError, match=r"is not changed yet.*until the earlier copy has ended its requests"):
+            host.ask("restart", name="web", wait_s=20)
+        host.until("it is restarted", lambda: len(host.started("web")) == 3)
+
+
+def test_a_command_waits_for_a_long_warm_up(tmp_path: Path) -> None:
+    with changing(tmp_path, warm_up_s=180) as host:
+        host.wait(300)
+        before = host.row("web")["pid"]
+        assert host.ask("restart", name="web", wait_s=120)["pid"] != before
+
+
+def test_requests_go_to_a_new_port_only_with_the_copy_that_has_it(tmp_path: Path) -> None:
+    """Another program may have that port."""
+    with changing(tmp_path) as host:
+        host.until("only one copy runs", lambda: len(host.holder.running()) == 1)
+        host.apply("web.default", 2, 'port = 81\nweb.domains = "shop.example.org"\n', wait_s=0)
+        host.wait(5)
+        assert (len(host.holder.running()), host.member("web").web.port) == (2, 80)
+        host.wait(10)
+        assert host.member("web").web.port == 81

@@ -98,4 +98,7 @@ def test_a_web_server_gets_the_routes_of_all_services_without_a_restart(tmp_path
         host.wait(30)
         assert (len(host.started("front")), len(host.started("front", "reconfigure"))) == (1, 1)
         host.stead("svc", "stop", "web")
+        stopped = route | {"addresses": [], "local": False, "assets": []}
+        host.until("its requests go to no other service", lambda: json.loads(rendered.read_text()) == [stopped])
+        host.stead("config", "apply", "web.default", "--unset", "web")
         host.until("it has no route", lambda: json.loads(rendered.read_text()) == [])
