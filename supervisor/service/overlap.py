@@ -133,6 +133,7 @@ class Overlap(ServicePart):
         if self._run is None or not self._may_overlap or (self.stands_by and not self._service.machine.serving):
             return False
         if self._is_wanted_back:
+            self._postponed = None
             return False
         self._postponed = happened
         self._service.explain("the change waits until the earlier copy has ended its requests")
@@ -332,11 +333,15 @@ class Overlap(ServicePart):
                     await self._promote("")
                 with suppress(SteadError, OSError):
                     await asyncio.to_thread(sockets.settle, self._holder, service.run.process.held_as)
-        postponed, self._postponed = self._postponed, None
-        if postponed is not None:
-            service.post(postponed)
+        self._go_on()
         service.published.update()
         service.host.changed.notify_all()
+
+    def _go_on(self) -> None:
+        """With the change that has waited: there is only one copy again."""
+        postponed, self._postponed = self._postponed, None
+        if postponed is not None:
+            self._service.post(postponed)
 
     # --- steps
 
@@ -431,6 +436,7 @@ class Overlap(ServicePart):
         )
         service.post(replace(found, was_healthy=True, up_s=up_s, state_s=up_s))
         service.queue_rerender()
+        self._go_on()
 
     async def _choose(self, place: int) -> None:
         """Which copy gets new connections: the earlier one, 0, or the next one."""

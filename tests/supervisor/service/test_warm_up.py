@@ -151,3 +151,13 @@ def test_requests_go_to_a_new_port_only_with_the_copy_that_has_it(tmp_path: Path
         assert (len(host.holder.running()), host.member("web").web.port) == (2, 80)
         host.wait(10)
         assert host.member("web").web.port == 81
+
+
+def test_a_rollback_takes_the_place_of_a_change_that_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with changing(tmp_path) as host:
+        first = host.row("web")["pid"]
+        monkeypatch.setattr(connections, "answers", lambda pid, *_: pid == first)
+        seconds_until(host, WEB_2)
+        host.ask("restart", name="web", wait_s=0)
+        host.wait(5)
+        assert host.load(WEB, force=True)["pid"] == first
