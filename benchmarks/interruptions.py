@@ -15,6 +15,7 @@ import sys
 import tempfile
 import time
 import traceback
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
@@ -62,7 +63,7 @@ def change(host: Supervised, application: Application, what: str, number: int) -
         case "web server's program":
             host.ask("restart", name=name, wait_s=DEADLINE_S)
         case "supervisor":
-            subprocess.run([*STEAD, "sup", "upgrade", f"--root={host.root.path}"], check=True, stdout=subprocess.DEVNULL)
+            subprocess.run([*STEAD, "sup", "upgrade", f"--root={host.root.path}"], check=True, capture_output=True)
         case _:
             loaded = application.release(host.root, what)
             wanted = wanted if stays else loaded
@@ -111,8 +112,10 @@ def measure(kind: str, given: argparse.Namespace, web_server: Path | None) -> bo
             load = Load(in_front(host, web_server) if web_server else port, given.rate, given.upload)
             with load.running():
                 for number, what in enumerate(changes, 1):
-                    began = time.monotonic()
+                    began, before = time.monotonic(), Counter(load.failed)
                     change(host, application, what, number)
+                    if failed := Counter(load.failed) - before:
+                        print(f"{kind}, change {number}, {what}: {dict(failed)}", flush=True)
                     if number % BY_HAND_EVERY == 0:
                         first = len(load.times)
                         by_hand(application, time.monotonic() - began)
