@@ -303,8 +303,7 @@ def test_an_error_names_its_setting(root: Root) -> None:
                 assert (answer.status, b"upload-mb" in answer.read()) == (status, status == 413)
         status, text = get(port, "shop.example.org", "/breaks")
         assert (status, "closed the connection" in text) == (502, True), text
-        routes = root.service("web-server") / "config" / "routes.json"
-        routes.write_text(json.dumps({"routes": [{"domains": ["*"], "path": "/", "addresses": [f"127.0.0.1:{free_port()}"]}]}))
+        host.ask("stop", name="shop", wait_s=60)
         host.until("no member answers", lambda: get(port, "shop.example.org")[0] == 503)
         assert "within 1 s (wait-s of the web server)" in get(port, "shop.example.org")[1]
         log = root.service("web-server")
