@@ -71,6 +71,7 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
         yield made
 
 
+TSIG = Path(__file__).with_name("certificates") / "tsig.conf"
 NO_ROLLOUT = (5, "there has not been one")
 OK = 0
 VIEW, OPERATE, ADMINISTER = ROLES = "view", "operate", "administer"
@@ -109,7 +110,7 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {  # its arguments, the 
     "config revert": ("web.default 1", OPERATE, (OK, "nothing to change")),
     "config secret-readers": ("web.default", ADMINISTER, (OK, "stores no secrets for web.default")),
     "certificate authority": ("web.default none", ADMINISTER, (OK, "no authority is asked")),
-    "certificate dns": ("web.default ns --key /etc/hostname", ADMINISTER, (2, "say which hosts can read it")),
+    "certificate dns": (f"web.default ns --key {TSIG}", ADMINISTER, (2, "say which hosts can read it")),
     "certificate root": ("web.default", VIEW, (5, "is not its own")),
     "certificate add": ("web.default www.example.com", ADMINISTER, (5, "is not chosen, so no host asks")),
     "certificate list": ("", VIEW, (OK, "no group has certificates")),
