@@ -1,8 +1,7 @@
 """Values in the types that a schema declares. Pure.
 
 Rule: a value is converted only if nothing of it is lost: 10 and true to text, "8080" to a number, 8080.0 to a whole one, as converters from
-spreadsheets write it; "a,b" to a list.
-A fraction does not become text: TOML reads 3.10 as 3.1. What does not fit stays as it is, and the schema refuses it.
+spreadsheets write it. A fraction does not become text: TOML reads 3.10 as 3.1. What does not fit stays as it is, and the schema refuses it.
 """
 
 from __future__ import annotations
@@ -22,8 +21,8 @@ KINDS: Final = {bool: "boolean", int: "integer", float: "number", str: "string"}
 VARIABLE: Final = regex(r"[A-Z_][A-Z0-9_]*")
 
 
-def as_declared(config: Mapping[str, Any], schema: Schema) -> dict[str, Any]:
-    """A copy whose values have the types of the schema, where they can."""
+def as_declared(config: Mapping[str, Any], schema: Schema, *, words: bool = False) -> dict[str, Any]:
+    """A copy whose values have the types of the schema, where they can. `words`: of a command line, where "a,b" can be a list."""
     document = schema.document
 
     def convert(value: Any, nodes: list[Node]) -> Any:
@@ -31,7 +30,7 @@ def as_declared(config: Mapping[str, Any], schema: Schema) -> dict[str, Any]:
         if isinstance(value, Mapping):
             declared, others = document.properties(here), document.others(here)
             return {key: convert(inner, declared.get(key, others)) for key, inner in value.items()}
-        if isinstance(value, str) and kinds_of(here) == {"array"} and not value.startswith("["):
+        if words and isinstance(value, str) and kinds_of(here) == {"array"} and not value.startswith("["):
             value = [word.strip() for word in value.split(",") if word.strip()]
         if isinstance(value, list | tuple):
             return [convert(inner, document.entries(here)) for inner in value]

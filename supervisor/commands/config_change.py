@@ -82,7 +82,7 @@ def fitted(order: Order, given: ConfigDocument) -> ConfigDocument:
     if order.schema is None:
         return given
     table = given.table(order.group)
-    wanted = as_declared(placed(table, order.schema) if order.typed else table, order.schema)
+    wanted = as_declared(placed(table, order.schema) if order.typed else table, order.schema, words=order.typed)
     return given if same(wanted, table) else replace(given, text=dumps(wanted))
 
 

@@ -370,7 +370,7 @@ def test_a_name_without_a_certificate_is_refused_and_no_authority_is_asked(root:
 
 def test_a_setting_that_caddy_refuses_gets_no_requests(root: Root) -> None:
     with served(root) as (host, port, secure):
-        settings = f'http-port = {port}\nhttps-port = {secure}\ntrusted-proxies = "10.0.0.0/33"\n'
+        settings = f'http-port = {port}\nhttps-port = {secure}\ntrusted-proxies = ["10.0.0.0/33"]\n'
         with suppress(SteadError):
             host.ask("config apply", group="web-server.default", body=settings.encode())
         host.until("it is rolled back", lambda: "rolled back" in host.log())

@@ -64,4 +64,5 @@ def test_an_environment_variable_needs_no_table_on_the_command_line() -> None:
 
 @pytest.mark.parametrize(("given", "taken"), [("1", [1]), ("1, 2", [1, 2]), ("", []), ("[1]", "[1]")])
 def test_words_between_commas_are_a_list(given: str, taken: object) -> None:
-    assert as_declared({"ids": given}, SCHEMA) == {"ids": taken}
+    assert as_declared({"ids": given}, SCHEMA, words=True) == {"ids": taken}
+    assert as_declared({"ids": given}, SCHEMA) == {"ids": given}, "a file has lists"
