@@ -56,6 +56,7 @@ class Load:
                 due += 2 / self._rate  # the other half is sent on kept connections
                 await asyncio.sleep(max(0.0, due - time.monotonic()))
             chats.cancel()
+        await asyncio.sleep(0)  # connections are closed in the next turn
 
     async def _count(self, kind: str, work: Awaitable[str], times: list[float]) -> None:
         began = time.monotonic()
@@ -101,6 +102,8 @@ class Load:
             await self._count("kept connection", ask(next(requests)), self.times)
             due = max(due + 2 * KEPT / self._rate, time.monotonic() - 1)
             await asyncio.sleep(max(0.0, due - time.monotonic()))
+        for _, writer in kept:
+            writer.close()
 
     async def _uploads(self, after_s: float) -> None:
         async def send() -> str:
@@ -128,13 +131,13 @@ class Load:
             return (await opened[0][0].readuntil(b"\r\n\r\n")).split()[1].decode()
 
         while True:
-            await self._count("WebSocket", begin(), self.connects_s)
-            if not opened:
-                await asyncio.sleep(0.1)
-                continue
-            reader, writer = opened.pop()
-            with closing(writer), suppress(OSError):
-                await reader.read()
+            try:
+                await self._count("WebSocket", begin(), self.connects_s)
+                with suppress(OSError):
+                    await (opened[0][0].read() if opened else asyncio.sleep(0.1))
+            finally:
+                if opened:
+                    opened.pop()[1].close()
 
 
 async def answer_of(reader: asyncio.StreamReader) -> tuple[str, bool]:
