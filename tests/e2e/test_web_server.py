@@ -351,13 +351,13 @@ def test_http_3_is_offered_and_its_requests_outlast_a_copy_of_the_web_server(roo
         ):
             connection.sendall(b"GET / HTTP/1.1\r\nHost: shop.example.org\r\n\r\n")
             assert f'Alt-Svc: h3=":{secure}"'.encode() in connection.recv(10_000)
-        asks = [client, authority, f"127.0.0.1:{secure}"]
-        with subprocess.Popen([*asks, "https://shop.example.org/events"], stdout=subprocess.PIPE, text=True) as stream:
-            assert stream.stdout.readline() == "data: first\n"
+        asks, body = [client, authority, f"127.0.0.1:{secure}", "https://shop.example.org/", "1000000"], "x" * 1_000_000
+        with subprocess.Popen(asks, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as upload:
+            assert upload.stdout.readline() == "connected\n"
             host.ask("restart", name="web-server", wait_s=60)
             host.until("the earlier copy is to stop", lambda: host.row("web-server").get("earlier", {}).get("state") == "stopping")
-            assert subprocess.check_output([*asks, "https://shop.example.org/continue"], text=True) == "shop /continue https"
-            assert (stream.stdout.read(), stream.wait()) == ("\ndata: last\n\n", 0)
+            assert subprocess.check_output(asks, input=body, text=True) == "connected\n1000000"
+            assert (upload.communicate(body)[0], upload.returncode) == ("1000000", 0)
 
 
 def test_a_name_without_a_certificate_is_refused_and_no_authority_is_asked(root: Root) -> None:
