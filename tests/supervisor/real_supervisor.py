@@ -113,14 +113,14 @@ class Supervised(Operator):
         return client.ask(self.settings.control, {"command": command, **fields}, lambda _: None)
 
     def until(self, what: str, true: Callable[[], object]) -> None:
-        """Wait for it, with a deadline; a supervisor that is just being started again is waited for."""
+        """Wait for it, with a deadline; so is a supervisor that is just being started again, and a file that is not there yet."""
         deadline = time.monotonic() + DEADLINE_S
         while True:
             try:
                 if true():
                     return
                 last = ""
-            except client.UnavailableError as error:
+            except (client.UnavailableError, FileNotFoundError) as error:
                 last = str(error)
             assert self.process.poll() is None, f"the holder ended with {self.process.returncode}"
             assert time.monotonic() < deadline, f"not in {DEADLINE_S:g} s: {what} {last}\n{self.log()}"

@@ -132,8 +132,11 @@ def remove_groups(state: Path) -> None:
 
 
 async def eventually(reached: Callable[[], bool], what: str) -> None:
-    """Wait for a fact with a deadline."""
+    """Wait for a fact with a deadline. A file may not be there yet: a log is created with its first line."""
     until = time.monotonic() + DEADLINE_S
-    while not reached():
+    while True:
+        with suppress(FileNotFoundError):
+            if reached():
+                return
         assert time.monotonic() < until, what
         await asyncio.sleep(0.01)

@@ -135,7 +135,7 @@ async def test_what_a_service_writes_while_no_holder_lives_reaches_its_log(stand
     held = await client.start(
         "web", stand.shell(f"echo before; while ! [ -e {flag} ]; do sleep 0.01; done; echo during; touch {flag}2; exec sleep 9")
     )
-    await eventually(lambda: stand.log("web").exists() and "before" in stand.log("web").read_text(), "no log")  # else it has it in its hand
+    await eventually(lambda: "before" in stand.log("web").read_text(), "no log")  # else it has it in its hand
     stand.kill_holder()
     await client.close()
     flag.touch()
@@ -316,7 +316,7 @@ async def test_a_service_runs_as_its_user_and_may_open_its_standard_output_again
     stand.launch()
     client = await stand.client()
     await client.start("web", stand.shell("id -u; id -G; echo again > /dev/stdout; exec sleep 9", uid=65534, gid=65534, groups=[100]))
-    await eventually(lambda: stand.log("web").exists() and "again" in stand.log("web").read_text(), stand.said())
+    await eventually(lambda: "again" in stand.log("web").read_text(), stand.said())
     assert [line.split(" ", 1)[1] for line in stand.log("web").read_text().splitlines()] == ["65534", "65534 100", "again"]
     await client.close()
 
