@@ -38,6 +38,7 @@ REQUEST_S: Final = 30  # for one answer of the authority
 CHECK_S: Final = 120.0  # for its checks: it looks from several places
 ISSUE_S: Final = 120.0
 LIMITED: Final = (429, 503)  # answers whose `Retry-After` counts
+NONCE_TRIES: Final = 12
 
 
 def main() -> None:
@@ -53,6 +54,19 @@ def say(**fields: Any) -> None:
     print(json.dumps(fields), flush=True)
 
 
+class PatientNetwork(client.ClientNetwork):  # type: ignore[misc]  # the library has no types
+    """An authority may reject any nonce, and sends a new one (RFC 8555, 6.5). The library repeats a request only once."""
+
+    def post(self, *args: Any, **kwargs: Any) -> requests.Response:
+        for _ in range(NONCE_TRIES - 1):
+            try:
+                return super().post(*args, **kwargs)
+            except messages.Error as error:
+                if error.code != "badNonce":
+                    raise
+        return super().post(*args, **kwargs)
+
+
 class Conversation:
     """`step`: what is being done, for an error."""
 
@@ -66,7 +80,7 @@ class Conversation:
         """`account`: its address; empty before there is one."""
         known = messages.RegistrationResource(uri=account, body=messages.Registration()) if account else None
         trust = self._order["trust"] or True
-        made = client.ClientNetwork(self._jwk, known, josepy.ES256, user_agent="stead", timeout=REQUEST_S, verify_ssl=trust)
+        made = PatientNetwork(self._jwk, known, josepy.ES256, user_agent="stead", timeout=REQUEST_S, verify_ssl=trust)
         made.session.hooks["response"].append(self._note_wait)
         return made
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 import subprocess
 import time
 import urllib.error
@@ -44,6 +45,14 @@ class Pebble:
     http_port: int
     log: Path
     management: str
+    roots: str
+
+    def root(self) -> str:
+        """The certificate with which it signs."""
+        context = ssl.create_default_context(cafile=self.trust)
+        context.check_hostname = False
+        with urllib.request.urlopen(self.roots, context=context, timeout=30) as answer:
+            return answer.read().decode()
 
     def point(self, name: str, *addresses: str) -> None:
         """DNS has these addresses for the name, and 127.0.0.1 for every other one."""
@@ -67,15 +76,18 @@ class Pebble:
 
 
 @contextmanager
-def pebble(folder: Path, *, needs_binding: bool = False) -> Iterator[Pebble]:
-    """`needs_binding`: it opens accounts only with BINDING."""
+def pebble(folder: Path, *, needs_binding: bool = False, bad_nonces: int = 5, at: tuple[str, str] | None = None) -> Iterator[Pebble]:
+    """`needs_binding`: it opens accounts only with BINDING. `bad_nonces`: the percentage that it rejects. `at`: its name and address in a
+    network of hosts, with the usual ports."""
     folder.mkdir(parents=True, exist_ok=True)
     api, management, http, dns, control = (free_port() for _ in range(5))
+    name, address = at or ("localhost", "127.0.0.1")
+    http, dns = (80, 53) if at else (http, dns)
     key = new_key()
     (folder / "key.pem").write_bytes(key)
-    (folder / "cert.pem").write_bytes(certificate_for("localhost", key=key))
+    (folder / "cert.pem").write_bytes(certificate_for(name, key=key))
     settings = {
-        "listenAddress": f"127.0.0.1:{api}",
+        "listenAddress": f"{address}:{api}",
         "managementListenAddress": f"127.0.0.1:{management}",
         "certificate": str(folder / "cert.pem"),
         "privateKey": str(folder / "key.pem"),
@@ -85,26 +97,27 @@ def pebble(folder: Path, *, needs_binding: bool = False) -> Iterator[Pebble]:
         "externalAccountMACKeys": {BINDING["kid"]: BINDING["key"]},
     }
     (folder / "config.json").write_text(json.dumps({"pebble": settings}))
-    environ = {**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": "5"}
+    environ = {**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": str(bad_nonces)}
     silent = [f"-{each}=" for each in ("http01", "https01", "tlsalpn01", "doh", "defaultIPv6")]
     with ExitStack() as stack:
         log = stack.enter_context((folder / "log").open("w"))
         for argv in (
-            ["pebble-challtestsrv", f"-dnsserver=127.0.0.1:{dns}", f"-management=127.0.0.1:{control}", *silent],
-            ["pebble", "-config", str(folder / "config.json"), f"-dnsserver=127.0.0.1:{dns}", "-strict"],
+            ["pebble-challtestsrv", f"-dnsserver={address}:{dns}", f"-management=127.0.0.1:{control}", *silent],
+            ["pebble", "-config", str(folder / "config.json"), f"-dnsserver={address}:{dns}", "-strict"],
         ):
             process = subprocess.Popen([programs() / argv[0], *argv[1:]], stdout=log, stderr=log, env=environ)
             stack.callback(process.wait)
             stack.callback(process.kill)
         found = Pebble(
-            directory=f"https://localhost:{api}/dir",
+            directory=f"https://{name}:{api}/dir",
             trust=folder / "cert.pem",
             http_port=http,
             log=folder / "log",
             management=f"http://127.0.0.1:{control}",
+            roots=f"https://127.0.0.1:{management}/roots/0",
         )
         await_answer(f"{found.management}/")
-        await_answer(f"http://127.0.0.1:{api}/")
+        await_answer(f"http://{address}:{api}/")
         yield found
 
 

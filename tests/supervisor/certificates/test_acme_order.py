@@ -93,6 +93,11 @@ def test_an_authority_issues_a_certificate_and_knows_the_account_again(authority
     assert unknown["account"] == said["account"], "an authority that has forgotten the address of the account"
 
 
+def test_a_request_is_repeated_while_its_nonce_is_rejected(tmp_path: Path) -> None:
+    with pebble(tmp_path, bad_nonces=50) as authority:
+        assert all("answers" in order(authority, None) for _ in range(3))
+
+
 def test_a_wildcard_is_checked_by_dns(authority: Pebble) -> None:
     with name_server(authority.text) as (server, address):
         said = order(authority, None, "*.example.com", dns=read_key_file(KEY_FILE, address))
