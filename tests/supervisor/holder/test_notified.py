@@ -87,6 +87,11 @@ def numbers(pid: int) -> list[int]:
     return sorted(int(path.name) for path in Path(f"/proc/{pid}/fd").iterdir())
 
 
+def sleeps(pid: int) -> bool:
+    """A process that reads a file has the state R or D."""
+    return Path(f"/proc/{pid}/stat").read_text().split()[1:3] == ["(sleep)", "S"]
+
+
 def behind(pid: int, number: int) -> Path:
     return Path(f"/proc/{pid}/fd/{number}").readlink()
 
@@ -352,6 +357,8 @@ async def test_a_service_has_only_what_readiness_needs(stand: Stand) -> None:
     plain = await client.start("plain", stand.request("/bin/sleep", stand.number, log=str(stand.log("plain"))))
     told = await client.start("web", stand.request("/bin/sleep", stand.number, notify_fd=3))
     socket_too = await client.start("n", stand.request("/bin/sleep", stand.number, notify=str(stand.state / "n"), log=str(stand.log("n"))))
+    for each in (plain, told, socket_too):  # until then it opens libraries
+        await eventually(lambda each=each: sleeps(each.pid), "it sleeps")
 
     assert numbers(plain.pid) == [0, 1, 2]
     *named, kept = numbers(told.pid)
