@@ -71,18 +71,27 @@ def stead(host: Supervised, *words: str, code: int = 0) -> str:
     return done.stdout + done.stderr
 
 
+def until_told(one: Supervised, two: Supervised) -> None:
+    """Both have the same documents of groups."""
+
+    def documents(host: Supervised) -> list[tuple[str, str]]:
+        return sorted((row["key"], row["version"]) for row in host.ask("ring records", prefix="group/")["rows"])
+
+    two.until("it has what the other host knows", lambda: documents(one) == documents(two))
+
+
 def test_both_hosts_get_a_certificate_and_the_last_one_renews_it(hosts: tuple[Supervised, Supervised], authority: Pebble) -> None:
     one, two = hosts
     members = ",".join(str(host.ask("sup status")["member_id"]) for host in hosts)
     stead(one, "authority", "web", authority.directory, "--agree-tos", "--trust", str(authority.trust), "--for", members)
+    until_told(one, two)
     assert "Pebble" in stead(two, "add", "web", NAME)
     for host in hosts:
         host.until("both have it", lambda host=host: chain(host))
         host.until("both are reconfigured", lambda host=host: "hup" in (data(host) / "notes").read_text())
     first = chain(one)
     assert chain(two) == first
-    asked = json.loads(stead(one, "list", "--json"))[0]
-    assert asked["state"] == "is renewed by itself"
+    one.until("the request is done", lambda: json.loads(stead(one, "list", "--json"))[0]["state"] == "is renewed by itself")
 
     own = str(two.ask("sup status")["member_id"])
     for option, said in (("--remove", True), ("--add", False)):
@@ -90,6 +99,7 @@ def test_both_hosts_get_a_certificate_and_the_last_one_renews_it(hosts: tuple[Su
         assert done.returncode == 0, done.stderr
         assert ("cannot read it" in stead(one, "list")) is said
 
+    until_told(one, two)
     assert one.stop() == 0
     authority.point(NAME, "127.0.0.2")
     stead(two, "renew", "web", NAME)
