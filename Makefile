@@ -25,7 +25,7 @@ help:
 	@echo "make rollouts COUNT=100   rollouts of real processes with a random fault each"
 	@echo "make fix     format the code, and apply the linter's fixes"
 	@echo "make lock    pin the dependencies again (needs uv)"
-	@echo "make release dist/stead-VERSION-PROCESSOR-linux.tar.gz for hosts that have neither Python nor a package index"
+	@echo "make release dist/: Stead for laptops and for hosts without Python, with install.sh; SIGNING_KEY=FILE signs it"
 	@echo "make clean   remove the environment and the files of the demo"
 
 $(READY): requirements/dev.lock pyproject.toml

@@ -19,6 +19,20 @@ __version__ = "0.1.0"
 
 # verb path: (module, attribute, one line for --help). The attribute is a click command.
 VERBS: dict[str, tuple[str, str, str]] = {
+    "up": ("supervisor.project.cli.up", "up", "Deploy the application of this folder to its hosts, over SSH"),
+    "status": ("supervisor.project.cli.operate", "status", "Show this project on all its hosts"),
+    "logs": ("supervisor.project.cli.operate", "logs", "Show the logs of this project, from all its hosts"),
+    "set": ("supervisor.project.cli.settings", "set_values", "Show or change the variables and secrets of this project"),
+    "run": ("supervisor.project.cli.operate", "run", "Run a command on a host, as this project's application"),
+    "rollback": ("supervisor.project.cli.operate", "rollback", "Take back the last change of this project"),
+    "backup": ("supervisor.project.cli.backup", "backup", "Save the data and secrets of this project now"),
+    "restore": ("supervisor.project.cli.backup", "restore", "Bring this project back from a backup, also on new hosts"),
+    "down": ("supervisor.project.cli.operate", "down", "Stop this project on all its hosts; its data stays"),
+    "host add": ("supervisor.project.cli.up", "add_host", "Set up more hosts, and run this project there"),
+    "host remove": ("supervisor.project.cli.up", "remove_host", "Drain and stop this project on hosts, and remove them from it"),
+    "deployer list": ("supervisor.project.cli.deployer", "list_deployers", "List the people whose packages the hosts accept"),
+    "deployer remove": ("supervisor.project.cli.deployer", "remove", "Remove the signing keys of a person from the hosts"),
+    "agent": ("supervisor.project.agent.main", "agent", "What the commands of a project start on a host"),
     "pkg build": ("builder.cli.package", "build", "Build a package from a plan"),
     "pkg install": ("depot.cli.install", "install", "Install a package and its dependencies"),
     "pkg binlink": ("depot.cli.binlink", "binlink", "Link an installed package's programs into a directory on PATH"),
@@ -124,6 +138,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "svc stop": ("supervisor.cli.svc", "stop", "Stop loaded services"),
     "svc restart": ("supervisor.cli.svc", "restart", "Restart services: drain, stop, start on the same release"),
     "svc run-once": ("supervisor.cli.job", "run_once", "Run a job once, and return its exit code"),
+    "svc exec": ("supervisor.cli.svc_exec.command", "exec_in_service", "Run a command with the user and variables of a service"),
     "svc status": ("supervisor.cli.svc", "status", "Show services, their state and the reason for it"),
     "svc logs": ("supervisor.cli.logs", "logs", "Show the logs of a service and of its hooks"),
     "lease status": ("supervisor.cli.lease", "status", "Show the leader of a group, and the hosts that elect it"),
@@ -215,10 +230,14 @@ ON_ANY = frozenset(  # what concerns the whole ring: any host can be asked
     }
 )
 
-HIDDEN = frozenset({"deploy hold", "deploy lift"})  # older names: they work, and no help or completion shows them
+HIDDEN = frozenset(
+    {"deploy hold", "deploy lift", "agent"}
+)  # older names and what no person types: they work, and no help or completion shows them
 
 GROUPS = {
     "": "Stead: hosts that manage themselves.\n\nBuild signed packages from plans, serve them from a depot, run them under supervisors.",
+    "host": "Hosts of this project",
+    "deployer": "People and CI jobs that deploy this project",
     "pkg": "Packages: build, publish, install, inspect",
     "pkg export": "Packages in formats of other tools",
     "pkg evidence": "Signed documents about a package: bill of materials, provenance, test results",
@@ -399,7 +418,7 @@ def command_tree() -> click.Group:
         """A group whose commands come from VERBS and are imported only when one is chosen."""
 
         def list_commands(self, ctx: click.Context) -> list[str]:
-            return [name for name in children(self.path) if f"{self.path} {name}" not in HIDDEN]
+            return [name for name in children(self.path) if f"{self.path} {name}".strip() not in HIDDEN]
 
         def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
             name = f"{self.path} {cmd_name}".strip()

@@ -95,6 +95,17 @@ def loopback_only() -> Iterator[None]:
         os.close(usual)
 
 
+@contextmanager
+def entered(namespace: Path) -> Iterator[None]:
+    """This thread is in the network of another process."""
+    with open("/proc/thread-self/ns/net", "rb") as usual, namespace.open("rb") as other:
+        _call("setns", other.fileno(), CLONE_NEWNET)
+        try:
+            yield
+        finally:
+            _call("setns", usual.fileno(), CLONE_NEWNET)
+
+
 def destination(packet: bytes) -> str:
     """`UDP 192.0.2.9:53` of an IP packet; empty for the kernel's own packets."""
     version = packet[0] >> 4 if packet else 0

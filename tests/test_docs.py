@@ -52,7 +52,7 @@ def commands_exist(text: str) -> None:
             continue
         known = {option for parameter in stead.load(verb).params for option in parameter.opts} | {"--help"}
         given = {word.split("=")[0] for word in words if re.match(r"--?[a-z]", word)}
-        if verb != "pkg exec":
+        if verb not in ("pkg exec", "svc exec", "run"):
             assert given <= known, f"stead {command}"
 
 

@@ -34,6 +34,9 @@ def test_every_verb_of_the_table_is_a_click_command_with_help() -> None:
 def test_every_verb_that_prints_data_takes_json() -> None:
     """Each command prints one JSON document for scripts; those that only act, or hand over to another program, are listed here."""
     without = {
+        "agent",
+        "run",
+        "svc exec",
         "pkg exec",
         "pkg sign",
         "sup run",

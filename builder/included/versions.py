@@ -117,7 +117,13 @@ def extensions_of_php(program: Program, around: FetchContext) -> str:
 
 PHP_EXTENSIONS: Final = ("xml", "bcmath", "curl", "gd", "intl", "mbstring", "mysql", "pgsql", "sqlite3", "zip")
 NOT_OF_HOST: Final = regex(r"(?!)")
-OF_DEBIAN: Final = {"mariadb": "mariadb-server-core", "memcached": "memcached", "postgresql": "postgresql", "redis": "redis-server"}
+OF_DEBIAN: Final = {
+    "backup": "restic",
+    "mariadb": "mariadb-server-core",
+    "memcached": "memcached",
+    "postgresql": "postgresql",
+    "redis": "redis-server",
+}
 PROGRAMS: Final[Mapping[str, ProgramKind]] = {
     "java": ProgramKind(
         names=regex(r"jlink"),

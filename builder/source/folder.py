@@ -26,6 +26,7 @@ from hart.limits import PLAN_FILES_MAX
 from hart.runtime.program import ProgramResult, run_program
 
 WHOLE: Final = FolderSource(path=".")
+PROJECT_FILE: Final = "stead.toml"  # where an application runs: a new host is no reason for a new release
 # names that a tool creates beside one of these files, or that mean credentials there
 BESIDE: Final = {"target": (("Cargo.toml", "pom.xml"), Reason.CREATED), "auth.json": (("composer.json",), Reason.CREDENTIALS)}
 WITHIN: Final = ("pyvenv.cfg", "CACHEDIR.TAG", "last_build.env")  # mark a Python environment, a cache, and results of builds
@@ -51,7 +52,7 @@ def select(source: FolderSource, application: Path, *, without: Collection[Path]
     judge = Judge(top)
     entries = judge.walk() if tracked is None else (path for path in tracked if path.is_symlink() or path.is_file())
     included = frozenset(included_in(source, top))
-    inside = [other for other in without if other != top and other.is_relative_to(top)]
+    inside = [other for other in (*without, application / PROJECT_FILE) if other != top and other.is_relative_to(top)]
     found, exposed = set(included), list[str]()
     for path in entries:
         if path in included or any(path.is_relative_to(other) for other in inside):

@@ -110,11 +110,11 @@ MEANT: Final = {  # command: its synonyms in the same group
     "file remove": "rm delete del",
 }
 TOP: Final = {  # command: its synonyms without a group, the most likely command first
-    "svc status": "ps ls list status services health state top",
+    "svc status": "ps ls list services health state top",
     "svc logs": "log tail journalctl",
     "svc restart": "restart reload",
-    "svc start": "start up",
-    "svc stop": "stop down kill",
+    "svc start": "start",
+    "svc stop": "stop kill",
     "why": "explain reason events describe journal",
     "doctor": "diagnose check",
     "rehearse": "simulate dry-run",
@@ -124,9 +124,12 @@ TOP: Final = {  # command: its synonyms without a group, the most likely command
     "pkg install": "install add get",
     "pkg info": "info inspect",
     "plan init": "init new create",
-    "sup run": "run daemon",
+    "sup run": "daemon",
     "config show": "get show",
     "config diff": "diff",
+    "up": "setup launch redeploy",
+    "set": "env secret secrets",
+    "run": "shell console",
     "--version": "version",
     "--help": "help",
 }
@@ -155,7 +158,7 @@ ANSWERS: Final = {  # advice where no single command does the same
 FAR: Final = frozenset(  # commands that affect other hosts
     {
         *("pkg yank", "pkg deprecate", "pkg visibility", "pkg delete", "pkg prune", "channel promote", "channel revert", "channel protect"),
-        *("channel delete",),
+        *("channel delete", "up", "down", "rollback", "restore", "set", "host add", "host remove", "deployer remove"),
         *("pkg upload", "pkg promote", "pkg demote", "origin create", "origin key upload", "depot token create", "depot token revoke"),
         *("depot account disable", "depot account enable"),
         *("lease electorate", "lease step-down", "lease promote", "lease pin", "ring depart", "ring key add", "ring key use"),

@@ -17,7 +17,8 @@ import pytest
 from tests.e2e.story import running_under
 from tests.paths import PROJECT
 
-TUTORIALS = sorted((PROJECT / "docs" / "tutorials").glob("*.md"))
+WITH_HOSTS = PROJECT / "docs/tutorials/own-hosts.md"  # tests/e2e/projects/test_release.py types it
+TUTORIALS = sorted({*(PROJECT / "docs" / "tutorials").glob("*.md")} - {WITH_HOSTS})
 MARK = "=== block {} ends ==="
 
 
@@ -99,11 +100,11 @@ def test_the_tour_of_the_readme_works_typed_at_once(tmp_path: Path) -> None:
     assert not running_under(tmp_path), "left running"
 
 
-def type_page(page: Path, folder: Path, *, timeout_s: float) -> None:
+def type_page(page: Path, folder: Path, *, timeout_s: float, before: str = "", **variables: str) -> None:
     """Type all blocks of a page in one shell: no command fails, each shows what the page says, and nothing is left running."""
     found = blocks(page.read_text())
-    script = "set -eu\n" + "".join(f"{commands}\necho '{MARK.format(number)}'\n" for number, (commands, _) in enumerate(found))
-    code, shown = typed(script, folder, timeout_s=timeout_s)
+    script = f"set -eu\n{before}\n" + "".join(f"{commands}\necho '{MARK.format(number)}'\n" for number, (commands, _) in enumerate(found))
+    code, shown = typed(script, folder, timeout_s=timeout_s, **variables)
     assert code == 0, shown
     for number, (commands, expected) in enumerate(found):
         part = shown.split(MARK.format(number))[0].rsplit("=== block ", 1)[-1].splitlines()

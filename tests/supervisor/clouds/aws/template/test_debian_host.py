@@ -82,7 +82,7 @@ def made() -> Iterator[Made]:
         folder = Path(name)
         with (folder / "release.log").open("wb") as log:
             command = [PROJECT / "plans/stead/release", forked.STEAD, folder / "dist"]
-            release = subprocess.Popen(command, env={**os.environ, "TMPDIR": name}, stdout=log, stderr=log)
+            release = subprocess.Popen(command, env={**os.environ, "TMPDIR": name, "WITH": ""}, stdout=log, stderr=log)
         try:
             system = debian.minimal_system(folder, "curl", "nftables", "passwd")
             assert release.wait(600) == 0, (folder / "release.log").read_text()

@@ -1,0 +1,76 @@
+"""The time of `stead up` on fresh hosts, and of a change: `benchmarks/up.py [APPLICATION …]`. It needs root, and `make release`.
+
+Hosts, name server and authority are on this machine, so they share its processors.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from benchmarks.quick import arguments
+from tests import debian
+from tests.paths import PROJECT
+from tests.supervisor.project.lab import PACKAGES, impossible, lab
+from tests.supervisor.project.laptop import Laptop, naming
+
+# application: the file with its text, and options of its first `up`
+APPLICATIONS = {"shop": ("shop/urls.py", ["--database=postgresql"]), "notes": ("server.js", []), "quotes": ("main.go", [])}
+PERIOD_S = 10.0  # the default of `healthy-for`
+
+
+def timed(laptop: Laptop, *words: str) -> tuple[float, float]:
+    """Seconds of the build, whose messages are indented, and of all the rest."""
+    build_s, began = 0.0, time.monotonic()
+    with laptop.start(*words) as process:
+        assert process.stdout is not None
+        last = began
+        for line in process.stdout:
+            now = time.monotonic()
+            print(f"{now - began:6.1f} {line}", end="", file=sys.stderr)
+            build_s += now - last if line.startswith("  ") and not line.startswith("  web") else 0
+            last = now
+    if process.returncode != 0:
+        raise SystemExit(f"stead {words[0]} has failed")
+    return build_s, time.monotonic() - began - build_s
+
+
+def measure(name: str, release: Path, system: Path, folder: Path, count: int) -> str:
+    (file, options), domain = APPLICATIONS[name], f"{name}.test"
+    (folder / "lab").mkdir(parents=True)
+    with lab(folder / "lab", system) as made:
+        hosts, laptop = made.boot(count), Laptop(made, release, folder / "laptop").create(name)
+        made.point(domain, *hosts)
+        first = timed(laptop, "up", *naming(hosts), f"--domain={domain}", *options)
+        assert all(made.get(host, domain).startswith(f"{name} 1") for host in hosts)
+        laptop.commit(file, f"{name} 1", f"{name} 2")
+        change = timed(laptop, "up")
+        assert all(made.get(host, domain).startswith(f"{name} 2") for host in hosts)
+        periods_s = count * PERIOD_S * (2 if "\noverlap = true" in (laptop.folder / "habitat/plan.toml").read_text() else 1)
+    return f"| {name} | {first[0]:.0f} s | {first[1]:.0f} s | {change[0]:.0f} s | {periods_s:.0f} s | {change[1] - periods_s:.1f} s |"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--release", type=Path, default=PROJECT / "dist")
+    parser.add_argument("applications", nargs="*", default=list(APPLICATIONS), help=", ".join(APPLICATIONS))
+    parser.add_argument("--hosts", type=int, default=3)
+    parser.add_argument("--system", type=Path, help="the root directory of a minimal Debian, if there is one already")
+    given = arguments(parser, hosts=1, applications=["quotes"])
+    if reason := impossible() or ("" if (given.release / "SHA256SUMS").exists() else f"needs a release in {given.release}: make release"):
+        print(reason, file=sys.stderr)
+        sys.exit(0 if given.quick else 1)
+    with tempfile.TemporaryDirectory(prefix="stead-up-") as name:
+        system = given.system or debian.minimal_system(Path(name), *PACKAGES)
+        print("| | First build | Set-up and start | Build of a change | Health-check periods | Rest of the change |\n" + "|---" * 6 + "|")
+        for each in given.applications:
+            print(measure(each, given.release.absolute(), system, Path(name, each), given.hosts), flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,75 @@
+"""`stead agent`: carries out the operations of one command of a project, until its connection ends."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+from hart.errors import SteadError, StorageError
+from supervisor.control.client import error_to_wire
+from supervisor.project.agent import backups, commands, projects, system
+from supervisor.project.agent.channel import Channel
+from supervisor.project.protocol import PROTOCOL
+
+OF_BUILDERS = (
+    commands.stead,
+    commands.receive,
+    commands.send,
+    commands.pack,
+    commands.unpack,
+    commands.artifacts,
+    commands.workplace,
+    commands.tidy,
+)
+OF_HOSTS = (
+    *(system.lock, system.mark_restart, system.start, system.stop, system.build),
+    *(
+        projects.record,
+        projects.save_record,
+        projects.inventory,
+        projects.package,
+        projects.applied,
+        projects.without_secrets,
+        projects.question,
+        projects.documents,
+        projects.store_secrets,
+        projects.needs,
+        projects.answer,
+    ),
+    *(projects.prune, projects.mark_sent, projects.signers, projects.forget_keys),
+    *(backups.backup_key, backups.backup_login, backups.configure_backups, backups.backup_state, backups.snapshots, backups.pack_backups),
+    *(backups.fetch_snapshot, backups.replace_data, backups.discard_snapshot, backups.backup_credentials, backups.database_password),
+)
+OPERATIONS: dict[str, Callable[..., Any]] = {each.__name__: each for each in (*OF_BUILDERS, *OF_HOSTS)}
+
+
+@click.command("agent")
+@click.option("--builder", is_flag=True, help="Only build; that needs no root.")
+@click.option("--backup-job", metavar="SERVICE", help="Make one backup, as the job with this name.")
+@click.option("--test", is_flag=True, help="With --backup-job: restore it in a test, also if none is due.")
+def agent(backup_job: str | None, *, builder: bool, test: bool) -> None:
+    """Carry out the operations of `stead up` and the other commands of a project. They start it by SSH."""
+    if not builder:
+        os.environ["STEAD_ROOT"] = "/hab"
+        os.environ["PATH"] = f"{os.environ.get('PATH', '/usr/bin:/bin')}:/usr/sbin:/sbin"
+        os.umask(0o022)
+        os.chdir("/")
+    if backup_job is not None:
+        backups.run_job(backup_job.removesuffix("-backup"), test=test)
+    else:
+        serve(Channel(), "" if builder else system.host_id())
+
+
+def serve(channel: Channel, host: str) -> None:
+    channel.send(protocol=PROTOCOL, id=host)
+    while True:
+        request = channel.receive()
+        try:
+            channel.send(result=OPERATIONS[request["operation"]](channel, **request["fields"]))
+        except SteadError as error:
+            channel.send(error=error_to_wire(error))
+        except OSError as error:
+            channel.send(error=error_to_wire(StorageError(str(error.filename or request["operation"]), error.strerror or str(error))))

@@ -1,0 +1,176 @@
+"""Operations on what a host has of a project: its record, packages, keys and needed services."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import socket
+import ssl
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from hart.errors import SteadError
+from hart.fields import Fields
+from hart.files import make_dirs, write_atomic
+from hart.ident import Ident
+from hart.installed.garbage import outdated
+from hart.installed.tree import InstalledTree
+from hart.root import DEFAULT_ROOT, Root
+from hart.target import host_target
+from hart.toml import loads
+from supervisor.cli.options import ask, ask_started
+from supervisor.project import variables
+from supervisor.project.agent.channel import Channel
+from supervisor.project.protocol import FOLDER, PACKAGES
+from supervisor.project.record import Record
+
+ROOT: Final = Root(DEFAULT_ROOT)
+ANSWER_S: Final = 35.0  # the web server waits 30 s for a service
+
+
+def folder_of(service: str) -> Path:
+    make_dirs(path := Path(FOLDER, service), mode=0o700)
+    return path
+
+
+def record(_: Channel | None, service: str) -> dict[str, Any]:
+    path = Path(FOLDER, service, "record.json")
+    return dict(json.loads(path.read_bytes())) if path.exists() else {}
+
+
+def save_record(_: Channel, service: str, value: Mapping[str, Any] | None) -> None:
+    """None: the host leaves the project, and forgets the keys of its backups."""
+    if value is None:
+        shutil.rmtree(folder_of(service))
+    else:
+        write_atomic(folder_of(service) / "record.json", json.dumps(value, indent=2).encode(), mode=0o600)
+
+
+def inventory(_: Channel) -> dict[str, list[str]]:
+    """Installed releases, files of packages, keys, and projects."""
+    return {
+        "installed": [str(package.ident) for package in InstalledTree(ROOT).list()],
+        "packages": [path.name for path in Path(PACKAGES).glob("*.hart")],
+        "keys": sorted(path.name for path in ROOT.keys.glob("*")),
+        "projects": [path.parent.name for path in Path(FOLDER).glob("*/record.json")],
+    }
+
+
+def package(_: Channel, ident: str) -> dict[str, Any]:
+    """What a deployment has to know of an installed release."""
+    metadata = InstalledTree(ROOT).get(Ident.parse(ident)).metadata
+    schema = Fields(json.loads(metadata.schema or "{}"), ident).inner("properties")
+    return {
+        "name": metadata.ident.name,
+        "binds": [*metadata.binds, *metadata.binds_optional],
+        "data": Fields(loads(metadata.service or "", thing=ident), ident).texts("data", []),
+        "exports": dict(metadata.exports),
+        "defaults": json.loads(json.dumps(loads(metadata.default_config, thing=ident), default=str)),
+        "variables": list(schema.inner("env").inner("properties").table),
+    }
+
+
+def applied(_: Channel, group: str) -> dict[str, Any]:
+    """The configuration of a group, also of one without services."""
+    from supervisor.cli.host_file import present
+
+    found = {str(each): config.table for each, config in present(None).config.items()}
+    return dict(json.loads(json.dumps(found.get(group, {}), default=str)))
+
+
+def question(_: Channel, command: str, fields: Mapping[str, Any], starts_s: float = 0) -> Any:
+    """The answer of the supervisor, without the time that the start of a command takes. `starts_s`: how long it may need to start."""
+    return ask_started(None, command, starts_s, **fields) if starts_s else ask(None, command, shown=False, **fields)
+
+
+def documents(_: Channel) -> dict[str, int]:
+    """The versions of what the ring stores for groups."""
+    rows = ask(None, "ring records", prefix="group/")["rows"]
+    return {row["key"]: int(row["version"]) for row in rows}
+
+
+def store_secrets(_: Channel, group: str, values: Mapping[str, str], readers: Sequence[str], by: str) -> None:
+    """By their names in the ring. No configuration changes."""
+    from supervisor.cli.config_secret import sealed_value
+
+    for name, value in values.items():
+        ask(None, "config secret store", **sealed_value(None, group, name, partial(str, value), readers), by=by, shown=False)
+
+
+def without_secrets(_: Channel, group: str, texts: Sequence[str]) -> list[str]:
+    """With stars for the secrets of a group, also for those of a configuration that was rolled back."""
+    from supervisor.cli.backup.entries import EntryKind
+    from supervisor.cli.backup.transfer import supplied
+
+    stored = supplied(None, values=True)[2].values
+    values = [str(value) for place, value in stored.items() if (place.kind, place.group) == (EntryKind.SECRET, group)]
+    return [variables.hidden(text, values) for text in texts]
+
+
+def needs(_: Channel, ident: str, name: str, share_with: Sequence[str]) -> list[str]:
+    """Load the services that the binds of a release name, or use those of another host. Returns the binds."""
+    from supervisor.cli.needs.services import loaded
+
+    return list(loaded(None, ident, {"name": name}, share_with).get("binds", []))
+
+
+def prune(_: Channel, origin: str, *, holds: bool) -> None:
+    """Remove the releases of an origin that no project of this host may go back to. `holds`: it keeps their files for other hosts."""
+    tree = InstalledTree(ROOT)
+    records = [Record.from_wire(record(None, path.parent.name)) for path in Path(FOLDER).glob("*/record.json")]
+    wanted = {each.release for found in records for each in found.deployments}
+    ours = {path.name for path in Path(FOLDER, ".sent").glob("*")}  # what others have installed is not ours to remove
+    present = [each.ident for each in tree.list()]
+    old = [*(each for each in present if each.origin == origin), *outdated((each for each in present if each.origin == "stead"), 2)]
+    tree.remove_unused([each for each in old if each.archive_name(host_target()) in ours and str(each) not in wanted])
+    installed = {each.ident.archive_name(host_target()) for each in tree.list()}
+    for name in ours - installed:
+        for folder in (Path(PACKAGES), ROOT.artifacts, Path(FOLDER, ".sent")):
+            (folder / name).unlink(missing_ok=True)
+    for name in ours & installed:
+        (ROOT.artifacts / name).unlink(missing_ok=True)
+        if not holds and name.startswith(f"{origin}-"):
+            Path(PACKAGES, name).unlink(missing_ok=True)
+    for left in Path(PACKAGES).glob(".*"):  # of transfers that were cut
+        left.unlink()
+
+
+def mark_sent(_: Channel, names: Sequence[str]) -> None:
+    """Before they are installed: `prune` may remove these releases."""
+    for name in names:
+        (folder_of(".sent") / name).touch()
+
+
+def signers(_: Channel) -> list[str]:
+    """The keys that have signed the files of packages here."""
+    from hart.artifact import read_header
+
+    found = set()
+    for path in Path(PACKAGES).glob("*.hart"):
+        with suppress(SteadError), path.open("rb") as file:
+            found.add(str(read_header(file).key))
+    return sorted(found)
+
+
+def forget_keys(_: Channel, keys: Sequence[str]) -> None:
+    for key in keys:
+        (ROOT.keys / f"{key}.pub").unlink(missing_ok=True)
+
+
+def answer(_: Channel, domain: str, *, secure: bool) -> str:
+    """The status with which the web server of this host answers for a domain, or why it does not. Any certificate will do."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        with (
+            socket.create_connection(("127.0.0.1", 443 if secure else 80), ANSWER_S) as plain,
+            context.wrap_socket(plain, server_hostname=domain) if secure else plain as stream,
+            stream.makefile("rb") as reader,
+        ):
+            stream.sendall(f"GET / HTTP/1.1\r\nHost: {domain}\r\nUser-Agent: stead\r\nConnection: close\r\n\r\n".encode())
+            return reader.readline(200).decode(errors="replace").partition(" ")[2][:3] or "no answer"
+    except OSError as error:
+        return str(error)

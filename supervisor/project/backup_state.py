@@ -1,0 +1,45 @@
+"""What is known about the backups of a project, and when that is a reason to warn. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from hart.cli.duration import lasted
+from hart.dataclass import dataclass
+
+DAY_S: Final = 86_400.0
+OLD_S: Final = 26 * 3600.0  # a day, and the time that a run can take
+TEST_EVERY_S: Final = 7 * DAY_S
+TEST_OLD_S: Final = 2 * TEST_EVERY_S
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupState:
+    """Times in seconds since 1970; 0: never. `since`: backups go to this place. `problem`: of the last run."""
+
+    place: str = ""
+    since: float = 0.0
+    saved: float = 0.0
+    tested: float = 0.0
+    problem: str = ""
+
+    def needs_test(self, now_s: float) -> bool:
+        return now_s - self.tested >= TEST_EVERY_S
+
+    def warning(self, now_s: float) -> str:
+        """Empty if all is well. A new project has a day for its first backup."""
+        if self.problem:
+            return f"the last backup failed: {self.problem}"
+        if now_s - (self.saved or self.since) > OLD_S:
+            return f"the last backup is {lasted(now_s - self.saved)} old" if self.saved else "there is no backup"
+        if self.saved and not self.tested:
+            return "no backup was ever restored in a test"
+        if self.saved and now_s - self.tested > TEST_OLD_S:
+            return f"no backup was restored in a test for {lasted(now_s - self.tested)}"
+        return ""
+
+    def summary(self, now_s: float) -> str:
+        if not self.saved:
+            return f"none yet, to {self.place}"
+        tested = f"restored in a test {lasted(now_s - self.tested)} ago" if self.tested else "never restored in a test"
+        return f"{lasted(now_s - self.saved)} ago to {self.place}; {tested}"

@@ -1,0 +1,1 @@
+"""The commands for the project in the current folder."""

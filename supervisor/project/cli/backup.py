@@ -1,0 +1,121 @@
+"""`stead backup` and `stead restore`."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+import click
+
+from hart.cli.console import say, show_answer, show_rows
+from hart.cli.given_file import given_bytes
+from hart.cli.options import json_option
+from hart.errors import ConflictError, NotFoundError, ServiceError, SteadError, StorageError, UsageError
+from hart.files import make_dirs, storage
+from hart.limits import KEY_TEXT_MAX
+from hart.text import decode_text
+from supervisor import clock
+from supervisor.project import folder
+from supervisor.project.backup_place import BackupPlace
+from supervisor.project.cli.operate import connected
+from supervisor.project.cli.options import env_option, hosts_option, show_result, stands_for, yes_option
+from supervisor.project.hosts import Hosts
+from supervisor.project.project_file import FILE
+from supervisor.project.steps import backups
+from supervisor.project.steps.restore import Wanted
+from supervisor.project.up import Request, up
+
+FOLDER = click.Path(path_type=Path, file_okay=False)
+
+
+@click.command("backup")
+@click.option("--list", "lists", is_flag=True, help="Only show the backups.")
+@click.option("--test", is_flag=True, help="Restore it beside the real data, as happens once a week.")
+@click.option("--copy-to", type=FOLDER, metavar="FOLDER", help="Then copy all backups to this machine, encrypted, as FOLDER/SERVICE.")
+@env_option
+@json_option
+def backup(copy_to: Path | None, environment: str, *, lists: bool, test: bool, as_json: bool) -> None:
+    """Save files, databases, configuration and secrets now, as happens each night.
+
+    It stands for `stead svc run-once SERVICE-backup` on the host with the data.
+    """
+    with connected(environment, "stead export --output FILE") as hosts:
+        project, host = hosts.project, hosts.data_host
+        if (job := backups.job_of(project.service)) not in host.services:
+            for error in hosts.silent.values():
+                raise error
+            raise NotFoundError(project.service, "has no backups", next=f"remove backup-at from {FILE}; {project.command('up')}")
+        backups.keep_key(project.service, host.call("backup_key", service=project.service))
+        if lists:
+            rows = [{**row, "at": clock.stamp(row["at"])} for row in host.call("snapshots", service=project.service)]
+            show_rows(rows, ("id", "at"), as_json=as_json, empty=f"there is no backup yet; next: {project.command('backup')}")
+            return
+        if copy_to is not None and BackupPlace.parse(backups.state_of(hosts)[0].place).kind != "folder":
+            raise UsageError("--copy-to", "is for backups in a folder of the host", next="they are elsewhere already")
+        stands_for(["svc", "run-once", job], host.label)
+        before = backups.state_of(hosts)[0]
+        try:
+            host.call("stead", words=["svc", "run-once", job, *(["--", "--test"] if test else [])])
+        except SteadError as error:
+            raise ServiceError("the backup", backups.state_of(hosts)[0].problem or error.cause, next=project.command("status")) from None
+        state = backups.state_of(hosts)[0]
+        text = f"saved to {state.place}{', and restored in a test' * (state.tested != before.tested)}"
+        if copy_to is not None:
+            text += f"; copied to {download(hosts, state.place, copy_to)}"
+        show_answer({"place": state.place, "saved": state.saved, "tested": state.tested}, text, as_json=as_json)
+
+
+def download(hosts: Hosts, place: str, into: Path) -> Path:
+    """An earlier copy is replaced when the new one is whole; not one of other backups."""
+    service = hosts.project.service
+    with storage(into):
+        make_dirs(into, mode=0o700)
+        with tempfile.TemporaryDirectory(prefix=".stead-", dir=into) as work:
+            with subprocess.Popen(["tar", "-x", "-f", "-", "--no-same-owner", "-C", work], stdin=subprocess.PIPE) as tar:
+                assert tar.stdin is not None
+                with suppress(BrokenPipeError), tar.stdin:
+                    hosts.data_host.call("pack_backups", service=service, folder=place, sink=tar.stdin.write)
+            if tar.returncode != 0:
+                raise StorageError(str(into), f"tar could not write the copy: exit code {tar.returncode}", next=f"df -h {into}")
+            if (target := into / service).exists():
+                if not (target / "config").is_file() or (target / "config").read_bytes() != Path(work, service, "config").read_bytes():
+                    raise ConflictError(str(target), "exists, and is no copy of these backups", next="name another folder")
+                shutil.move(target, Path(work, ".former"))
+            shutil.move(Path(work, service), target)
+    return target
+
+
+@click.command("restore")
+@click.argument("snapshot", required=False, default="", metavar="[ID]")
+@hosts_option
+@click.option("--from", "copy", type=FOLDER, metavar="FOLDER", help="The folder of `stead backup --copy-to` [the place of the backups].")
+@click.option("--key", metavar="FILE|-", help="The key of the backups [the one of this machine, or of the hosts].")
+@env_option
+@yes_option
+@json_option
+def restore(
+    snapshot: str, hosts: tuple[str, ...], copy: Path | None, key: str | None, environment: str, *, yes: bool, as_json: bool
+) -> None:
+    """As `stead up`, but with the data, configuration and secrets of a backup: the newest, or one of `stead backup --list`.
+
+    Data that it replaces stays on the host.
+
+    \b
+    Examples:
+      stead restore 3f9c0a12
+      stead restore --host deploy@new1.example.org --from ~/backups
+    """
+    found = folder.find(environment, {"hosts": hosts} if hosts else {})
+    if copy is not None:
+        fitting = [each for each in (copy / found.project.service, copy) if (each / "snapshots").is_dir()]
+        if not fitting:
+            raise NotFoundError(str(copy), f"has no backups of {found.project.service}", next="name the folder of `stead backup --copy-to`")
+        copy = fitting[0]
+    keys = tuple(decode_text(given_bytes(key, limit=KEY_TEXT_MAX), thing=key).split()) if key else ()
+    result = up(found, Request(verb="restore", yes=yes, force=True, backup=Wanted(snapshot=snapshot, folder=copy, keys=keys)))
+    if hosts and not as_json:
+        say(f"{FILE} names the new hosts: commit it")
+    show_result(result, as_json=as_json)

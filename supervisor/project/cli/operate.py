@@ -1,0 +1,233 @@
+"""`stead status`, `logs`, `run`, `rollback` and `down`: long commands, on the hosts of the project in the current folder."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import click
+
+from hart.cli.console import say, show_answer, show_facts, show_json, show_lines, show_rows, warn
+from hart.cli.duration import lasted
+from hart.cli.options import json_option
+from hart.cli.text_layout import harmless
+from hart.errors import EXIT_DIFFERS, NotFoundError
+from hart.spelling import did_you_mean
+from supervisor import clock
+from supervisor.project import folder
+from supervisor.project.cli.options import env_option, stands_for, yes_option
+from supervisor.project.consent import agree
+from supervisor.project.hosts import Host, Hosts, each
+from supervisor.project.project_file import FILE, NEVER, Login
+from supervisor.project.steps import application, backups, settings, web
+from supervisor.project.steps.removal import services_of
+from supervisor.project.survey import PROGRAM, WEB_SERVER
+
+host_option = click.option("--host", metavar="HOST", help="Only this host of the project.")
+
+
+def connected(environment: str, instead: str = "", host: str | None = None) -> Hosts:
+    """The hosts that answer, for a `with`."""
+    found = folder.find(environment, instead=instead)
+    project = found.project
+    if host is not None:
+        if not (chosen := tuple(login for login in project.hosts if login.label == Login.parse(host).label)):
+            raise NotFoundError(f"host {host}", f"is not in {FILE}{did_you_mean(host, [login.label for login in project.hosts])}")
+        project = replace(project, hosts=chosen)
+    hosts = Hosts(project, found.path)
+    try:
+        hosts.connect()
+    except BaseException:
+        hosts.close()
+        raise
+    return hosts
+
+
+@click.command("status")
+@env_option
+@json_option
+def status(environment: str, *, as_json: bool) -> int:
+    """Show the release, the services on each host, the certificates and the last backup. Exit code 12 if something needs attention.
+
+    It stands for `stead svc status`, `deploy status` and `certificate list` on the hosts.
+    """
+    with connected(environment, "stead svc status") as hosts:
+        project, first = hosts.project, hosts.first_running()
+        rows = service_rows(hosts)
+        facts, problems = overview(hosts, first)
+        problems += [f"{row['service']} on {row['host']} is {row['state']}" for row in rows if not row["well"]]
+        if as_json:
+            show_json({**facts, "services": rows, "problems": problems})
+        else:
+            stands_for(["svc", "status"], "each host")
+            show_facts(facts, as_json=False)
+            show_rows(rows, ("host", "service", "state", "release", "because"), as_json=False, empty="")
+            for problem in problems:
+                warn(problem)
+            if problems:
+                say(f"next: {project.command('logs')}")
+    return EXIT_DIFFERS if problems else 0
+
+
+def service_rows(hosts: Hosts) -> list[dict[str, Any]]:
+    service, rows = hosts.project.service, []
+    for host in hosts.wanted:
+        if service not in host.services:
+            rows.append({"host": host.label, "service": service, "state": "not loaded", "release": None, "because": "", "well": False})
+        others = [name for name in (*services_of(service, host.services), WEB_SERVER) if name in host.services and name != service]
+        for name in (*([service] if service in host.services else []), *others):
+            row = host.services[name]
+            well = (row["ready"] and row["health"] != "critical" and not row["degraded"]) or row["state"] in ("scheduled", "running")
+            release = application.short(row["release"]) if row["release"] else None
+            because = "" if well else row["because"]
+            rows.append({"host": host.label, "service": name, "state": row["state"], "release": release, "because": because, "well": well})
+    silent = {"service": service, "state": "unreachable", "release": None, "well": False}
+    return rows + [{"host": login.label, **silent, "because": error.cause} for login, error in hosts.silent.items()]
+
+
+def overview(hosts: Hosts, host: Host) -> tuple[dict[str, Any], list[str]]:
+    """Facts about the whole project, and its problems."""
+    project, problems = hosts.project, []
+    release = host.services[project.service]["release"]
+    facts: dict[str, Any] = {"project": f"{project.name}, {project.environment}", "release": release}
+    if (last := hosts.record.deployment(release)) is not None:
+        facts["deployed"] = f"{last.source} by {last.by}, {lasted(max(0, round(clock.wall() - last.at)))} ago"
+    rollout = host.ask("deploy status", group=project.group)
+    if rollout["change"] and rollout["result"] != "done":
+        facts["rollout"] = f"{rollout['result']}: {rollout['because']}"
+    certificates = web.certificates(host) if project.domains else {}
+    facts["addresses"] = []
+    for domain in project.domains:
+        row = certificates.get(domain, {})
+        facts["addresses"].append(f"https://{domain}, certificate until {row['ends']}" if row.get("ends") else f"http://{domain}")
+        if project.certificates != "none" and (row.get("warning") or not row.get("ends")):
+            problems.append(f"certificate of {domain}: {row.get('warning') or row.get('state') or 'there is none'}")
+    if project.backup_at != NEVER and hosts.record.data_host in ("", hosts.data_host.id):
+        state, now_s = backups.state_of(hosts)
+        facts["backup"] = state.summary(now_s) if state.place else "not set up"
+        if warning := state.warning(now_s):
+            problems.append(f"{warning}; next: {project.command('backup' if state.place else 'up')}")
+    return facts, problems
+
+
+@click.command("logs")
+@click.option("-f", "--follow", is_flag=True, help="Go on with new lines.")
+@click.option("-n", "--lines", type=click.IntRange(min=0), metavar="N", help="So many of the last lines of each host.")
+@click.option("--since", metavar="SPAN|TIME", help="As 10m, or 2026-01-31T23:00 (UTC).")
+@click.option("--failed", is_flag=True, help="The output of the last start that failed.")
+@click.option("--process", metavar="NAME", help="Of this process, such as worker.")
+@click.option("--web-server", is_flag=True, help="The requests, from the log of the web server.")
+@host_option
+@env_option
+@json_option
+def logs(environment: str, host: str | None, *, web_server: bool, as_json: bool, **options: Any) -> None:
+    """Show the logs of the application on all its hosts. It stands for `stead svc logs` there.
+
+    Example:  stead logs -f
+    """
+    with connected(environment, "stead svc logs NAME", host) as hosts:
+        hosts.first_running()
+        given = [f"--{name}" if value is True else f"--{name}={value}" for name, value in options.items() if value not in (None, False)]
+        words = ["svc", "logs", WEB_SERVER if web_server else hosts.project.service, *given, *(["--lines=0"] * (options["lines"] == 0))]
+        stands_for(words, "each host")
+        collected, showing = list[tuple[str, str]](), threading.Lock()
+
+        def take(source: Host, line: str) -> None:
+            with showing:
+                shown = labelled(source.label, line, as_json=as_json, alone=len(hosts.running) == 1)
+                show_lines([shown]) if options["follow"] else collected.append(("" if options["failed"] else line[:32], shown))
+
+        def read(source: Host) -> NotFoundError | None:
+            try:
+                source.call("stead", words=[*words, *["--json"] * as_json], sink=by_lines(lambda line: take(source, line)))
+            except NotFoundError as error:  # only some hosts have a failed start
+                return error
+            return None
+
+        errors = each(hosts.running, read)
+        if all(errors) and errors[0] is not None:
+            raise errors[0]
+        show_lines(shown for _, shown in sorted(collected, key=lambda pair: pair[0]))
+
+
+def labelled(label: str, line: str, *, as_json: bool, alone: bool) -> str:
+    if as_json:
+        return json.dumps({"host": label, **json.loads(line)})
+    return harmless(line if alone else f"{label} {line}")
+
+
+def by_lines(take: Callable[[str], None]) -> Callable[[bytes], None]:
+    rest = bytearray()
+
+    def feed(chunk: bytes) -> None:
+        *lines, rest[:] = bytes(rest + chunk).split(b"\n")
+        for line in lines:
+            take(line.decode(errors="replace"))
+
+    return feed
+
+
+@click.command("run", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
+@host_option
+@env_option
+@click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
+def run(command: tuple[str, ...], host: str | None, environment: str) -> int:
+    """Run COMMAND on one host, with the user, folder, variables and secrets of the application. The exit code is the command's.
+
+    It stands for `stead svc exec` there. Options of `stead` come before COMMAND.
+
+    Example:  stead run python manage.py shell
+    """
+    with connected(environment, "stead sup run", host) as hosts:
+        chosen, words = hosts.first_running(), ["svc", "exec", hosts.project.service, *command]
+        stands_for(words, chosen.label)
+        return chosen.ssh.attend([PROGRAM, *words])
+
+
+@click.command("rollback")
+@env_option
+@json_option
+def rollback(environment: str, *, as_json: bool) -> None:
+    """Take back the last change, of the code or of `stead set`; also one that is still rolling out. Data is not changed back.
+
+    It stands for `stead deploy rollback` on a host.
+    """
+    with connected(environment, "stead deploy rollback GROUP") as hosts:
+        host, words = hosts.first_running(), ["deploy", "rollback", hosts.project.group]
+        if not host.ask("deploy status", group=hosts.project.group)["open"]:  # else its command has the lock, and learns of this
+            hosts.lock("rollback")
+        stands_for(words, host.label)
+        host.stead(*words, f"--wait={settings.WAIT_S}", told=application.progress(), env=settings.signed(hosts))
+        host.read_services()
+        release = host.services[hosts.project.service]["release"]
+        source = f" ({last.source})" if (last := hosts.record.deployment(release)) is not None else ""
+        show_answer({"release": release}, f"{hosts.project.service} runs {application.short(release)}{source}", as_json=as_json)
+
+
+@click.command("down")
+@env_option
+@yes_option
+@json_option
+def down(environment: str, *, yes: bool, as_json: bool) -> None:
+    """Stop the application, its databases and its backups on all hosts, also after a reboot. Data and secrets stay for `stead up`.
+
+    It stands for `stead svc unload` on the hosts.
+    """
+    with connected(environment, "stead svc stop NAME") as hosts:
+        project = hosts.project
+        agree([f"stop {project.service} on {', '.join(host.label for host in hosts.wanted)}"], yes=yes)
+        hosts.lock("down")
+        each(hosts.wanted, Host.read_services)
+        stands_for(["svc", "unload", project.service], "each host")
+        stopped = [host.label for host in hosts.running]
+        application.unload(hosts)  # before the database that they use
+        for host in hosts.wanted:
+            for name in services_of(project.service, host.services.keys() - {project.service}):
+                host.stead("svc", "stop", name)
+        for error in hosts.silent.values():
+            error.cause += f"; {project.service} may still run there"
+            raise error
+        show_answer({"stopped": stopped}, f"{project.service} is stopped; {project.command('up')} starts it", as_json=as_json)

@@ -1,0 +1,211 @@
+"""`stead.toml` in the folder of an application: its hosts, domains and sizes. Pure.
+
+Rules: the keys at the top are the environment `production`. Another one has a table, and takes from the top all but hosts and domains.
+No key has a secret: the file is committed.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import field
+from typing import Any, Final
+
+from hart.config.secret_names import without_password
+from hart.dataclass import dataclass
+from hart.errors import FormatError, NotFoundError
+from hart.fields import Fields
+from hart.runtime.resource_limits import amount
+from hart.spelling import did_you_mean
+from hart.toml import loads
+from hart.toml_lines import key_lines, statement_end
+from supervisor.groups.web_table import domain
+from supervisor.project.backup_place import BackupPlace
+from supervisor.spec import schedule
+
+FILE: Final = "stead.toml"
+PRODUCTION: Final = "production"
+OWN: Final = ("hosts", "domains")  # of each environment
+KEYS: Final = (
+    *OWN,
+    *("memory", "cpu", "instances", "healthy-for", "database", "separate-data"),
+    *("certificates", "certificates-trust", "backup-to", "backup-at", "builder", "depot"),
+)
+NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
+TAKEN: Final = ("stead", "included", "web-server")  # origins and services of Stead itself
+LOGIN: Final = re.compile(r"(?:(\w[\w.@-]*)@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?")
+AUTHORITIES: Final = ("letsencrypt", "letsencrypt-staging", "internal", "none")
+NEVER: Final = "never"
+HOSTS_MAX: Final = 32  # each has a connection and a copy of every package from one laptop
+
+
+@dataclass(frozen=True, slots=True)
+class Login:
+    """A host as `ssh` gets it. Without a user or a port, the person's configuration of SSH has them."""
+
+    user: str
+    host: str
+    port: str
+
+    @classmethod
+    def parse(cls, text: str) -> Login:
+        if (found := LOGIN.fullmatch(text)) is None:
+            raise FormatError(f"host {text[:80]!r}", "is not [USER@]HOST[:PORT]", next="for example deploy@web1.example.org")
+        return cls(found[1] or "", found[2], found[3] or "")
+
+    def __str__(self) -> str:
+        return f"{self.user}{'@' * bool(self.user)}{self.host}{':' * bool(self.port)}{self.port}"
+
+    @property
+    def label(self) -> str:
+        return str(self).rpartition("@")[2]
+
+    @property
+    def arguments(self) -> list[str]:
+        return [*(["-p", self.port] if self.port else []), f"{self.user}{'@' * bool(self.user)}{self.host.strip('[]')}"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Project:
+    """One environment. `name` is also the origin of its packages."""
+
+    name: str
+    environment: str = PRODUCTION
+    hosts: tuple[Login, ...] = ()
+    domains: tuple[str, ...] = ()
+    limits: Mapping[str, str] = field(default_factory=dict)
+    instances: Mapping[str, int] = field(default_factory=dict)
+    healthy_for: str = "10s"
+    database: str = ""
+    separate_data: bool = False
+    certificates: str = "letsencrypt"
+    certificates_trust: str = ""
+    backup_to: str = ""
+    backup_at: str = ""
+    builder: Login | None = None
+    depot: str = ""
+
+    @property
+    def service(self) -> str:
+        return self.name if self.environment == PRODUCTION else f"{self.name}-{self.environment}"
+
+    @property
+    def group(self) -> str:
+        return f"{self.service}.default"
+
+    def command(self, words: str) -> str:
+        """A short command for this environment."""
+        verb, _, rest = words.partition(" ") if words.startswith("run ") else (words, "", "")
+        return " ".join(filter(None, ("stead", verb, f"--env {self.environment}" * (self.environment != PRODUCTION), rest)))
+
+
+def name_of(folder: str) -> str:
+    """The name of a new project in a folder."""
+    name = re.sub(r"[^a-z0-9_-]+", "-", folder.lower()).strip("-_")[:40]
+    return name if name and name not in TAKEN else "app"
+
+
+def checked_name(text: str, thing: str) -> str:
+    if not NAME.fullmatch(text) or text in TAKEN:
+        raise FormatError(f"{thing} {text[:80]!r}", "cannot be used", next=f"write up to 40 of a-z, 0-9, - and _; not {', '.join(TAKEN)}")
+    return text
+
+
+def parse(text: str, environment: str) -> Project:
+    """FormatError; NotFoundError for an environment that the file does not have."""
+    top = Fields(loads(text, thing=FILE), FILE)
+    refuse_unknown(top, ("name", "environments", *KEYS))
+    others = top.inner("environments")
+    if PRODUCTION in others:
+        raise FormatError(FILE, f"has a table for {PRODUCTION}", next="move its keys to the top of the file")
+    table = dict(top.table)
+    if environment != PRODUCTION:
+        if environment not in others:
+            cause = f"has no environment {environment}{did_you_mean(environment, [PRODUCTION, *others.table])}"
+            raise NotFoundError(FILE, cause, next=f"to create it: stead up --env {environment} --host USER@HOST")
+        refuse_unknown(others.inner(checked_name(environment, "environment")), KEYS)
+        table = {key: value for key, value in table.items() if key not in OWN} | dict(others.inner(environment).table)
+    return read(Fields(table, FILE), environment)
+
+
+def read(fields: Fields, environment: str) -> Project:
+    for key, value in fields.table.items():
+        if without_password(value) != value:
+            raise FormatError(
+                FILE, f"{key} has a password, and this file is for everybody who has the code", next="remove it, and change it"
+            )
+    hosts = tuple(dict.fromkeys(map(Login.parse, fields.texts("hosts", []))))
+    if len(hosts) > HOSTS_MAX:
+        raise FormatError(FILE, f"has more than {HOSTS_MAX} hosts", next="for a larger fleet: docs/rollouts.md")
+    refuse_wrong_words(fields)
+    limits = {name: fields.table[name] for name in ("memory", "cpu") if name in fields}
+    for name, value in limits.items():
+        amount(name, value, thing=FILE)
+    instances, builder = fields.inner("instances"), fields.text("builder", "")
+    return Project(
+        name=checked_name(fields.text("name"), f"{FILE}: name"),
+        environment=environment,
+        hosts=hosts,
+        domains=tuple(dict.fromkeys(domain(each, FILE) for each in fields.texts("domains", []))),
+        limits={name: str(value) for name, value in limits.items()},
+        instances={name: instances.whole(name) for name in instances.table},
+        healthy_for=fields.text("healthy-for", "10s"),
+        database=fields.text("database", ""),
+        separate_data=fields.flag("separate-data", False),
+        certificates=fields.text("certificates", "letsencrypt"),
+        certificates_trust=fields.text("certificates-trust", ""),
+        backup_to=fields.text("backup-to", ""),
+        backup_at=fields.text("backup-at", ""),
+        builder=Login.parse(builder) if builder else None,
+        depot=fields.text("depot", ""),
+    )
+
+
+def refuse_wrong_words(fields: Fields) -> None:
+    """Hosts would refuse them, too, but in the middle of a deployment."""
+    if fields.text("database", "") not in ("", "postgresql"):
+        raise fields.wrong("database", '"postgresql"')
+    if (authority := fields.text("certificates", "none")) not in AUTHORITIES and not authority.startswith("https://"):
+        raise fields.wrong("certificates", f"one of {', '.join(AUTHORITIES)}, or the address of an ACME directory")
+    BackupPlace.parse(fields.text("backup-to", ""))
+    schedule.duration(fields.text("healthy-for", "0s"), f"{FILE}: healthy-for")
+    if (at := fields.text("backup-at", NEVER)) != NEVER:
+        schedule.read({"cron": at}, f"{FILE}: backup-at")
+
+
+def refuse_unknown(fields: Fields, known: Sequence[str]) -> None:
+    for key in fields.table.keys() - set(known):
+        following = "stead set KEY=VALUE sets variables and secrets" if key.isupper() or key in ("env", "secrets") else "docs/projects.md"
+        raise FormatError(fields.thing, f"has an unknown key {key}{did_you_mean(key, known)}", next=following)
+
+
+def new_file(name: str) -> str:
+    return f'# Where `stead up` deploys this application. Commit it; secrets belong into `stead set`.\nname = "{name}"\n'
+
+
+def with_values(text: str, environment: str, values: Mapping[str, Any]) -> str:
+    """The text with other values, which are texts or lists of them. All other lines stay as they are."""
+    table = () if environment == PRODUCTION else ("environments", checked_name(environment, "environment"))
+    for key, value in values.items():
+        loads(text, thing=FILE)
+        text += "\n" * (not text.endswith("\n"))
+        if table and table not in key_lines(text):
+            text += f"\n[environments.{environment}]\n"
+        lines, assignment = key_lines(text), f"{key} = {json.dumps(value, ensure_ascii=False)}\n"
+        starts = [0, *(found.end() for found in re.finditer("\n", text))]
+        if (*table, key) in lines:
+            start = starts[lines[(*table, key)] - 1]
+            text = text[:start] + assignment + text[statement_end(text, start) :]
+        else:
+            end = statement_end(text, starts[last_line(text, lines, table) - 1])
+            text = text[:end] + assignment + text[end:]
+    return text
+
+
+def last_line(text: str, lines: Mapping[tuple[str | int, ...], int], table: tuple[str, ...]) -> int:
+    """Of the last assignment of a table, else of its header."""
+    rows, first = text.split("\n"), lines.get(table, 0)
+    later = sorted(number for number in set(lines.values()) if number > first)
+    header = next((number for number in later if rows[number - 1].lstrip().startswith("[")), len(rows) + 1)
+    return max((number for number in later if number < header), default=max(first, 1))

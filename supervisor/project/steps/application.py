@@ -1,0 +1,161 @@
+"""Lets all hosts run a release: by a rollout where the application is loaded, then by loading it on the others."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any, Final
+
+from hart.cli.console import say
+from hart.errors import ServiceError, SteadError
+from hart.ident import Ident
+from hart.toml import dumps
+from supervisor.project import wishes
+from supervisor.project.hosts import Host, Hosts, each
+from supervisor.project.steps import settings
+
+START_S: Final = 300
+START: Final = f"--wait={START_S}"
+QUIET_S: Final = 20.0  # after so long the turn of a host is shown in detail
+LOG_LINES: Final = 15
+
+
+def await_rollout(hosts: Hosts) -> None:
+    """That of a command whose laptop is gone."""
+    said = ""
+    while hosts.running and (found := hosts.running[0].ask("deploy status", group=hosts.project.group))["open"]:
+        if found["result"] in ("paused", "halted"):
+            return  # it waits for a person, and this is one
+        if found["change"] != said:
+            say(f"waiting for the rollout of {found['to']} by {found['by']}")
+            said = found["change"]
+        time.sleep(1)
+    each(hosts.running, Host.read_services)
+
+
+def deploy(hosts: Hosts, release: str, table: Mapping[str, Any], binds: Sequence[str], why: str) -> None:
+    """`table`: configuration that goes out with it."""
+    project, options = hosts.project, wishes.load_options(hosts.project)
+    load = ["svc", "load", str(Ident.parse(release).family), f"--name={project.service}", *binds]
+    if "host" in table and hosts.running:  # two copies share a port only at one address. The web server lets requests wait
+        say(f"restarting {project.service}, to listen on {table['host']}")
+        unload(hosts)
+    with explained(hosts):
+        if not hosts.running:
+            if table:
+                settings.apply(hosts, hosts.data_host, project.group, table)
+            table = {}
+            start(hosts, hosts.data_host, [*load, *options], release)
+        for host in hosts.running:
+            if host.services[project.service]["desired"] == "down":
+                start(hosts, host, ["svc", "start", project.service], release)
+            is_bound = {bind.removeprefix("--bind=") for bind in binds} <= set(host.services[project.service]["binds"])
+            if (hosts.record.options and hosts.record.options != options) or not is_bound:
+                host.say("changing sizes and binds")
+                host.stead(*load, "--force", *wishes.changed_options(hosts.record.options, options), START)
+        hosts.save(options=options)
+        if table or any(host.services[project.service]["release"] != release for host in hosts.running):
+            roll_out(hosts, release, table, why)
+        settings.share_secrets(hosts, project.group)
+        if new := [host for host in hosts.wanted if host not in hosts.running]:
+            settings.await_documents(hosts.running[0], new)
+            each(new, lambda host: start(hosts, host, [*load, *options], release))
+        each(hosts.wanted, lambda host: host.ask("status", name=project.service, wait_s=START_S))
+
+
+def unload(hosts: Hosts) -> None:
+    """On all hosts. A group that is only stopped would take no configuration: no member could roll it out."""
+    each(hosts.running, lambda host: host.stead("svc", "unload", hosts.project.service))
+    each(hosts.all, Host.read_services)
+    deadline = time.monotonic() + settings.GOSSIP_S
+    while time.monotonic() < deadline and any(
+        row["group"] == hosts.project.group and row["members"] for row in hosts.data_host.ask("deploy status")["groups"]
+    ):
+        time.sleep(0.1)
+
+
+def start(hosts: Hosts, host: Host, words: Sequence[str], release: str) -> None:
+    """A former release that fails is no error: the rollout replaces it."""
+    host.say(f"starting {hosts.project.service}")
+    try:
+        settings.with_values(hosts, host, partial(host.stead, *words, START, env=settings.signed(hosts)))
+    except ServiceError:
+        host.read_services()
+        if host.services.get(hosts.project.service, {}).get("release") in (release, None):
+            raise
+    host.read_services()
+
+
+def roll_out(hosts: Hosts, release: str, table: Mapping[str, Any], why: str) -> None:
+    host = hosts.first_running()
+    settings.await_documents(hosts.data_host, [host])
+    words = ["deploy", "start", hosts.project.group, f"--release={release}", "--despite-quarantine", f"--message={why}"]
+    words += [f"--wait={settings.WAIT_S}", *(["--apply=-"] if table else [])]
+    say(f"rolling out {short(release)}")
+    request = partial(host.stead, *words, given=dumps(table).encode(), told=progress(), env=settings.signed(hosts))
+    settings.with_values(hosts, host, request)
+    each(hosts.running, Host.read_services)
+
+
+def progress() -> Callable[[str], None]:
+    """Shows a line for each host of a rollout, and details of one that takes long. Not the reasons of a rollback: the error has them."""
+    began: dict[str, float] = {}
+
+    def show(line: str) -> None:
+        word, _, text = line.partition(": ")
+        host, _, rest = text.partition(" ")
+        if word in ("paused", "halted") or (word in ("preparing", "rolling") and "stead deploy skip" in rest):
+            say(f"  {line}")
+        elif word == "rolling" and rest.startswith("is switching"):
+            if host not in began:
+                say(f"  {host}: updating, then its health-check period")
+            if time.monotonic() - began.setdefault(host, time.monotonic()) > QUIET_S and "health-check period" not in rest:
+                say(f"  {host}: {rest.partition(': ')[2]}")
+        elif word == "turning back" and "" not in began:
+            began[""] = 0
+            say("  rolling back")
+
+    return show
+
+
+def short(release: str) -> str:
+    ident = Ident.parse(release)
+    return f"{ident.version}/{ident.release}"
+
+
+@contextmanager
+def explained(hosts: Hosts) -> Iterator[None]:
+    """A failure of the application has its cause, the end of its log, and what serves now."""
+    try:
+        yield
+    except ServiceError as error:
+        project, lines, serving = hosts.project, list[str](), ""
+        with suppress(SteadError):
+            each(hosts.all, Host.read_services)
+            rows = {host: host.services[project.service] for host in hosts.running}
+            lines = last_lines(hosts, failed_host(hosts, rows))
+            ready = [row["release"] for row in rows.values() if row["ready"]]
+            serving = f"{short(ready[0])} still serves on {len(ready)} of {len(rows)} hosts" if ready else "no release serves"
+        shown = [error.cause, *lines]
+        first, *lines = hosts.wanted[0].call("without_secrets", group=project.group, texts=shown)  # this may be the log of a CI job
+        cause = "\n".join([first, *(f"  | {line}" for line in lines if line not in first), *filter(None, [serving])])
+        raise ServiceError(project.service, cause, next=f"{project.command('logs')} --failed") from None
+
+
+def failed_host(hosts: Hosts, rows: Mapping[Host, Mapping[str, Any]]) -> Host | None:
+    if not rows:
+        return None
+    report = next(iter(rows)).ask("deploy status", group=hosts.project.group)["rows"]
+    failed = [row["member"] for row in report if row["because"] and row["step"].startswith(("failed", "reverted"))]
+    return next((host for host in rows if host.member in failed), None) or next((host for host in rows if not rows[host]["ready"]), None)
+
+
+def last_lines(hosts: Hosts, host: Host | None) -> list[str]:
+    """Of the failed start, without times."""
+    if host is None:
+        return []
+    log = host.output("svc", "logs", hosts.project.service, "--failed").decode(errors="replace")
+    texts = [line.partition(" ")[2] for line in log.splitlines()]
+    return [text for text in texts if text.strip() and not text.startswith("# ")][-LOG_LINES:]

@@ -1,0 +1,73 @@
+"""The services beside an application, such as its database. They run on the host with its data."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from hart.runtime.needed_services import NEEDED_SERVICES
+from supervisor.project import wishes
+from supervisor.project.hosts import Host, Hosts
+from supervisor.project.steps import packages, settings
+from supervisor.project.steps.build import Builder
+
+READY = "--wait=300"
+
+
+def provide(hosts: Hosts, builder: Builder | None, release: str, package: Mapping[str, Any], taken: set[int]) -> list[str]:
+    """Returns the options that bind the application to them. `taken`: the ports that are in use."""
+    project, host = hosts.project, hosts.data_host
+    kinds = wishes.needed(project, package)
+    for kind in kinds:
+        name = f"{project.service}-{kind}"
+        if name not in host.services and builder is not None:
+            host.say(f"{NEEDED_SERVICES[kind].title} runs here, for all hosts")
+            packages.from_builder(hosts, builder, builder.package(kind), [host])
+        elif name in host.services and host.services[name]["desired"] == "down":
+            host.stead("svc", "start", name, READY)
+    if wishes.gets_database_url(project, package):
+        by_variable(hosts, host, taken)
+    others = [each.member for each in hosts.all if each is not host]
+    is_new = any(project.service not in each.services for each in hosts.all) or any(
+        f"{project.service}-{kind}" not in host.services for kind in kinds
+    )
+    binds = host.services.get(project.service, {}).get("binds", [])
+    if is_new:  # for a new application it also replaces the secrets that its code has
+        binds = host.call("needs", ident=release, name=project.service, share_with=others if set(kinds) & set(package["binds"]) else [])
+    if "postgresql" in kinds:
+        admit_hosts(hosts, host)
+    return [f"--bind={bind}" for bind in binds]
+
+
+def address_of(host: Host) -> str:
+    return host.address.rpartition(":")[0]
+
+
+def admit_hosts(hosts: Hosts, host: Host) -> None:
+    """PostgreSQL accepts only the hosts of the project."""
+    group = f"{hosts.project.service}-postgresql.default"
+    addresses = {"127.0.0.1", *(address_of(each).strip("[]") for each in hosts.all)}
+    clients = sorted(f"{each}/{128 if ':' in each else 32}" for each in addresses)
+    if settings.applied(host, group).get("clients") != clients:
+        settings.apply(hosts, host, group, {"clients": clients})
+
+
+def by_variable(hosts: Hosts, host: Host, taken: set[int]) -> None:
+    """PostgreSQL for an application whose plan does not know it: DATABASE_URL names it."""
+    project, kind = hosts.project, NEEDED_SERVICES["postgresql"]
+    name, is_shared = f"{project.service}-{kind.name}", len(hosts.all) > 1
+    group, password = f"{name}.default", host.call("database_password", service=project.service)
+    present = settings.applied(host, group)
+    port = present.get("port") or next(each for each in range(kind.port, 65536) if each not in taken)
+    wanted = {"port": port, "listen": kind.everywhere if is_shared else present.get("listen", "127.0.0.1")}
+    if not wanted.items() <= present.items():
+        settings.apply(hosts, host, group, wanted, wait=name in host.services)
+    if name not in host.services:
+        settings.store_secret(hosts, host, group, kind.password, password, readers=[host.member])
+        host.stead("svc", "load", f"{project.name}/{kind.name}", f"--name={name}", READY)
+    server = f"{address_of(host) if wanted['listen'] == kind.everywhere else '127.0.0.1'}:{port}"
+    if hosts.record.database != f"{host.id} {server}":
+        url = f"postgresql://{kind.account}:{password}@{server}/{kind.account}"
+        settings.store_secret(hosts, host, project.group, "env.DATABASE_URL", url, wait=bool(hosts.running) and not hosts.record.restoring)
+        hosts.save(database=f"{host.id} {server}")
+        host.say("DATABASE_URL names its PostgreSQL")

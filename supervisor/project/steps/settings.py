@@ -1,0 +1,102 @@
+"""Configuration and secrets of the groups of a project. Values reach a host on standard input, never on a command line."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from getpass import getpass
+from typing import Any, Final, TypeVar
+
+from hart.cli.console import say
+from hart.config.secret_names import generated, is_own, is_secret
+from hart.errors import ConfigError, UnavailableError
+from hart.toml import dumps
+from supervisor.project import variables
+from supervisor.project.hosts import Host, Hosts
+from supervisor.project.ssh import on_terminal
+
+T = TypeVar("T")
+GOSSIP_S: Final = 60.0
+WAIT_S: Final = 3600  # a rollout has deadlines of its own
+
+
+def applied(host: Host, group: str) -> dict[str, Any]:
+    """The configuration of a group, with references in place of its secrets."""
+    return dict(host.call("applied", group=group))
+
+
+def apply(hosts: Hosts, host: Host, group: str, table: Mapping[str, Any], *options: str, wait: bool = True, **more: Any) -> None:
+    waiting = f"--wait={WAIT_S}" if wait else "--no-wait"
+    host.stead("config", "apply", group, "-", waiting, *options, given=dumps(table).encode(), env=signed(hosts), **more)
+
+
+def store_secret(
+    hosts: Hosts, host: Host, group: str, key: str, value: str, *, wait: bool = False, readers: list[str] | None = None
+) -> None:
+    """`readers`: by default all hosts of the project."""
+    options = [f"--wait={WAIT_S}" if wait else "--no-wait", "--for", ",".join(hosts.members() if readers is None else readers)]
+    host.stead("config", "apply", "--secret", group, key, *options, given=value.encode(), env=signed(hosts))
+
+
+def store_secrets(hosts: Hosts, host: Host, values: Mapping[str, str]) -> None:
+    """By their names, for all hosts of the project. The configuration does not change."""
+    readers = [member.member for member in hosts.record.hosts.values() if not member.departed]
+    host.call("store_secrets", group=hosts.project.group, values=dict(values), readers=readers or hosts.members(), by=hosts.person)
+
+
+def forget_unused(hosts: Hosts, host: Host) -> None:
+    group = hosts.project.group
+    if names := variables.unused(host.secret_readers(group), applied(host, group)):
+        host.stead("config", "secret-readers", group, *(f"--forget={name}" for name in names))
+
+
+def signed(hosts: Hosts) -> dict[str, str]:
+    """Variables with which histories name the person, and not root."""
+    return {"LOGNAME": hosts.person}
+
+
+def share_secrets(hosts: Hosts, group: str) -> None:
+    """Let all hosts read those of a group."""
+    rows = hosts.data_host.secret_readers(group).values()
+
+    def reads(host: Host) -> int:
+        return sum(host.member[:8] in readers for readers in rows)
+
+    if lacking := [host for host in hosts.wanted if reads(host) < len(rows)]:
+        reader = max(hosts.all, key=reads)
+        reader.stead("config", "secret-readers", group, *(f"--add={host.member}" for host in lacking))
+        await_documents(reader, hosts.all)
+
+
+def await_documents(source: Host, hosts: Sequence[Host]) -> None:
+    """Until the ring has brought to these hosts what one has stored."""
+    wanted, deadline = source.call("documents"), time.monotonic() + GOSSIP_S
+    for host in (each for each in hosts if each is not source):
+        while is_behind(host.call("documents"), wanted):
+            if time.monotonic() > deadline:
+                raise UnavailableError(
+                    host.label, f"does not get the configuration from {source.label}", next="open port 9638 for TCP, too"
+                )
+            time.sleep(0.1)
+
+
+def is_behind(found: Mapping[str, int], wanted: Mapping[str, int]) -> bool:
+    return any(found.get(key, -1) < version for key, version in wanted.items())
+
+
+def with_values(hosts: Hosts, host: Host, start: Callable[[], T]) -> T:
+    """The result of starting a release. Secrets that only the application uses get random values; other missing ones are asked for."""
+    try:
+        return start()
+    except ConfigError as error:
+        if not (keys := str(error.data.get("missing", "")).split()):
+            raise
+        others = [key.removeprefix("env.") for key in keys if not is_own(key)]
+        if others and not on_terminal():
+            following = f"{hosts.project.command('set')} {' '.join(key if is_secret(key) else f'{key}=VALUE' for key in others)}"
+            raise ConfigError(hosts.project.service, f"does not start without {', '.join(others)}", next=following) from None
+    for key in keys:
+        value = generated(key) if is_own(key) else (getpass(f"{key} (not shown): ") if is_secret(key) else input(f"{key}: "))
+        store_secret(hosts, host, hosts.project.group, key, value)
+        say(f"{key.removeprefix('env.')} has {'a random' if is_own(key) else 'this'} value")
+    return start()

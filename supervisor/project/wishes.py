@@ -1,0 +1,85 @@
+"""What follows from the file of a project and its package: options of its service, configuration, and where data can be. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, Final
+
+from hart.errors import ConflictError
+from hart.runtime.needed_services import NEEDED_SERVICES
+from supervisor.project.project_file import FILE, Project
+from supervisor.spec.schedule import duration
+
+SQLITE: Final = re.compile(r"\.(?:db|sqlite3?)(?:-wal|-shm|-journal)?$")
+HOST_LISTS: Final = ("ALLOWED_HOSTS", "DJANGO_ALLOWED_HOSTS")  # Django answers 400 for other domains
+EVERYWHERE, HERE = "0.0.0.0", "127.0.0.1"  # noqa: S104  the web servers of other hosts reach it
+
+
+def load_options(project: Project) -> tuple[str, ...]:
+    """Of `svc load`."""
+    return (
+        "--strategy=rolling",
+        f"--min-healthy-time={project.healthy_for}",
+        f"--warm-up={duration(project.healthy_for, FILE) if project.domains else 0:g}",
+        *(f"--limit={name}={value}" for name, value in sorted(project.limits.items())),
+        *(f"--instances={name}={count}" for name, count in sorted(project.instances.items())),
+    )
+
+
+def changed_options(before: Sequence[str], now: Sequence[str]) -> list[str]:
+    """For `svc load --force`, which keeps what it is not given: sizes that are gone are the plan's again."""
+    sizes = [each.rpartition("=")[0] + "=" for each in before if each.count("=") == 2]
+    return [*now, *(size for size in sizes if not any(each.startswith(size) for each in now))]
+
+
+def needed(project: Project, package: Mapping[str, Any]) -> list[str]:
+    """The services beside the application."""
+    return sorted({*package["binds"], project.database} & NEEDED_SERVICES.keys())
+
+
+def gets_database_url(project: Project, package: Mapping[str, Any]) -> bool:
+    """Whether the plan does not know the database, so that a variable has to name it."""
+    return bool(project.database) and project.database not in package["binds"]
+
+
+def own_data(project: Project, package: Mapping[str, Any]) -> list[str]:
+    """The files that the application writes. SQLite is taken for what it uses without its database server."""
+    has_server = bool({"postgresql", "mariadb"} & set(needed(project, package)))
+    return [path.removeprefix("app/") for path in package["data"] if not (has_server and SQLITE.search(path))]
+
+
+def refuse_spread_data(project: Project, package: Mapping[str, Any]) -> None:
+    """Each host would have other data."""
+    if len(project.hosts) < 2 or project.separate_data or not (paths := own_data(project, package)):
+        return
+    if all(map(SQLITE.search, paths)):
+        way = f"let it read DATABASE_URL, and give it PostgreSQL on {project.hosts[0].label}: {project.command('up')} --database postgresql"
+    else:
+        way = f"keep the files in an object store; or, if they are only a cache, write separate-data = true into {FILE}"
+    cause = f"keeps data in {', '.join(paths)}, and each of {len(project.hosts)} hosts would have its own"
+    raise ConflictError(project.service, cause, next=f"use one host; or {way}")
+
+
+def configuration(project: Project, package: Mapping[str, Any], applied: Mapping[str, Any], taken: Collection[int]) -> dict[str, Any]:
+    """What has to be merged into the applied configuration. `taken`: ports that it cannot have."""
+    wanted: dict[str, Any] = {}
+    defaults, before = package["defaults"], applied.get("web", {}).get("domains", [])
+    if project.domains and not package["exports"]:
+        raise ConflictError(project.service, "has domains, and its plan names no port", next="add the port to [exports] of the plan")
+    if list(project.domains) != before:
+        wanted["web"] = {"domains": list(project.domains)}
+    if isinstance(port := applied.get("port", defaults.get("port")), int) and port in taken:
+        wanted["port"] = next(each for each in range(max(port, 8000), 65536) if each not in taken)
+    address = HERE if project.domains and len(project.hosts) == 1 else EVERYWHERE
+    if defaults.get("host") == EVERYWHERE and {applied.get("host", EVERYWHERE), address} == {EVERYWHERE, HERE}:
+        wanted["host"] = address
+    for name in set(HOST_LISTS) & set(package["variables"]):
+        present = applied.get("env", {}).get(name)
+        if present in (None, host_list(before)) and project.domains and present != host_list(project.domains):  # not one of a person
+            wanted.setdefault("env", {})[name] = host_list(project.domains)
+    return wanted
+
+
+def host_list(domains: Sequence[str]) -> str:
+    return ",".join([*(each.removeprefix("*") or "*" for each in domains), "localhost", HERE])

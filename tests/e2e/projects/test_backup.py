@@ -1,0 +1,83 @@
+"""Backups of a project, and its restore on new hosts after all old ones are lost."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.supervisor.project.lab import Lab
+from tests.supervisor.project.laptop import Laptop, naming
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400), pytest.mark.xdist_group("projects")]
+QUICK = 'healthy-for = "1s"\n'
+ADD_USER = "from django.contrib.auth.models import User; User.objects.create_user({!r})"
+
+
+def test_django_with_postgresql_comes_back_from_a_copy_on_the_laptop(ann: Laptop, hosts: Lab, tmp_path: Path) -> None:
+    old = hosts.boot(2)
+    hosts.point("shop.test", *old)
+    refused = ann.create("shop", QUICK).stead("up", *naming(old), "--domain=shop.test", code=6)
+    assert "keeps data in db.sqlite3" in refused
+    assert "stead up --database postgresql" in refused
+    ann.stead("up", "--database", "postgresql")
+    ann.stead("set", "MAIL_FROM=shop@example.org")
+    ann.stead("run", "python", "manage.py", "shell", "-c", ADD_USER.format("first"))
+    assert {hosts.get(host, "shop.test") for host in old} == {"shop 1 shop@example.org users=1"}
+    key = ann.run("run", "printenv", "SECRET_KEY").stdout
+    assert "restored in a test" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    assert "has the data of shop" in ann.stead("host", "remove", old[0], "--yes", code=6)
+
+    ann.stead("run", "python", "manage.py", "shell", "-c", ADD_USER.format("second"))
+    (row,) = ann.json("backup", "--list")
+    assert "replace its data" in ann.stead("restore", row["id"], code=6)
+    assert hosts.get(old[1], "shop.test").endswith("users=2")
+    ann.stead("restore", row["id"], "--yes")
+    assert hosts.get(old[1], "shop.test").endswith("users=1")
+
+    hosts.lose()
+    new = hosts.boot(1)
+    hosts.point("shop.test", *new)
+    ann.stead("restore", *naming(new), f"--from={tmp_path / 'copy'}")
+    assert hosts.get(new[0], "shop.test") == "shop 1 shop@example.org users=1"
+    assert ann.run("run", "printenv", "SECRET_KEY").stdout == key
+
+
+@pytest.mark.parametrize("place", ["host", "bucket"])
+def test_files_and_sqlite_come_back_from_another_place(ann: Laptop, hosts: Lab, tmp_path: Path, place: str) -> None:
+    """With another laptop, which has only the code and the key."""
+    old, new = hosts.boot(2)
+    if place == "host":
+        address = f"{hosts.boot(1)[0]}:/home/deploy/backups"
+    else:
+        address = f"{hosts.bucket('backups')}/all"
+        ann.env |= {"STEAD_BACKUP_ACCESS_KEY_ID": "id", "STEAD_BACKUP_SECRET_ACCESS_KEY": "secret"}
+    ann.create("greeter", f'{QUICK}backup-to = "{address}"\n')
+    ann.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
+    ann.stead("up", f"--host={old}")
+    ann.stead("set", "API_TOKEN", given="hunter2\n")
+    with closing(sqlite3.connect(tmp_path / "notes.db")) as notes:  # its last change is only in its log
+        notes.executescript("PRAGMA journal_mode=WAL; CREATE TABLE notes (text); INSERT INTO notes VALUES ('kept');")
+        for name in ("notes.db", "notes.db-wal"):
+            ann.stead("run", "sh", "-c", f"basenc --base16 -d > uploads/{name}", given=(tmp_path / name).read_bytes().hex().upper())
+    ann.stead("run", "sh", "-c", "echo picture > uploads/a.png")
+    ann.stead("backup")
+    assert "restored in a test" in ann.json("status")["backup"]
+    hosts.run(old, """sed -i 's/"saved": [0-9.]*/"saved": 1700000000/' /hab/projects/greeter/backup.json""")
+    assert "the last backup is " in ann.stead("status", code=12)
+
+    hosts.lose(old)
+    ann.commit()
+    bob = ann.clone("bob")
+    bob.env |= {name: value for name, value in ann.env.items() if name.startswith("STEAD_BACKUP_")}
+    assert "--key FILE" in bob.stead("restore", f"--host={new}", code=5)
+    bob.stead("restore", f"--host={new}", f"--key={ann.home}/data/stead/backup-keys/greeter")
+    shown = bob.run("run", "sh", "-c", "cat uploads/a.png; echo $API_TOKEN; touch uploads/a.png && basenc --base16 -w 0 uploads/notes.db")
+    picture, token, database = shown.stdout.split()
+    (tmp_path / "restored.db").write_bytes(bytes.fromhex(database))
+    with closing(sqlite3.connect(tmp_path / "restored.db")) as notes:
+        assert (picture, token, notes.execute("SELECT * FROM notes").fetchall()) == ("picture", "hunter2", [("kept",)])
+    bob.stead("backup")
+    assert len(bob.json("backup", "--list")) == 2

@@ -1,0 +1,173 @@
+"""Fresh hosts: minimal Debian systems with systemd and sshd, in a network that has a name server, an authority, and no way out."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from tests import debian
+from tests.e2e.story import until
+from tests.isolation import entered, loopback_only
+from tests.supervisor.certificates.pebble import Pebble, pebble, programs
+
+PACKAGES = ("systemd", "openssh-server", "sudo")
+ROUTER = "192.0.2.1"
+# A system on the kernel of this machine: what belongs to all of its systems is read-only.
+BOOT = r"""
+root=$1/root
+mount --make-rprivate /
+mount -t overlay -o "lowerdir=$2,upperdir=$1/changes,workdir=$1/work,volatile" overlay "$root"
+mount -t proc proc "$root/proc"
+mount --bind -o ro "$root/proc/sys" "$root/proc/sys"
+mount -t sysfs -o ro sysfs "$root/sys"
+mount -t cgroup2 cgroup2 "$root/sys/fs/cgroup"
+mount -t tmpfs -o mode=755 tmpfs "$root/dev"
+for device in null:1:3 zero:1:5 full:1:7 random:1:8 urandom:1:9 tty:5:0; do
+  mknod -m 666 "$root/dev/${device%%:*}" c $(echo "${device#*:}" | tr : ' ')
+done
+mkdir "$root/dev/pts" "$root/.old"
+mount -t devpts -o newinstance,ptmxmode=666,gid=5 devpts "$root/dev/pts"
+ln -s pts/ptmx "$root/dev/ptmx"
+chroot "$root" sh -ec "$3"
+cd "$root"
+pivot_root . .old
+umount -l /.old
+exec env -i container=test setpriv --bounding-set -sys_time,-sys_module,-sys_rawio /lib/systemd/systemd
+"""
+FIRST_BOOT = """
+useradd --create-home --password '*' deploy
+mkdir /home/deploy/.ssh
+echo {key} > /home/deploy/.ssh/authorized_keys
+chown -R deploy: /home/deploy/.ssh
+echo 'deploy ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/deploy
+echo {name} > /etc/hostname
+echo '127.0.0.1 localhost {name}' > /etc/hosts
+echo 'nameserver {router}' > /etc/resolv.conf
+: > /etc/machine-id
+systemctl --quiet mask getty.target console-getty.service systemd-binfmt.service timers.target
+"""
+
+
+def impossible() -> str:
+    """Why there can be no such hosts here; empty if there can."""
+    return debian.impossible() or ("" if control_groups() else "needs control groups of version 2")
+
+
+def control_groups() -> Path | None:
+    mounts = (line.split() for line in Path("/proc/mounts").read_text().splitlines())
+    return next((Path(place) for _, place, kind, options, *_ in mounts if kind == "cgroup2" and options.startswith("rw")), None)
+
+
+class Lab:
+    """`folder/bin/ssh` reaches the hosts as `web1.test`, `web2.test` and so on."""
+
+    def __init__(self, folder: Path, system: Path, network: int, authority: Pebble) -> None:
+        self.folder, self.system, self.authority = folder, system, authority
+        self._network = Path(f"/proc/{network}/ns/net")
+        self.inside = ["nsenter", f"--net={self._network}"]
+        self._hosts: dict[str, subprocess.Popen[bytes]] = {}
+        self._count, self.servers = 0, ExitStack()
+        (folder / "bin").mkdir()
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key"], check=True)
+        host_key = (system / "etc/ssh/ssh_host_ed25519_key.pub").read_text()
+        (folder / "known_hosts").write_text(f"* {host_key}")
+        (folder / "ssh_config").write_text(f"IdentityFile {folder}/key\nUserKnownHostsFile {folder}/known_hosts\nBatchMode yes\n")
+        (folder / "bin/ssh").write_text(f'#!/bin/sh\nexec {shlex.join(self.inside)} /usr/bin/ssh -F {folder}/ssh_config "$@"\n')
+        (folder / "bin/ssh").chmod(0o755)
+
+    def boot(self, count: int) -> list[str]:
+        """So many new hosts, when they accept logins."""
+        hosts = [self._start() for _ in range(count)]
+        for host in hosts:
+            until(f"{host} accepts logins", lambda host=host: self.run(host, "true").returncode == 0)
+        return hosts
+
+    def _start(self) -> str:
+        self._count += 1
+        name, address = f"web{self._count}", f"192.0.2.{10 + self._count}"
+        place = self.folder / name
+        for each in ("root", "changes", "work"):
+            (place / each).mkdir(parents=True)
+        self._group(name).mkdir()
+        first_boot = FIRST_BOOT.format(key=(self.folder / "key.pub").read_text().strip(), name=name, router=ROUTER)
+        namespaces = "unshare --net --pid --mount --ipc --uts --cgroup --fork --kill-child"
+        start = f'echo $$ > {self._group(name)}/cgroup.procs; exec {namespaces} sh -ec "$@"'
+        with (place / "log").open("wb") as log:
+            argv = ["sh", "-ec", start, "sh", BOOT, "sh", place, self.system, first_boot]
+            process = subprocess.Popen([*self.inside, *argv], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self._hosts[f"deploy@{name}.test"] = process
+        until(f"{name} has a network", lambda: Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
+        cable = f"ip link add {name} up master lab type veth peer name eth0 netns {process.pid}"
+        own = f"ip link set eth0 up; ip address add {address}/24 dev eth0; ip route add default via {ROUTER}"
+        subprocess.run([*self.inside, "sh", "-ec", f"{cable}; nsenter -t {process.pid} -n sh -ec '{own}'"], check=True)
+        with (self.folder / "ssh_config").open("a") as config:
+            config.write(f"Host {name}.test\n  HostName {address}\n")
+        return f"deploy@{name}.test"
+
+    def _group(self, name: str) -> Path:
+        return Path(f"{control_groups()}/stead-lab-{os.getpid()}-{name}")
+
+    def address(self, host: str) -> str:
+        return f"192.0.2.{10 + int(host.removeprefix('deploy@web').removesuffix('.test'))}"
+
+    def point(self, domain: str, *hosts: str) -> None:
+        """DNS leads to these hosts."""
+        with entered(self._network):
+            self.authority.point(domain, *map(self.address, hosts))
+
+    def bucket(self, name: str) -> str:
+        """The address of one in an object store."""
+        argv = [*self.inside, Path(sys.executable).with_name("moto_server"), f"--host={ROUTER}", "--port=9000"]
+        store = subprocess.Popen(argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.servers.callback(store.wait)
+        self.servers.callback(store.kill)
+        create = [*self.inside, "curl", "-fs", "--noproxy", "*", "-X", "PUT", address := f"http://{ROUTER}:9000/{name}"]
+        until("the bucket exists", lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0)
+        return address
+
+    def run(self, host: str, script: str, given: str = "") -> subprocess.CompletedProcess[str]:
+        """As root."""
+        argv = [self.folder / "bin/ssh", "-oConnectTimeout=5", host, f"sudo sh -c {shlex.quote(script)}"]
+        return subprocess.run(argv, input=given, capture_output=True, text=True, errors="replace", check=False, timeout=300)
+
+    def get(self, host: str, domain: str, path: str = "/") -> str:
+        """The page by https, with a certificate of the authority; else the error."""
+        argv = ["curl", "-sS", "--max-time", "60", "--noproxy", "*", "--cacert", self.folder / "root.pem"]
+        where = ["--resolve", f"{domain}:443:{self.address(host)}", f"https://{domain}{path}"]
+        done = subprocess.run([*self.inside, *argv, *where], capture_output=True, text=True, check=False)
+        return (done.stdout + done.stderr).strip()
+
+    def lose(self, *hosts: str) -> None:
+        for host in hosts or list(self._hosts):
+            process = self._hosts.pop(host)
+            process.kill()
+            process.wait()
+            group = self._group(host.removeprefix("deploy@").removesuffix(".test"))
+            until(f"{host} has ended", lambda group=group: "populated 0" in (group / "cgroup.events").read_text())
+            for folder, _, _ in os.walk(group, topdown=False):
+                with suppress(OSError):
+                    Path(folder).rmdir()
+
+
+@contextmanager
+def lab(folder: Path, system: Path) -> Iterator[Lab]:
+    """`system`: a root directory with PACKAGES."""
+    programs()
+    with ExitStack() as stack:
+        with loopback_only():
+            subprocess.run(["sh", "-ec", f"ip link add lab up type bridge; ip address add {ROUTER}/24 dev lab"], check=True)
+            network = subprocess.Popen(["sleep", "infinity"])
+            stack.callback(network.wait)
+            stack.callback(network.kill)
+            authority = stack.enter_context(pebble(folder / "authority", at=("ca.test", ROUTER)))
+            authority.point("ca.test", ROUTER)
+            (folder / "root.pem").write_text(authority.root())
+        made = Lab(folder, system, network.pid, authority)
+        stack.enter_context(made.servers)
+        stack.callback(made.lose)
+        yield made
