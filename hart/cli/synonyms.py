@@ -65,7 +65,7 @@ MEANT: Final = {  # command: its synonyms in the same group
     "svc start": "up resume",
     "svc stop": "down halt kill pause term",
     "svc restart": "bounce cycle reload",
-    "svc run-once": "run exec once job trigger",
+    "svc run-once": "run once job trigger",
     "svc status": "list ls ps show info describe get state health check",
     "svc logs": "log tail output journal",
     "lease status": "list ls show info leader get",

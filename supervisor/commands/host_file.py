@@ -12,7 +12,7 @@ Rules
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final
 
@@ -123,8 +123,8 @@ def kept_release(host: Host, spec: ServiceSpec) -> Ident:
 
 
 async def backup(host: Host, request: Request, _: Say) -> AsyncGenerator[Entry, None]:
-    """Parts: entries. Without `values` only their names."""
-    return _sent(entries(host), values=request.flag("values"))
+    """Parts: entries. Without `values` only their names. `groups`: also of these."""
+    return _sent(entries(host, request.texts("groups") if "groups" in request.fields else ()), values=request.flag("values"))
 
 
 async def _sent(found: Iterator[Entry], *, values: bool) -> AsyncGenerator[Entry, None]:
@@ -132,8 +132,8 @@ async def _sent(found: Iterator[Entry], *, values: bool) -> AsyncGenerator[Entry
         yield entry if values else [*entry[:3], None]
 
 
-def entries(host: Host) -> Iterator[Entry]:
-    for group in groups_of(host):
+def entries(host: Host, also: Iterable[str] = ()) -> Iterator[Entry]:
+    for group in sorted({*groups_of(host), *also}):
         yield ["group", "", group, None]
         for file in host.files.files(ServiceGroup.parse(group))[0]:
             yield ["file", group, file.name, file.data]

@@ -14,7 +14,7 @@ from hart.errors import ConflictError, NotFoundError, SteadError, UnavailableErr
 from supervisor import clock
 from supervisor.project.commit import person
 from supervisor.project.connection import Agent
-from supervisor.project.project_file import Login, Project
+from supervisor.project.project_file import FILE, Login, Project
 from supervisor.project.record import Record, newest
 from supervisor.project.ssh import Ssh, on_terminal
 
@@ -147,13 +147,25 @@ class Hosts(ExitStack):
     def lock(self, what: str) -> None:
         """Wait for other commands. All take the locks in one order, so that no two wait for each other."""
         holder = f"`{self.project.command(what)}` of {self.project.name} by {self.person}, since {clock.stamp(clock.wall())}"
+        known = {*self.record.hosts, *(host.id for host in self.all)}
         for host in sorted(self.all, key=lambda host: host.id):
             host.call("lock", holder=holder, told=host.say)
         self.read_record()
+        for key in self.record.hosts.keys() - known:
+            raise ConflictError(self.record.hosts[key].login, "was added to the project meanwhile", next="git pull, and repeat the command")
+
+    def refuse_missing(self, consequence: str) -> None:
+        """For commands that have to reach every host."""
+        for error in self.silent.values():
+            error.cause += f"; {consequence}"
+            raise error
+        for key, member in self.record.hosts.items():
+            if not member.departed and key not in {host.id for host in self.all}:
+                raise ConflictError(member.login, f"is a host of the project, and not in {FILE}; {consequence}", next="git pull")
 
     def save(self, **changes: Any) -> None:
         """Change the record."""
-        self.record = replace(self.record, revision=self.record.revision + 1, **changes)
+        self.record = replace(self.record, revision=max(self.record.revision + 1, int(clock.wall())), **changes)
         each(self.all, lambda host: host.call("save_record", service=self.project.service, value=self.record.to_wire()))
 
     def first_running(self) -> Host:

@@ -1,6 +1,7 @@
 """What the hosts know about a project: its hosts, its last deployments, and who signs its packages. Pure.
 
-Each host has a copy, which is written under the lock of all of them. The greatest revision counts. Unknown keys are ignored.
+Each host has a copy, which is written under the lock of all of them. The greatest revision counts: it is at least the
+time of the change, so also after a restore on new hosts. Unknown keys are ignored.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ class Member:
 class Record:
     """`hosts`: by id, also those that were removed from the file and could not be stopped yet. `data_host`: the id of the one with files
     and databases, if there are any. `deployments`: the newest last. `deployers`: people by their keys. `options` (of `svc load`),
-    `certificates`, `database` and `backup_at` are what was last set up. `restoring`: the data is being replaced."""
+    `certificates`, `database` and `backup_at` are what was last set up. `changing`: the hosts may have other options.
+    `restoring`: the command that is replacing the data."""
 
     revision: int = 0
     hosts: Mapping[str, Member] = field(default_factory=dict)
@@ -57,7 +59,8 @@ class Record:
     certificates: str = ""
     database: str = ""
     backup_at: str = ""
-    restoring: bool = False
+    changing: bool = False
+    restoring: str = ""
 
     @classmethod
     def from_wire(cls, value: Mapping[str, Any]) -> Record:

@@ -86,9 +86,12 @@ class Ssh:
 
     def attend(self, command: Sequence[str]) -> int:
         """Run a command of root with the input and output of this process; returns its exit code."""
-        has_terminal = bool(self._password) or (on_terminal() and sys.stdout.isatty())
-        sudo = ("sudo",) if self._password else self._sudo
-        return subprocess.call(self.argv([*sudo, *command], *(["-t", "-oLogLevel=ERROR"] if has_terminal else [])))
+        if on_terminal() and sys.stdout.isatty():
+            sudo = ("sudo",) if self._password else self._sudo  # it asks by itself
+            return subprocess.call(self.argv([*sudo, *command], "-t", "-oLogLevel=ERROR"))
+        if not self._password:
+            return subprocess.call(self.argv([*self._sudo, *command]))
+        return subprocess.run(self.argv([*self._sudo, *command]), input=self._password, check=False).returncode  # its input is a terminal
 
     def failure(self, code: int, errors: IO[bytes]) -> SteadError:
         errors.seek(0)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from hart.cli.console import say
 from hart.dataclass import dataclass
-from hart.errors import ConflictError, ServiceError, UnavailableError
+from hart.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from hart.ident import Ident
+from hart.spelling import did_you_mean
 from supervisor import clock
 from supervisor.project import commit, wishes
 from supervisor.project.consent import agree
@@ -24,14 +26,17 @@ from supervisor.project.survey import refuse_unfit
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """`builds`: else the release that runs stays. `force`: also an older commit, also without the data. `forget`: lost hosts."""
+    """`builds`: else the release that runs stays. `force`: also an older commit. `leaves_data`: the host with the data may go. `forget`:
+    lost hosts. `named`: hosts to remove that the file does not have."""
 
     verb: str = "up"
     builds: bool = True
     yes: bool = False
     force: bool = False
+    leaves_data: bool = False
     backup: restore.Wanted | None = None
     forget: Sequence[str] = ()
+    named: Sequence[str] = ()
 
 
 def up(folder: ProjectFolder, request: Request) -> dict[str, Any]:
@@ -86,14 +91,18 @@ def connect(hosts: Hosts, folder: ProjectFolder, request: Request) -> tuple[Buil
     if len({found.machine for found in surveys.values()}) > 1:
         kinds = ", ".join(f"{ssh.login.label}: {found.machine}" for ssh, found in surveys.items())
         raise ConflictError("the hosts", f"have different processors ({kinds})", next=f"name hosts of one kind in {FILE}")
-    due = install.planned(surveys, yes=request.yes)
-    if not (folder.path / FILE).exists():
-        folder.save()
-        say(f"wrote {FILE}: commit it")
-    install.install(due)
+    install.install(install.planned(surveys, yes=request.yes))
     hosts.attach(connections)
     for error in hosts.silent.values():
         raise error
+    if not (folder.path / FILE).exists():
+        last = hosts.record.deployments[-1:]
+        agree(
+            [f"take over the project {project.name} of these hosts, with its data; {each.by} has deployed it" for each in last],
+            yes=request.yes,
+        )
+        folder.save()
+        say(f"wrote {FILE}: commit it")
     return (Builder(hosts, remote) if request.builds else None), ports
 
 
@@ -101,15 +110,25 @@ def take_over(hosts: Hosts, folder: ProjectFolder, request: Request) -> None:
     """This command has the lock, and the hosts form a ring."""
     removal.attach_former(hosts)
     hosts.lock(request.verb)
-    if hosts.record.restoring and request.backup is None:
-        raise ConflictError(hosts.project.service, "has a restore that was interrupted", next=hosts.project.command("restore"))
-    forgotten = {key for key, member in removal.lost(hosts).items() if Login.parse(member.login).label in request.forget}
-    plan = removal.plan(hosts, leaves_data=request.force or request.backup is not None)
-    agree(plan, yes=request.yes)
+    project, record = hosts.project, hosts.record
+    labels = {key: Login.parse(member.login).label for key, member in record.hosts.items()}
+    for label in set(request.named) - set(labels.values()):
+        raise NotFoundError(
+            f"host {label}", f"is none of this project{did_you_mean(label, labels.values())}", next=project.command("status")
+        )
+    if not request.builds and record.deployments and hosts.data_host.id in record.hosts:
+        with suppress(NotFoundError):
+            wishes.refuse_spread_data(project, hosts.data_host.call("package", ident=record.deployments[-1].release))
+    plan, is_unfinished = removal.plan(hosts, leaves_data=request.leaves_data), bool(record.restoring) and request.backup is None
+    if is_unfinished and not request.force:
+        following = f"{record.restoring}; or, with the data as it is now: {project.command('up')} --force"
+        raise ConflictError(project.service, "has a restore that has not ended", next=following)
+    agree(plan + ["start with data that may be half restored"] * is_unfinished, yes=request.yes)
+    forgotten = {key for key in removal.lost(hosts) if labels[key] in request.forget}
     folder.save()
     ring.form(hosts, yes=request.yes)
     present = {host.id: Member(login=str(host.ssh.login), member=host.member) for host in hosts.wanted}
-    hosts.save(hosts={**hosts.record.hosts, **present})
+    hosts.save(hosts={**record.hosts, **present}, restoring="" if is_unfinished else record.restoring)
     removal.remember(hosts)
     removal.depart_lost(hosts, forgotten)
     application.await_rollout(hosts)
@@ -146,9 +165,10 @@ def deploy(hosts: Hosts, builder: Builder | None, new: Deployment, ports: set[in
     wishes.refuse_spread_data(project, package)
     settings.share_secrets(hosts, project.group)
     if request.backup is not None:
-        restore.put_settings(hosts, restore.fetch(hosts, request.backup, package, yes=request.yes), package)
+        restore.put_settings(hosts, request.backup, restore.fetch(hosts, request.backup, package, yes=request.yes), package)
     has_data = bool(wishes.needed(project, package) or (wishes.own_data(project, package) and not project.separate_data))
-    hosts.save(data_host=hosts.data_host.id if has_data else "")
+    if has_data or hosts.record.data_host:  # once it has had data, a release without does not make that worthless
+        hosts.save(data_host=hosts.data_host.id)
     binds = needs.provide(hosts, builder, new.release, package, ports)
     if request.backup is not None:
         restore.put_data(hosts)

@@ -92,11 +92,15 @@ def hidden(text: str, secrets: Collection[str]) -> str:
     return str(without_password(text))
 
 
+def referred(table: Mapping[str, Any]) -> set[str]:
+    """The names of the secrets of a configuration."""
+    return {str(value["secret"]).partition("/")[2] for _, value in flat(table) if isinstance(value, Mapping)}
+
+
 def unused(stored: Collection[str], table: Mapping[str, Any]) -> list[str]:
     """The names of former values that no rollback is expected to need."""
-    used = {str(value["secret"]).partition("/")[2] for _, value in flat(table) if isinstance(value, Mapping)}
     former: dict[str, list[str]] = {}
-    for name in sorted(set(stored) - used):
+    for name in sorted(set(stored) - referred(table)):
         if found := VERSIONED.fullmatch(name):
             former.setdefault(found[1], []).append(name)
     return [name for names in former.values() for name in names[:-KEPT_VALUES]]

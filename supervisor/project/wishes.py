@@ -43,6 +43,13 @@ def gets_database_url(project: Project, package: Mapping[str, Any]) -> bool:
     return bool(project.database) and project.database not in package["binds"]
 
 
+def binds(project: Project, package: Mapping[str, Any], present: Sequence[str]) -> list[str]:
+    """Those of a release: what the service has, also from an operator, and else its own needed services."""
+    own = {kind: f"{kind}:{project.service}-{kind}.default" for kind in NEEDED_SERVICES}
+    known = own | {bind.partition(":")[0]: bind for bind in present}
+    return sorted(known[name] for name in package["binds"] if name in known)
+
+
 def own_data(project: Project, package: Mapping[str, Any]) -> list[str]:
     """The files that the application writes. SQLite is taken for what it uses without its database server."""
     has_server = bool({"postgresql", "mariadb"} & set(needed(project, package)))
@@ -51,6 +58,8 @@ def own_data(project: Project, package: Mapping[str, Any]) -> list[str]:
 
 def refuse_spread_data(project: Project, package: Mapping[str, Any]) -> None:
     """Each host would have other data."""
+    if len(project.hosts) > 1 and "memcached" in package["binds"]:
+        raise ConflictError(project.service, "needs Memcached, which has no password and so serves one host", next="use one host, or Redis")
     if len(project.hosts) < 2 or project.separate_data or not (paths := own_data(project, package)):
         return
     if all(map(SQLITE.search, paths)):
@@ -62,7 +71,7 @@ def refuse_spread_data(project: Project, package: Mapping[str, Any]) -> None:
 
 
 def configuration(project: Project, package: Mapping[str, Any], applied: Mapping[str, Any], taken: Collection[int]) -> dict[str, Any]:
-    """What has to be merged into the applied configuration. `taken`: ports that it cannot have."""
+    """What has to be merged into the applied configuration. `taken`: ports that it cannot have; none while it runs."""
     wanted: dict[str, Any] = {}
     defaults, before = package["defaults"], applied.get("web", {}).get("domains", [])
     if project.domains and not package["exports"]:
@@ -71,7 +80,8 @@ def configuration(project: Project, package: Mapping[str, Any], applied: Mapping
         wanted["web"] = {"domains": list(project.domains)}
     if isinstance(port := applied.get("port", defaults.get("port")), int) and port in taken:
         wanted["port"] = next(each for each in range(max(port, 8000), 65536) if each not in taken)
-    address = HERE if project.domains and len(project.hosts) == 1 else EVERYWHERE
+    is_alone = bool(project.domains) and len(project.hosts) == 1
+    address = HERE if is_alone and (taken or applied.get("host") == HERE) else EVERYWHERE  # one that runs is not restarted for less
     if defaults.get("host") == EVERYWHERE and {applied.get("host", EVERYWHERE), address} == {EVERYWHERE, HERE}:
         wanted["host"] = address
     for name in set(HOST_LISTS) & set(package["variables"]):

@@ -15,6 +15,7 @@ from hart.errors import ConflictError, SteadError
 from hart.ident import Ident
 from hart.limits import CHANGE_WISH_S
 from supervisor import clock
+from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.acknowledgements import named
 from supervisor.groups.config import ConfigDocument
 from supervisor.rollout import document
@@ -293,7 +294,8 @@ class Proposer:
         """Whether configuration of the group is rolled out in batches: one member with that strategy is enough."""
         here = self.host.services.get(group.service)
         own = here is not None and here.spec.service_group == group and not here.gone and here.spec.strategy is Strategy.ROLLING
-        return own or any(member.strategy == Strategy.ROLLING for member in self.host.census.members(group))
+        staying = (member for member in self.host.census.members(group) if member.presence is not MemberHealth.DEPARTED)
+        return own or any(member.strategy == Strategy.ROLLING for member in staying)
 
     def counting(self, group: ServiceGroup) -> ConfigDocument | None:
         """The configuration that the group has or is getting. The next one is merged into it."""

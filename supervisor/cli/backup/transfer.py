@@ -6,7 +6,7 @@ without a supervisor too: it needs the ring's key for its start.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -44,8 +44,8 @@ def accounts_of(desired: Mapping[EntryPlace, Value]) -> list[str]:
     return [place.name for place in desired if place.kind is EntryKind.ACCOUNT]
 
 
-def supplied(root: str | None, *, values: bool) -> tuple[list[str], list[str], HostEntries]:
-    """From the supervisor: the groups of a backup, the users of services, and the entries."""
+def supplied(root: str | None, *, values: bool, also: Sequence[str] = ()) -> tuple[list[str], list[str], HostEntries]:
+    """From the supervisor: the groups of a backup, the users of services, and the entries. `also`: groups of other hosts."""
     groups, accounts = list[str](), list[str]()
     found, unread = dict[EntryPlace, Value](), dict[EntryPlace, str]()
 
@@ -61,7 +61,7 @@ def supplied(root: str | None, *, values: bool) -> tuple[list[str], list[str], H
             found[EntryPlace(EntryKind(kind), group, name)] = "" if value is None else value
 
     try:
-        ask(root, "backup", values=values, part=take)
+        ask(root, "backup", values=values, groups=list(also) or None, part=take)
     except NotFoundError as error:
         if values:
             raise UnavailableError("supervisor", "is older than this command", next="stead sup upgrade") from error

@@ -13,26 +13,27 @@ import pwd
 import secrets
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from hart.cli.console import say
 from hart.errors import ConflictError, DeniedError, NotFoundError, SteadError, StorageError
 from hart.files import walk, write_atomic
 from hart.runtime.program import run_program
-from hart.toml import loads
 from supervisor import clock
 from supervisor.cli.options import ask
 from supervisor.project.agent import databases
 from supervisor.project.agent.channel import Channel
-from supervisor.project.agent.commands import STEAD, pack
-from supervisor.project.agent.projects import ROOT, folder_of, record
+from supervisor.project.agent.commands import pack
+from supervisor.project.agent.projects import ROOT, applied, folder_of, record, secrets_of
 from supervisor.project.agent.restic import KEEP, Repository
 from supervisor.project.agent.system import USER
 from supervisor.project.backup_place import BackupPlace
 from supervisor.project.backup_state import BackupState
+
+WAIT_S: Final = 300  # for the start or stop of a database
 
 
 def private(service: str, name: str, value: str | None = None) -> str:
@@ -141,11 +142,12 @@ def run_job(service: str, *, test: bool) -> None:
                 raise ConflictError(service, "is being restored", next="stead restore")
             found = repository(service)
             found.run("unlock")  # of a run that was killed
-            save(service, found)
-            note(service, saved=clock.wall())
-            if test or state_of(service).needs_test(clock.wall()):
-                try_restoring(service, found)
-                note(service, tested=clock.wall())
+            with servers_started(service):
+                save(service, found)
+                note(service, saved=clock.wall())
+                if test or state_of(service).needs_test(clock.wall()):
+                    try_restoring(service, found)
+                    note(service, tested=clock.wall())
             found.run("forget", "--quiet", "--prune", "--group-by=", *KEEP)
         except (SteadError, OSError) as error:
             note(service, problem=str(error))
@@ -157,27 +159,32 @@ def run_job(service: str, *, test: bool) -> None:
 
 
 def save(service: str, into: Repository) -> None:
-    copies = emptied(folder_of(service) / "copies")
-    write_atomic(copies / "settings.json", json.dumps(settings_of(service), default=str).encode(), mode=0o600)
+    copies, group = emptied(folder_of(service) / "copies"), f"{service}.default"
+    values, unread = secrets_of(group)
+    if unread:
+        raise DeniedError("this host", f"cannot read the secret {unread[0]}", next="stead up")
+    folders = {name: folder.resolve() for name, folder in data_folders(service).items() if folder.is_dir()}  # of a link it saves no files
+    settings = {"config": applied(None, group), "secrets": values, "folders": folders}
+    write_atomic(copies / "settings.json", json.dumps(settings, default=str).encode(), mode=0o600)
     for kind in databases.SERVERS:
         if is_loaded(f"{service}-{kind}"):
             databases.dump(service, kind, copies / kind)
-    data = data_folders(service)[service]
-    for name in databases.sqlite_files(data):
-        databases.copy_sqlite(data / name, copies / "sqlite" / name)
-    folders = [str(folder) for folder in data_folders(service).values() if folder.is_dir()]
-    into.run("backup", "--quiet", f"--host={service}", str(copies), *folders)
+    for name in databases.sqlite_files(folders[service]) if service in folders else ():
+        databases.copy_sqlite(folders[service] / name, copies / "sqlite" / name)
+    into.run("backup", "--quiet", f"--host={service}", str(copies), *map(str, folders.values()))
     say(f"saved {', '.join(['settings', 'files', *(path.name for path in sorted(copies.iterdir()) if not path.suffix)])}")
 
 
-def settings_of(service: str) -> dict[str, Any]:
-    done = run_program([*STEAD, "export", "--with-secrets"])
-    if not done.ok:
-        raise SteadError("stead export", done.reason)
-    everything, group = loads(done.output, thing="export", limit=len(done.output)), f"{service}.default"
-    if lacking := [line for line in done.errors.decode(errors="replace").splitlines() if f" of {group} is not included" in line]:
-        raise DeniedError("the backup", lacking[0].removeprefix("warning: "), next="stead up")
-    return {"config": everything.get("config", {}).get(group, {}), "secrets": everything.get("secret", {}).get(group, {})}
+@contextmanager
+def servers_started(service: str) -> Iterator[None]:
+    """Also after `stead down`, which comes before the last backup of a host."""
+    names = {f"{service}-{kind}" for kind in databases.SERVERS}
+    with ExitStack() as stack:
+        for row in ask(None, "status"):
+            if row["service"] in names and row["desired"] == "down":
+                stack.callback(ask, None, "stop", name=row["service"], wait_s=WAIT_S, shown=False)
+                ask(None, "start", name=row["service"], wait_s=WAIT_S, shown=False)
+        yield
 
 
 def download(source: Repository, snapshot: str, into: Path) -> None:
@@ -226,23 +233,25 @@ def fetch_snapshot(_: Channel, service: str, place: str, keys: Sequence[str], sn
 
 
 def replace_data(_: Channel, service: str) -> str:
-    """Put the fetched snapshot in place; the application is stopped. Returns the folder with the former data."""
+    """Put the fetched snapshot in place; the application is stopped. Returns where the former data is."""
     top, former = folder_of(service) / "restored", folder_of(service) / f"before-restore-{clock.stamp(clock.wall())}"
     copies = below(top, folder_of(service) / "copies")
     with alone(service):
         former.mkdir(mode=0o700, exist_ok=True)
         for kind in databases.SERVERS:
             if (copies / kind).exists():
+                databases.try_loading(service, kind, copies / kind)  # before the present one is dropped
                 databases.ask_server(service, kind, databases.SERVERS[kind].create, databases.OWN)  # an interrupted restore has dropped it
                 databases.dump(service, kind, former / kind)
                 databases.load(service, kind, copies / kind)
-        use_sqlite_copies(copies / "sqlite", below(top, data_folders(service)[service]))
-        for name, folder in data_folders(service).items():
-            if below(top, folder).is_dir():
-                replace_folder(name, folder, below(top, folder), former / name, restart=name != service and is_loaded(name))
+        for name, saved in json.loads((copies / "settings.json").read_bytes())["folders"].items():
+            if name == service:
+                use_sqlite_copies(copies / "sqlite", below(top, Path(saved)))
+            restart = name != service and is_loaded(name)
+            replace_folder(name, data_folders(service)[name], below(top, Path(saved)), former / name, restart=restart)
         os.sync()
     discard_snapshot(None, service)
-    return str(former)
+    return f"{former.parent}/before-restore-*"
 
 
 def discard_snapshot(_: Channel | None, service: str) -> None:
@@ -262,14 +271,14 @@ def use_sqlite_copies(copies: Path, data: Path) -> None:
 def replace_folder(name: str, folder: Path, new: Path, former: Path, *, restart: bool) -> None:
     """The user of services can have another number on this host."""
     if restart:
-        ask(None, "stop", name=name, wait_s=120, shown=False)
+        ask(None, "stop", name=name, wait_s=WAIT_S, shown=False)
     folder.mkdir(parents=True, exist_ok=True)
     former.mkdir(exist_ok=True)
     for source, target in ((folder, former), (new, folder)):  # the folder itself stays: it can be a disk, or be seen by another service
         for each in list(source.iterdir()):
             shutil.move(each, target / each.name)
     user = pwd.getpwnam(USER)
-    for path in (str(folder), *(entry.path for _, entry in walk(folder))):
+    for path in (str(folder.resolve()), *(entry.path for _, entry in walk(folder))):
         os.chown(path, user.pw_uid, user.pw_gid, follow_symlinks=False)
     if restart:
-        ask(None, "start", name=name, wait_s=120, shown=False)
+        ask(None, "start", name=name, wait_s=WAIT_S, shown=False)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import socket
 import ssl
 from collections.abc import Mapping, Sequence
@@ -44,7 +43,9 @@ def record(_: Channel | None, service: str) -> dict[str, Any]:
 def save_record(_: Channel, service: str, value: Mapping[str, Any] | None) -> None:
     """None: the host leaves the project, and forgets the keys of its backups."""
     if value is None:
-        shutil.rmtree(folder_of(service))
+        for path in folder_of(service).iterdir():
+            if path.is_file():  # folders have data, such as what a restore has replaced
+                path.unlink()
     else:
         write_atomic(folder_of(service) / "record.json", json.dumps(value, indent=2).encode(), mode=0o600)
 
@@ -73,7 +74,7 @@ def package(_: Channel, ident: str) -> dict[str, Any]:
     }
 
 
-def applied(_: Channel, group: str) -> dict[str, Any]:
+def applied(_: Channel | None, group: str) -> dict[str, Any]:
     """The configuration of a group, also of one without services."""
     from supervisor.cli.host_file import present
 
@@ -102,19 +103,25 @@ def store_secrets(_: Channel, group: str, values: Mapping[str, str], readers: Se
 
 def without_secrets(_: Channel, group: str, texts: Sequence[str]) -> list[str]:
     """With stars for the secrets of a group, also for those of a configuration that was rolled back."""
-    from supervisor.cli.backup.entries import EntryKind
-    from supervisor.cli.backup.transfer import supplied
-
-    stored = supplied(None, values=True)[2].values
-    values = [str(value) for place, value in stored.items() if (place.kind, place.group) == (EntryKind.SECRET, group)]
+    values = secrets_of(group)[0].values()
     return [variables.hidden(text, values) for text in texts]
 
 
-def needs(_: Channel, ident: str, name: str, share_with: Sequence[str]) -> list[str]:
-    """Load the services that the binds of a release name, or use those of another host. Returns the binds."""
+def secrets_of(group: str) -> tuple[dict[str, str], list[str]]:
+    """The values by their names, and the names of those that this host cannot read."""
+    from supervisor.cli.backup.entries import EntryKind
+    from supervisor.cli.backup.transfer import supplied
+
+    found = supplied(None, values=True, also=[group])[2]
+    values = {place.name: str(value) for place, value in found.values.items() if (place.kind, place.group) == (EntryKind.SECRET, group)}
+    return values, [place.name for place in found.unread if place.group == group]
+
+
+def needs(_: Channel, ident: str, name: str, share_with: Sequence[str]) -> None:
+    """Load the services that the binds of a release name, and let other hosts use them."""
     from supervisor.cli.needs.services import loaded
 
-    return list(loaded(None, ident, {"name": name}, share_with).get("binds", []))
+    loaded(None, ident, {"name": name}, share_with)
 
 
 def prune(_: Channel, origin: str, *, holds: bool) -> None:

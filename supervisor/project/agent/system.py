@@ -36,9 +36,9 @@ def host_id() -> str:
     return path.read_text()
 
 
-def lock(channel: Channel, holder: str) -> None:
-    """Wait until no other command changes this host. The kernel ends the lock with this process."""
-    descriptor, named = os.open(f"{FOLDER}/.lock", os.O_RDWR | os.O_CREAT, 0o600), ""
+def lock(channel: Channel, holder: str, path: str = f"{FOLDER}/.lock") -> None:
+    """Wait until no other command changes this host, or builds in a folder. The kernel ends the lock with this process."""
+    descriptor, named = os.open(path, os.O_RDWR | os.O_CREAT, 0o600), ""
     while True:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

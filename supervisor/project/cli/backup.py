@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -93,11 +94,12 @@ def download(hosts: Hosts, place: str, into: Path) -> Path:
 @hosts_option
 @click.option("--from", "copy", type=FOLDER, metavar="FOLDER", help="The folder of `stead backup --copy-to` [the place of the backups].")
 @click.option("--key", metavar="FILE|-", help="The key of the backups [the one of this machine, or of the hosts].")
+@click.option("--force", is_flag=True, help="Also deploy an older commit.")
 @env_option
 @yes_option
 @json_option
 def restore(
-    snapshot: str, hosts: tuple[str, ...], copy: Path | None, key: str | None, environment: str, *, yes: bool, as_json: bool
+    snapshot: str, hosts: tuple[str, ...], copy: Path | None, key: str | None, environment: str, *, force: bool, yes: bool, as_json: bool
 ) -> None:
     """As `stead up`, but with the data, configuration and secrets of a backup: the newest, or one of `stead backup --list`.
 
@@ -115,7 +117,13 @@ def restore(
             raise NotFoundError(str(copy), f"has no backups of {found.project.service}", next="name the folder of `stead backup --copy-to`")
         copy = fitting[0]
     keys = tuple(decode_text(given_bytes(key, limit=KEY_TEXT_MAX), thing=key).split()) if key else ()
-    result = up(found, Request(verb="restore", yes=yes, force=True, backup=Wanted(snapshot=snapshot, folder=copy, keys=keys)))
+    again = found.project.command(shlex.join(["restore", *filter(None, [snapshot, copy and f"--from={copy}", key and f"--key={key}"])]))
+    result = up(
+        found,
+        Request(
+            verb="restore", yes=yes, force=force, leaves_data=True, backup=Wanted(command=again, snapshot=snapshot, folder=copy, keys=keys)
+        ),
+    )
     if hosts and not as_json:
         say(f"{FILE} names the new hosts: commit it")
     show_result(result, as_json=as_json)

@@ -35,9 +35,8 @@ def remove(person: str, environment: str, *, as_json: bool) -> None:
     Example:  stead deployer remove ann@example.org
     """
     with connected(environment) as hosts:
-        for error in hosts.silent.values():  # it would keep the key
-            raise error
         hosts.lock("deployer remove")
+        hosts.refuse_missing("it would keep the key")
         known = hosts.record.deployers
         if not (keys := [key for key, owner in known.items() if person in (key, owner)]):
             cause = f"has no key on the hosts{did_you_mean(person, known.values())}"

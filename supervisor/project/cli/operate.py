@@ -14,7 +14,7 @@ from hart.cli.console import say, show_answer, show_facts, show_json, show_lines
 from hart.cli.duration import lasted
 from hart.cli.options import json_option
 from hart.cli.text_layout import harmless
-from hart.errors import EXIT_DIFFERS, NotFoundError
+from hart.errors import EXIT_DIFFERS, ConflictError, NotFoundError, UsageError
 from hart.spelling import did_you_mean
 from supervisor import clock
 from supervisor.project import folder
@@ -27,6 +27,17 @@ from supervisor.project.steps.removal import services_of
 from supervisor.project.survey import PROGRAM, WEB_SERVER
 
 host_option = click.option("--host", metavar="HOST", help="Only this host of the project.")
+
+
+def refuse_service(context: click.Context, _: click.Parameter, name: str | None) -> None:
+    """`stead logs web` means a service of this machine."""
+    if name is not None:
+        raise UsageError(
+            context.command_path, "is for the project of this folder, and takes no name", next=f"stead svc {context.info_name} {name}"
+        )
+
+
+no_service = click.argument("service", required=False, metavar="", expose_value=False, callback=refuse_service)
 
 
 def connected(environment: str, instead: str = "", host: str | None = None) -> Hosts:
@@ -47,6 +58,7 @@ def connected(environment: str, instead: str = "", host: str | None = None) -> H
 
 
 @click.command("status")
+@no_service
 @env_option
 @json_option
 def status(environment: str, *, as_json: bool) -> int:
@@ -59,6 +71,7 @@ def status(environment: str, *, as_json: bool) -> int:
         rows = service_rows(hosts)
         facts, problems = overview(hosts, first)
         problems += [f"{row['service']} on {row['host']} is {row['state']}" for row in rows if not row["well"]]
+        is_failing = any(not row["well"] and row["state"] != "unreachable" for row in rows)
         if as_json:
             show_json({**facts, "services": rows, "problems": problems})
         else:
@@ -67,7 +80,7 @@ def status(environment: str, *, as_json: bool) -> int:
             show_rows(rows, ("host", "service", "state", "release", "because"), as_json=False, empty="")
             for problem in problems:
                 warn(problem)
-            if problems:
+            if is_failing:
                 say(f"next: {project.command('logs')}")
     return EXIT_DIFFERS if problems else 0
 
@@ -114,6 +127,7 @@ def overview(hosts: Hosts, host: Host) -> tuple[dict[str, Any], list[str]]:
 
 
 @click.command("logs")
+@no_service
 @click.option("-f", "--follow", is_flag=True, help="Go on with new lines.")
 @click.option("-n", "--lines", type=click.IntRange(min=0), metavar="N", help="So many of the last lines of each host.")
 @click.option("--since", metavar="SPAN|TIME", help="As 10m, or 2026-01-31T23:00 (UTC).")
@@ -197,8 +211,11 @@ def rollback(environment: str, *, as_json: bool) -> None:
     """
     with connected(environment, "stead deploy rollback GROUP") as hosts:
         host, words = hosts.first_running(), ["deploy", "rollback", hosts.project.group]
-        if not host.ask("deploy status", group=hosts.project.group)["open"]:  # else its command has the lock, and learns of this
+        if not (seen := host.ask("deploy status", group=hosts.project.group))["open"]:  # else its command has the lock, and learns of this
             hosts.lock("rollback")
+            if (now := host.ask("deploy status", group=hosts.project.group))["change"] != seen["change"]:
+                cause = f"was changed meanwhile by {now['by']}; nothing was rolled back"
+                raise ConflictError(hosts.project.service, cause, next=hosts.project.command("status"))
         stands_for(words, host.label)
         host.stead(*words, f"--wait={settings.WAIT_S}", told=application.progress(), env=settings.signed(hosts))
         host.read_services()
@@ -227,7 +244,5 @@ def down(environment: str, *, yes: bool, as_json: bool) -> None:
         for host in hosts.wanted:
             for name in services_of(project.service, host.services.keys() - {project.service}):
                 host.stead("svc", "stop", name)
-        for error in hosts.silent.values():
-            error.cause += f"; {project.service} may still run there"
-            raise error
+        hosts.refuse_missing(f"{project.service} may still run there")
         show_answer({"stopped": stopped}, f"{project.service} is stopped; {project.command('up')} starts it", as_json=as_json)

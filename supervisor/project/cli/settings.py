@@ -11,7 +11,7 @@ from hart.cli.console import show_answer, show_rows, warn
 from hart.cli.given_file import given_bytes
 from hart.cli.options import json_option
 from hart.config.secret_names import generated
-from hart.errors import UsageError
+from hart.errors import InputError, ServiceError, UsageError
 from hart.limits import SECRET_MAX, TOML_MAX
 from hart.text import decode_text, secret_text
 from supervisor import clock
@@ -79,11 +79,15 @@ def change(hosts: Hosts, plain: Mapping[str, str], hidden: Mapping[str, str], un
     names = {key: f"{key}.v{round(clock.wall() * 1000)}" for key in hidden}
     settings.store_secrets(hosts, host, {names[key]: value for key, value in hidden.items()})
     references = {key: {"secret": f"ring:{group}/{name}"} for key, name in names.items()}
-    with application.explained(hosts):
-        table = variables.nested({**plain, **references})
-        settings.apply(hosts, host, group, table, *(f"--unset={key}" for key in unset), told=application.progress())
+    try:
+        with application.explained(hosts):
+            table = variables.nested({**plain, **references})
+            settings.apply(hosts, host, group, table, *(f"--unset={key}" for key in unset), told=application.progress())
+    except (InputError, ServiceError):
+        settings.forget(host, group, set(names.values()) - variables.referred(settings.applied(host, group)))
+        raise
     if hidden:
-        settings.forget_unused(hosts, host)
+        settings.forget(host, group, variables.unused(host.secret_readers(group), settings.applied(host, group)))
 
 
 def show(hosts: Hosts, *, as_json: bool) -> None:

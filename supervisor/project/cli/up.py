@@ -5,11 +5,10 @@ from __future__ import annotations
 import click
 
 from hart.cli.options import json_option
-from hart.errors import NotFoundError, UsageError
-from hart.spelling import did_you_mean
+from hart.errors import UsageError
 from supervisor.project import folder
 from supervisor.project.cli.options import env_option, hosts_option, show_result, yes_option
-from supervisor.project.project_file import FILE, Login
+from supervisor.project.project_file import Login
 from supervisor.project.up import Request
 from supervisor.project.up import up as bring_up
 
@@ -21,10 +20,11 @@ from supervisor.project.up import up as bring_up
 @click.option("--database", type=click.Choice(["postgresql"]), help="Run it on the first host, and name it in DATABASE_URL.")
 @click.option("--builder", metavar="USER@HOST", help="Build on this host [this machine, if it is like the hosts; else the first host].")
 @env_option
-@click.option("--force", is_flag=True, help="Also deploy an older commit, or leave the host with the data.")
+@click.option("--force", is_flag=True, help="Also deploy an older commit, or go on after a restore that has failed.")
+@click.option("--leave-data", is_flag=True, help="Also remove the host with the data, and begin without that.")
 @yes_option
 @json_option
-def up(environment: str, *, force: bool, yes: bool, as_json: bool, **values: str | tuple[str, ...] | None) -> None:
+def up(environment: str, *, force: bool, leave_data: bool, yes: bool, as_json: bool, **values: str | tuple[str, ...] | None) -> None:
     """Deploy the application of this folder: set up its hosts over SSH, build it, roll it out, and serve it by HTTPS.
 
     A host needs systemd, and a login with sudo. The first five options are kept in stead.toml. After an interruption the same command
@@ -37,7 +37,7 @@ def up(environment: str, *, force: bool, yes: bool, as_json: bool, **values: str
       stead up --env staging --host deploy@test.example.org
     """
     found = folder.find(environment, {key: value for key, value in values.items() if value}, instead="stead svc start")
-    show_result(bring_up(found, Request(yes=yes, force=force)), as_json=as_json)
+    show_result(bring_up(found, Request(yes=yes, force=force, leaves_data=leave_data)), as_json=as_json)
 
 
 @click.command("add")
@@ -68,10 +68,9 @@ def remove_host(hosts: tuple[str, ...], environment: str, *, forget: bool, yes: 
     """
     project, labels = folder.find(environment).project, [Login.parse(each).label for each in hosts]
     known = [login.label for login in project.hosts]
-    for label in labels if not forget else ():
-        if label not in known:
-            raise NotFoundError(f"host {label}", f"is not in {FILE}{did_you_mean(label, known)}", next=project.command("status"))
     if not (staying := [str(login) for login in project.hosts if login.label not in labels]):
         raise UsageError(project.service, "would have no host", next=f"to stop it: {project.command('down')}")
-    request = Request(verb="host remove", builds=False, yes=yes, forget=labels if forget else ())
+    request = Request(
+        verb="host remove", builds=False, yes=yes, forget=labels if forget else (), named=[each for each in labels if each not in known]
+    )
     show_result(bring_up(folder.find(environment, {"hosts": staying}), request), as_json=as_json)

@@ -38,7 +38,6 @@ def await_rollout(hosts: Hosts) -> None:
 def deploy(hosts: Hosts, release: str, table: Mapping[str, Any], binds: Sequence[str], why: str) -> None:
     """`table`: configuration that goes out with it."""
     project, options = hosts.project, wishes.load_options(hosts.project)
-    load = ["svc", "load", str(Ident.parse(release).family), f"--name={project.service}", *binds]
     if "host" in table and hosts.running:  # two copies share a port only at one address. The web server lets requests wait
         say(f"restarting {project.service}, to listen on {table['host']}")
         unload(hosts)
@@ -47,22 +46,62 @@ def deploy(hosts: Hosts, release: str, table: Mapping[str, Any], binds: Sequence
             if table:
                 settings.apply(hosts, hosts.data_host, project.group, table)
             table = {}
-            start(hosts, hosts.data_host, [*load, *options], release)
+            hosts.save(options=options, changing=False)
+            start(hosts, hosts.data_host, loading(hosts, release, binds, options), release)
         for host in hosts.running:
             if host.services[project.service]["desired"] == "down":
                 start(hosts, host, ["svc", "start", project.service], release)
-            is_bound = {bind.removeprefix("--bind=") for bind in binds} <= set(host.services[project.service]["binds"])
-            if (hosts.record.options and hosts.record.options != options) or not is_bound:
-                host.say("changing sizes and binds")
-                host.stead(*load, "--force", *wishes.changed_options(hosts.record.options, options), START)
-        hosts.save(options=options)
-        if table or any(host.services[project.service]["release"] != release for host in hosts.running):
+        change_settings(hosts, release, binds, options)
+        is_new = unpin(hosts)
+        if table or is_new or any(host.services[project.service]["release"] != release for host in hosts.running):
             roll_out(hosts, release, table, why)
         settings.share_secrets(hosts, project.group)
         if new := [host for host in hosts.wanted if host not in hosts.running]:
             settings.await_documents(hosts.running[0], new)
-            each(new, lambda host: start(hosts, host, [*load, *options], release))
+            each(new, lambda host: start(hosts, host, loading(hosts, release, binds, options), release))
+            unpin(hosts)
         each(hosts.wanted, lambda host: host.ask("status", name=project.service, wait_s=START_S))
+
+
+def loading(hosts: Hosts, ident: str, binds: Sequence[str], options: Sequence[str]) -> list[str]:
+    """The command. A whole ident pins a release: the newest installed one may be of another environment."""
+    return ["svc", "load", ident, f"--name={hosts.project.service}", *(f"--bind={bind}" for bind in binds or [""]), *options]
+
+
+def unpin(hosts: Hosts) -> bool:
+    """Let services take part in rollouts; they keep running. Returns whether the group still wants another release."""
+    service = hosts.project.service
+    pinned = {host: Ident.parse(ident) for host in hosts.running if Ident.parse(ident := host.services[service]["ident"]).is_full}
+    each(pinned, lambda host: host.stead("svc", "load", str(pinned[host].family), f"--name={service}", "--force", "--strategy=rolling"))
+    each(pinned, Host.read_services)
+    desired = hosts.running[0].ask("deploy status", group=hosts.project.group).get("desired") if pinned else None
+    return bool(desired) and any(str(ident) not in str(desired) for ident in pinned.values())
+
+
+def change_settings(hosts: Hosts, release: str, binds: Sequence[str], options: tuple[str, ...]) -> None:
+    """Sizes and binds, which no rollout changes: host after host, and back if one fails. Other binds come with their release."""
+    service, former = hosts.project.service, hosts.record.options
+    rows = {host: host.services[service] for host in hosts.running}
+    due = [host for host, row in rows.items() if former != options or hosts.record.changing or sorted(row["binds"]) != list(binds)]
+    if not due:
+        return
+    hosts.save(options=tuple(dict.fromkeys((*former, *options))), changing=True)
+    for count, host in enumerate(due, start=1):
+        ident = rows[host]["ident"] if sorted(rows[host]["binds"]) == list(binds) else release
+        host.say(f"changing the {'binds and release' if ident == release else 'sizes'} of {service}")
+        words = [*loading(hosts, ident, binds, wishes.changed_options(former, options)), "--force", START]
+        try:
+            settings.with_values(hosts, host, partial(host.stead, *words))
+        except ServiceError:
+            for back in reversed(due[:count]):
+                before = loading(hosts, rows[back]["release"], rows[back]["binds"], wishes.changed_options(options, former))
+                with suppress(ServiceError):  # the first error is the cause
+                    back.stead(*before, "--force", START)
+            each(due, Host.read_services)
+            unpin(hosts)
+            raise
+    hosts.save(options=options, changing=False)
+    each(due, Host.read_services)
 
 
 def unload(hosts: Hosts) -> None:
@@ -139,7 +178,7 @@ def explained(hosts: Hosts) -> Iterator[None]:
             ready = [row["release"] for row in rows.values() if row["ready"]]
             serving = f"{short(ready[0])} still serves on {len(ready)} of {len(rows)} hosts" if ready else "no release serves"
         shown = [error.cause, *lines]
-        first, *lines = hosts.wanted[0].call("without_secrets", group=project.group, texts=shown)  # this may be the log of a CI job
+        first, *lines = hosts.data_host.call("without_secrets", group=project.group, texts=shown)  # this may be the log of a CI job
         cause = "\n".join([first, *(f"  | {line}" for line in lines if line not in first), *filter(None, [serving])])
         raise ServiceError(project.service, cause, next=f"{project.command('logs')} --failed") from None
 

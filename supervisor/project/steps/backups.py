@@ -48,7 +48,10 @@ def share_key(hosts: Hosts, otherwise: str = "") -> None:
     """Each host and each machine that deploys has the key, so that it outlives the hosts."""
     service = hosts.project.service
     present = dict(zip(hosts.all, each(hosts.all, lambda host: host.call("backup_key", service=service)), strict=True))
-    key = present[hosts.data_host] or next(filter(None, present.values()), otherwise or secrets.token_hex(32))
+    is_used = bool(state_of(hosts)[0].place)  # else the key of a restore replaces one that has opened nothing
+    key = (
+        (not is_used and otherwise) or present[hosts.data_host] or next(filter(None, present.values()), otherwise or secrets.token_hex(32))
+    )
     keep_key(service, key)
     if not any(present.values()) and not otherwise:
         say(f"the key of the backups is in {places.backup_keys(service)}: keep a copy elsewhere")

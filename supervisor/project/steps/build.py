@@ -58,6 +58,8 @@ class Builder:
 
     def application(self, *, anew: bool = False) -> str:
         """The release of the folder as it is; the former one if nothing has changed. A folder without a plan gets one."""
+        if not anew:  # else it has the lock already
+            self.agent.call("lock", holder="another build of this folder", path=f"{self._home}/{self._project.service}.lock", told=say)
         say(f"building on {self.agent.label}")
         before = plan_files(self._folder)
         if self._is_remote:

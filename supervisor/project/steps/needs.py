@@ -15,7 +15,7 @@ READY = "--wait=300"
 
 
 def provide(hosts: Hosts, builder: Builder | None, release: str, package: Mapping[str, Any], taken: set[int]) -> list[str]:
-    """Returns the options that bind the application to them. `taken`: the ports that are in use."""
+    """Returns the binds of the release. `taken`: the ports that are in use."""
     project, host = hosts.project, hosts.data_host
     kinds = wishes.needed(project, package)
     for kind in kinds:
@@ -28,15 +28,15 @@ def provide(hosts: Hosts, builder: Builder | None, release: str, package: Mappin
     if wishes.gets_database_url(project, package):
         by_variable(hosts, host, taken)
     others = [each.member for each in hosts.all if each is not host]
-    is_new = any(project.service not in each.services for each in hosts.all) or any(
-        f"{project.service}-{kind}" not in host.services for kind in kinds
-    )
-    binds = host.services.get(project.service, {}).get("binds", [])
-    if is_new:  # for a new application it also replaces the secrets that its code has
-        binds = host.call("needs", ident=release, name=project.service, share_with=others if set(kinds) & set(package["binds"]) else [])
+    binds = wishes.binds(project, package, hosts.first_running().services[project.service]["binds"] if hosts.running else [])
+    if any(each not in hosts.running or sorted(each.services[project.service]["binds"]) != binds for each in hosts.wanted):
+        shared = others if set(kinds) & set(package["binds"]) else []
+        host.call(
+            "needs", ident=release, name=project.service, share_with=shared
+        )  # it also replaces secrets that a new one has in its code
     if "postgresql" in kinds:
         admit_hosts(hosts, host)
-    return [f"--bind={bind}" for bind in binds]
+    return binds
 
 
 def address_of(host: Host) -> str:
@@ -66,7 +66,7 @@ def by_variable(hosts: Hosts, host: Host, taken: set[int]) -> None:
         settings.store_secret(hosts, host, group, kind.password, password, readers=[host.member])
         host.stead("svc", "load", f"{project.name}/{kind.name}", f"--name={name}", READY)
     server = f"{address_of(host) if wanted['listen'] == kind.everywhere else '127.0.0.1'}:{port}"
-    if hosts.record.database != f"{host.id} {server}":
+    if hosts.record.database != f"{host.id} {server}" or "DATABASE_URL" not in settings.applied(host, project.group).get("env", {}):
         url = f"postgresql://{kind.account}:{password}@{server}/{kind.account}"
         settings.store_secret(hosts, host, project.group, "env.DATABASE_URL", url, wait=bool(hosts.running) and not hosts.record.restoring)
         hosts.save(database=f"{host.id} {server}")

@@ -11,7 +11,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any, Final
 
 from hart.cli.console import warn
-from hart.errors import NotFoundError
+from hart.errors import NotFoundError, UsageError
 from supervisor.project.connection import Agent
 from supervisor.project.hosts import Host, Hosts, each
 from supervisor.project.protocol import CHUNK, PACKAGES
@@ -104,7 +104,12 @@ def install(hosts: Hosts, host: Host, files: Mapping[str, Path]) -> None:
     for file in files.values():
         with file.open("rb") as content:
             host.call("receive", path=f"{PACKAGES}/{file.name}", source=iter(partial(content.read, CHUNK), b""))
-    host.stead("pkg", "install", "--offline", *(f"{PACKAGES}/{file.name}" for file in files.values()))
+    try:
+        host.stead("pkg", "install", "--offline", *(f"{PACKAGES}/{file.name}" for file in files.values()))
+    except UsageError as error:
+        if "needed" in error.data:  # a C library
+            error.next = f"build on a host with that system and the tools of the application: {hosts.project.command('up')} --builder HOST"
+        raise
 
 
 def prune(hosts: Hosts) -> None:

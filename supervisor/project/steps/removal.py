@@ -11,7 +11,7 @@ from hart.files import make_dirs, write_atomic
 from hart.runtime.needed_services import NEEDED_SERVICES
 from supervisor.project import places
 from supervisor.project.hosts import Host, Hosts
-from supervisor.project.project_file import Login
+from supervisor.project.project_file import FILE, Login
 from supervisor.project.record import Member
 from supervisor.project.steps.web import GROUP
 from supervisor.project.survey import WEB_SERVER
@@ -46,12 +46,18 @@ def lost(hosts: Hosts) -> dict[str, Member]:
 def plan(hosts: Hosts, *, leaves_data: bool) -> list[str]:
     """ConflictError if the data would stay behind, and the person has not said so."""
     project, record = hosts.project, hosts.record
-    if record.data_host and record.data_host not in {host.id for host in hosts.wanted} and not leaves_data:
-        former = record.hosts[record.data_host].login if record.data_host in record.hosts else "a former host"
-        following = f"keep it; or move the data: {project.command('backup')}, then {project.command('restore')} --host …"
-        raise ConflictError(former, f"has the data of {project.service}, and would be removed", next=following)
     lines = [f"{host.label}: drain and stop {project.service}; remove the host from DNS first" for host in hosts.leaving]
-    return lines + [f"{member.login} does not answer: go on without it" for member in lost(hosts).values() if not member.departed]
+    lines += [f"{member.login} does not answer: go on without it" for member in lost(hosts).values() if not member.departed]
+    if not record.data_host or record.data_host in {host.id for host in hosts.wanted}:
+        return lines
+    former = record.hosts[record.data_host].login if record.data_host in record.hosts else "a former host"
+    if leaves_data:
+        return [f"the data of {project.service} on {former} is not used any more", *lines]
+    copy, back = ("", "") if project.backup_to else (" --copy-to FOLDER", " --from FOLDER")
+    restore = f"{project.command('restore')}{''.join(f' --host {login}' for login in project.hosts)}{back}"
+    save = f"while {FILE} names it, {project.command('down')} and {project.command('backup')}{copy}; then "
+    following = f"move the data: {save * (record.data_host not in lost(hosts))}{restore}"
+    raise ConflictError(former, f"has the data of {project.service}, and would be removed", next=following)
 
 
 def depart_lost(hosts: Hosts, forgotten: Collection[str]) -> None:

@@ -27,6 +27,7 @@ from supervisor.project.steps.build import archived
 class Wanted:
     """`snapshot`: empty for the newest. `folder`: a copy of the backups on this machine. `keys`: besides those that are known."""
 
+    command: str
     snapshot: str = ""
     folder: Path | None = None
     keys: tuple[str, ...] = ()
@@ -61,10 +62,10 @@ def fetch(hosts: Hosts, wanted: Wanted, package: Mapping[str, Any], *, yes: bool
     return found
 
 
-def put_settings(hosts: Hosts, found: Mapping[str, Any], package: Mapping[str, Any]) -> None:
+def put_settings(hosts: Hosts, wanted: Wanted, found: Mapping[str, Any], package: Mapping[str, Any]) -> None:
     """The application is stopped from here on. Databases get new passwords."""
     project, host = hosts.project, hosts.data_host
-    hosts.save(restoring=True)
+    hosts.save(restoring=wanted.command)
     application.unload(hosts)
     made_here = {"port", "host", "web.domains", *(f"{kind}.password" for kind in NEEDED_SERVICES)}
     made_here |= {"env.DATABASE_URL"} if wishes.gets_database_url(project, package) else set()
@@ -82,5 +83,5 @@ def is_of_domains(key: str, value: object, found: Mapping[str, Any]) -> bool:
 def put_data(hosts: Hosts) -> None:
     host = hosts.data_host
     former = host.call("replace_data", service=hosts.project.service)
-    hosts.save(restoring=False)
+    hosts.save(restoring="")
     host.say("the data is restored" + f"; what it replaced is in {former}" * bool(hosts.record.options))

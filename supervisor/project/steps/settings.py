@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from getpass import getpass
 from typing import Any, Final, TypeVar
 
@@ -11,7 +11,6 @@ from hart.cli.console import say
 from hart.config.secret_names import generated, is_own, is_secret
 from hart.errors import ConfigError, UnavailableError
 from hart.toml import dumps
-from supervisor.project import variables
 from supervisor.project.hosts import Host, Hosts
 from supervisor.project.ssh import on_terminal
 
@@ -44,9 +43,8 @@ def store_secrets(hosts: Hosts, host: Host, values: Mapping[str, str]) -> None:
     host.call("store_secrets", group=hosts.project.group, values=dict(values), readers=readers or hosts.members(), by=hosts.person)
 
 
-def forget_unused(hosts: Hosts, host: Host) -> None:
-    group = hosts.project.group
-    if names := variables.unused(host.secret_readers(group), applied(host, group)):
+def forget(host: Host, group: str, names: Collection[str]) -> None:
+    if names:
         host.stead("config", "secret-readers", group, *(f"--forget={name}" for name in names))
 
 

@@ -27,7 +27,9 @@ def test_django_with_postgresql_comes_back_from_a_copy_on_the_laptop(ann: Laptop
     ann.stead("run", "python", "manage.py", "shell", "-c", ADD_USER.format("first"))
     assert {hosts.get(host, "shop.test") for host in old} == {"shop 1 shop@example.org users=1"}
     key = ann.run("run", "printenv", "SECRET_KEY").stdout
+    ann.stead("down", "--yes")
     assert "restored in a test" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    ann.stead("up")
     assert "has the data of shop" in ann.stead("host", "remove", old[0], "--yes", code=6)
 
     ann.stead("run", "python", "manage.py", "shell", "-c", ADD_USER.format("second"))
@@ -63,6 +65,7 @@ def test_files_and_sqlite_come_back_from_another_place(ann: Laptop, hosts: Lab, 
         for name in ("notes.db", "notes.db-wal"):
             ann.stead("run", "sh", "-c", f"basenc --base16 -d > uploads/{name}", given=(tmp_path / name).read_bytes().hex().upper())
     ann.stead("run", "sh", "-c", "echo picture > uploads/a.png")
+    hosts.run(old, "cd /hab/svc/greeter && mv data /srv/disk && ln -s /srv/disk data")
     ann.stead("backup")
     assert "restored in a test" in ann.json("status")["backup"]
     hosts.run(old, """sed -i 's/"saved": [0-9.]*/"saved": 1700000000/' /hab/projects/greeter/backup.json""")
@@ -72,8 +75,9 @@ def test_files_and_sqlite_come_back_from_another_place(ann: Laptop, hosts: Lab, 
     ann.commit()
     bob = ann.clone("bob")
     bob.env |= {name: value for name, value in ann.env.items() if name.startswith("STEAD_BACKUP_")}
-    assert "--key FILE" in bob.stead("restore", f"--host={new}", code=5)
-    bob.stead("restore", f"--host={new}", f"--key={ann.home}/data/stead/backup-keys/greeter")
+    assert "stead restore" in bob.stead("up", f"--host={new}", code=8), "it would replace the backups"
+    assert "--key FILE" in bob.stead("restore", f"--host={new}", code=8)
+    bob.stead("restore", "--yes", f"--key={ann.home}/data/stead/backup-keys/greeter")
     shown = bob.run("run", "sh", "-c", "cat uploads/a.png; echo $API_TOKEN; touch uploads/a.png && basenc --base16 -w 0 uploads/notes.db")
     picture, token, database = shown.stdout.split()
     (tmp_path / "restored.db").write_bytes(bytes.fromhex(database))

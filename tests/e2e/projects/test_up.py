@@ -161,9 +161,44 @@ def test_people_queue_and_an_older_commit_is_refused(ann: Laptop, hosts: Lab) ->
     (key,) = ann.json("deployer", "remove", "bob")["removed"]
     assert key not in hosts.run(host, "ls /hab/cache/keys").stdout
 
+    ann.commit("server.pl", '"two"', '"of staging"')
     ann.stead("up", "--env=staging", f"--host={host}", "--domain=staging.test", "--certificates=none")
     assert ann.run("run", "--env=staging", "printenv", "MOOD").stdout == "fine\n"
+    bob.stead("down", "--yes")
+    bob.stead("up")
     assert hosts.get(host, DOMAIN) == "three fine"
+    assert "of staging" not in bob.stead("logs"), "its release has never started with the data of production"
+
+
+def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back(ann: Laptop, hosts: Lab) -> None:
+    both = deployed(ann, 2)
+    ann.commit("server.pl", '"one"', '"two"')
+    ann.stead("up")
+    binds = '[binds]\nredis = ["port"]\n\n[exports]'
+    ann.commit("habitat/plan.toml", "[exports]", binds)
+    ann.commit("habitat/default.toml", "[env]", '[redis]\npassword = ""\n\n[env]')
+    ann.commit("habitat/config.schema.json", '"host":', '"redis": {"type": "object"}, "host":')
+    address = "{{#with bind.redis.first}}export REDIS={{sh sys.ip}}:{{sh cfg.port}}{{/with}} REDISPASS={{sh cfg.redis.password}}\n"
+    ann.commit("habitat/plan.toml", "exec perl", f"{address}exec perl")
+    ann.commit("server.pl", '"two"', '"three"')
+    ann.stead("up")
+    ping = '$s = IO::Socket::INET->new($ENV{REDIS}) or die; print $s "AUTH $ENV{REDISPASS}\\r\\n"; print scalar <$s>'
+    assert ann.run("run", f"--host={both[1]}", "perl", "-MIO::Socket::INET", "-e", ping).stdout.strip() == "+OK"
+    assert "rolling out" not in ann.stead("up")
+    assert pages(hosts, both) == {"three fine"}
+
+    ann.commit("habitat/plan.toml", binds, "[exports]")
+    ann.commit("habitat/plan.toml", address, "")
+    ann.commit("server.pl", '"three"', '"four"')
+    ann.stead("up")
+    assert pages(hosts, both) == {"four fine"}
+
+    ann.commit("stead.toml", new="instances = { nonesuch = 2 }\n")
+    ann.stead("up", code=3)
+    ann.git("revert", "--no-edit", "HEAD")
+    ann.commit("server.pl", '"four"', '"five"')
+    ann.stead("up")
+    assert pages(hosts, both) == {"five fine"}
 
 
 def test_hosts_come_and_go_without_the_laptop_that_has_built(ann: Laptop, hosts: Lab) -> None:

@@ -35,7 +35,7 @@ def test_configuration_follows_domains_and_hosts_and_then_stays() -> None:
 
 def test_what_a_person_has_set_stays() -> None:
     applied = {"host": "10.0.0.1", "env": {"ALLOWED_HOSTS": "*"}}
-    assert set(wishes.configuration(Project(name="s", hosts=ONE, domains=("s.org",)), PACKAGE, applied, ())) == {"web"}
+    assert set(wishes.configuration(Project(name="s", hosts=ONE, domains=("s.org",)), PACKAGE, applied, {80})) == {"web"}
 
 
 @pytest.mark.parametrize(
