@@ -110,7 +110,7 @@ def to_stderr(line: str) -> None:
     if sys.stderr is None:  # print would use standard output
         return
     try:
-        print(f"{erase}{line}", file=sys.stderr, flush=True)
+        print(f"{erase}{line}\n", end="", file=sys.stderr, flush=True)  # one write, or lines of threads would mix
     except OSError:
         sys.stderr = None  # else Python fails at exit with the unwritten text
 

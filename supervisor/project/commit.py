@@ -32,6 +32,8 @@ def described(folder: Path) -> Deployment:
 def relation(folder: Path, running: str, new: str) -> Relation:
     if git(folder, "merge-base", "--is-ancestor", running, new).ok:
         return "included"
+    if not git(folder, "cat-file", "-e", running).ok and git(folder, "rev-parse", "--is-shallow-repository").text.strip() == "false":
+        return "unknown"
     return "ahead" if git(folder, "merge-base", "--is-ancestor", new, running).ok else "apart"
 
 

@@ -14,8 +14,8 @@ from hart.dataclass import dataclass
 
 T = TypeVar("T", "Deployment", "Member", "Record")
 KEPT_RELEASES: Final = 5  # for rollbacks; with 200 MB each, packed and installed, they take 2 GB
-# How the commit that runs relates to the one in the folder.
-Relation = Literal["included", "ahead", "apart"]
+# How the commit that runs relates to the one in the folder. `unknown`: a whole clone lacks it, so it was not pulled.
+Relation = Literal["included", "ahead", "unknown", "apart"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,4 +101,4 @@ def is_older(new: Deployment, running: Deployment, relation: Relation) -> bool:
     times of the commits decide. A folder without git can be of any age."""
     if not running.commit or relation == "included":
         return False
-    return not new.commit or relation == "ahead" or new.committed < running.committed
+    return not new.commit or relation in ("ahead", "unknown") or new.committed <= running.committed

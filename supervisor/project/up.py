@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import Any
 
@@ -150,7 +150,7 @@ def choose(hosts: Hosts, new: Deployment, request: Request) -> Deployment:
             )
         present = hosts.record.deployment(release)
         if present is not None and not request.force and is_older(new, present, commit.relation(hosts.folder, present.commit, new.commit)):
-            cause = f"runs {present.source}, deployed by {present.by}, which is newer than this folder ({new.source})"
+            cause = f"runs {present.source}, deployed by {present.by}, which this folder ({new.source}) does not include"
             raise ConflictError(project.service, cause, next=f"git pull; or, to go back: {project.command(request.verb)} --force")
     hosts.save(deployments=hosts.record.with_deployment(new, running).deployments)
     return new
@@ -169,10 +169,17 @@ def deploy(hosts: Hosts, builder: Builder | None, new: Deployment, ports: set[in
     has_data = bool(wishes.needed(project, package) or (wishes.own_data(project, package) and not project.separate_data))
     if has_data or hosts.record.data_host:  # once it has had data, a release without does not make that worthless
         hosts.save(data_host=hosts.data_host.id)
-    binds = needs.provide(hosts, builder, new.release, package, ports)
-    if request.backup is not None:
-        restore.put_data(hosts)
+    needs.install(hosts, builder, package)
     web.serve(hosts)
-    applied = settings.applied(hosts.data_host, project.group)
-    table = wishes.configuration(project, package, applied, taken)
-    application.deploy(hosts, new.release, table, binds, f"{new.source} by {hosts.person}")
+    present = [sorted(host.services[project.service]["binds"]) for host in hosts.running]
+    binds = wishes.binds(project, package, present[0] if present else ())
+    table = wishes.configuration(project, package, settings.applied(hosts.data_host, project.group), taken)
+    # two copies share a port only at one address, and a release runs only with its own binds
+    because = (
+        "it needs other services" if any(each != binds for each in present) else f"it listens on {table['host']}" if "host" in table else ""
+    )
+    with application.loaded_anew(hosts, because) if present and because else nullcontext():
+        needs.provide(hosts, new.release, package, ports)
+        if request.backup is not None:
+            restore.put_data(hosts)
+        application.deploy(hosts, new.release, table, binds, f"{new.source} by {hosts.person}")

@@ -117,7 +117,9 @@ def restore(
             raise NotFoundError(str(copy), f"has no backups of {found.project.service}", next="name the folder of `stead backup --copy-to`")
         copy = fitting[0]
     keys = tuple(decode_text(given_bytes(key, limit=KEY_TEXT_MAX), thing=key).split()) if key else ()
-    again = found.project.command(shlex.join(["restore", *filter(None, [snapshot, copy and f"--from={copy}", key and f"--key={key}"])]))
+    again = found.project.command(
+        shlex.join(["restore", *filter(None, [snapshot, f"--from={copy}" if copy else "", key and f"--key={key}"])])
+    )
     result = up(
         found,
         Request(

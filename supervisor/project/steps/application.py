@@ -9,9 +9,10 @@ from functools import partial
 from typing import Any, Final
 
 from hart.cli.console import say
-from hart.errors import ServiceError, SteadError
+from hart.errors import InputError, NotFoundError, ServiceError, SteadError
 from hart.ident import Ident
 from hart.toml import dumps
+from hart.version import ident_key
 from supervisor.project import wishes
 from supervisor.project.hosts import Host, Hosts, each
 from supervisor.project.steps import settings
@@ -19,6 +20,7 @@ from supervisor.project.steps import settings
 START_S: Final = 300
 START: Final = f"--wait={START_S}"
 QUIET_S: Final = 20.0  # after so long the turn of a host is shown in detail
+NONE_SERVES: Final = "no release serves"
 LOG_LINES: Final = 15
 
 
@@ -38,70 +40,106 @@ def await_rollout(hosts: Hosts) -> None:
 def deploy(hosts: Hosts, release: str, table: Mapping[str, Any], binds: Sequence[str], why: str) -> None:
     """`table`: configuration that goes out with it."""
     project, options = hosts.project, wishes.load_options(hosts.project)
-    if "host" in table and hosts.running:  # two copies share a port only at one address. The web server lets requests wait
-        say(f"restarting {project.service}, to listen on {table['host']}")
-        unload(hosts)
     with explained(hosts):
         if not hosts.running:
             if table:
                 settings.apply(hosts, hosts.data_host, project.group, table)
             table = {}
             hosts.save(options=options, changing=False)
-            start(hosts, hosts.data_host, loading(hosts, release, binds, options), release)
+            start(hosts, hosts.data_host, loading(hosts, ident_for(hosts, hosts.data_host, release), binds, options), release)
         for host in hosts.running:
             if host.services[project.service]["desired"] == "down":
                 start(hosts, host, ["svc", "start", project.service], release)
-        change_settings(hosts, release, binds, options)
+        change_sizes(hosts, options)
         is_new = unpin(hosts)
         if table or is_new or any(host.services[project.service]["release"] != release for host in hosts.running):
             roll_out(hosts, release, table, why)
         settings.share_secrets(hosts, project.group)
         if new := [host for host in hosts.wanted if host not in hosts.running]:
             settings.await_documents(hosts.running[0], new)
-            each(new, lambda host: start(hosts, host, loading(hosts, release, binds, options), release))
+            each(new, lambda host: start(hosts, host, loading(hosts, ident_for(hosts, host, release), binds, options), release))
             unpin(hosts)
         each(hosts.wanted, lambda host: host.ask("status", name=project.service, wait_s=START_S))
 
 
 def loading(hosts: Hosts, ident: str, binds: Sequence[str], options: Sequence[str]) -> list[str]:
-    """The command. A whole ident pins a release: the newest installed one may be of another environment."""
     return ["svc", "load", ident, f"--name={hosts.project.service}", *(f"--bind={bind}" for bind in binds or [""]), *options]
 
 
+def desired(hosts: Hosts, host: Host) -> str:
+    """The release of the group's last rollout that has worked; empty before the first one."""
+    try:
+        return str(host.ask("deploy status", group=hosts.project.group).get("desired") or "").partition(" ")[0]
+    except NotFoundError:
+        return ""
+
+
+def ident_for(hosts: Hosts, host: Host, release: str) -> str:
+    """What a host loads so that it starts a release. Without version it takes the group's, else its newest, which may be of another
+    environment. The whole ident costs a restart, by `unpin`."""
+    family = Ident.parse(release).family
+    installed = [ident for ident in map(Ident.parse, host.call("inventory")["installed"]) if ident.family == family]
+    return str(family) if (desired(hosts, host) or str(max(installed, key=ident_key))) == release else release
+
+
 def unpin(hosts: Hosts) -> bool:
-    """Let services take part in rollouts; they keep running. Returns whether the group still wants another release."""
+    """Let services take part in rollouts, on the release that they have. Returns whether the group still wants another release."""
     service = hosts.project.service
     pinned = {host: Ident.parse(ident) for host in hosts.running if Ident.parse(ident := host.services[service]["ident"]).is_full}
     each(pinned, lambda host: host.stead("svc", "load", str(pinned[host].family), f"--name={service}", "--force", "--strategy=rolling"))
     each(pinned, Host.read_services)
-    desired = hosts.running[0].ask("deploy status", group=hosts.project.group).get("desired") if pinned else None
-    return bool(desired) and any(str(ident) not in str(desired) for ident in pinned.values())
+    return bool(pinned) and desired(hosts, hosts.running[0]) not in ("", *map(str, pinned.values()))
 
 
-def change_settings(hosts: Hosts, release: str, binds: Sequence[str], options: tuple[str, ...]) -> None:
-    """Sizes and binds, which no rollout changes: host after host, and back if one fails. Other binds come with their release."""
+def change_sizes(hosts: Hosts, options: tuple[str, ...]) -> None:
+    """No rollout changes them: host after host, and back if one fails."""
     service, former = hosts.project.service, hosts.record.options
-    rows = {host: host.services[service] for host in hosts.running}
-    due = [host for host, row in rows.items() if former != options or hosts.record.changing or sorted(row["binds"]) != list(binds)]
-    if not due:
+    if former == options and not hosts.record.changing:
         return
+
+    def load(host: Host, old: Sequence[str], new: Sequence[str]) -> None:
+        row = host.services[service]
+        host.stead(*loading(hosts, row["ident"], row["binds"], wishes.changed_options(old, new)), "--force", START)
+
     hosts.save(options=tuple(dict.fromkeys((*former, *options))), changing=True)
-    for count, host in enumerate(due, start=1):
-        ident = rows[host]["ident"] if sorted(rows[host]["binds"]) == list(binds) else release
-        host.say(f"changing the {'binds and release' if ident == release else 'sizes'} of {service}")
-        words = [*loading(hosts, ident, binds, wishes.changed_options(former, options)), "--force", START]
+    for count, host in enumerate(hosts.running, start=1):
+        host.say(f"changing the sizes of {service}")
         try:
-            settings.with_values(hosts, host, partial(host.stead, *words))
-        except ServiceError:
-            for back in reversed(due[:count]):
-                before = loading(hosts, rows[back]["release"], rows[back]["binds"], wishes.changed_options(options, former))
-                with suppress(ServiceError):  # the first error is the cause
-                    back.stead(*before, "--force", START)
-            each(due, Host.read_services)
-            unpin(hosts)
+            load(host, former, options)
+        except (InputError, ServiceError):
+            for back in reversed(hosts.running[:count]):
+                with suppress(InputError, ServiceError):  # the first error is the cause
+                    load(back, options, former)
+            hosts.save(options=former)
             raise
     hosts.save(options=options, changing=False)
-    each(due, Host.read_services)
+
+
+@contextmanager
+def loaded_anew(hosts: Hosts, because: str) -> Iterator[None]:
+    """For a change that no rollout makes: the application stops on all hosts, and comes back as it was if the change fails. Meanwhile the
+    web server lets requests wait."""
+    project, options = hosts.project, hosts.record.options
+    rows = {host: host.services[project.service] for host in hosts.running}
+    table = settings.applied(hosts.data_host, project.group)
+    say(f"restarting {project.service} on all hosts: {because}")
+    unload(hosts)
+    try:
+        yield
+    except (InputError, ServiceError) as error:
+        unload(hosts)
+        settings.apply(hosts, hosts.data_host, project.group, table, "--replace")
+        settings.await_documents(hosts.data_host, [*rows])
+        hosts.save(options=options)
+        each(rows, lambda host: start(hosts, host, loading(hosts, rows[host]["release"], rows[host]["binds"], options), ""))
+        unpin(hosts)
+        error.cause = f"{error.cause.removesuffix(NONE_SERVES).rstrip()}\n{serving(hosts)}"
+        raise
+
+
+def serving(hosts: Hosts) -> str:
+    ready = [row["release"] for host in hosts.running if (row := host.services[hosts.project.service])["ready"]]
+    return f"{short(ready[0])} still serves on {len(ready)} of {len(hosts.running)} hosts" if ready else NONE_SERVES
 
 
 def unload(hosts: Hosts) -> None:
@@ -170,16 +208,14 @@ def explained(hosts: Hosts) -> Iterator[None]:
     try:
         yield
     except ServiceError as error:
-        project, lines, serving = hosts.project, list[str](), ""
+        project, lines = hosts.project, list[str]()
         with suppress(SteadError):
             each(hosts.all, Host.read_services)
             rows = {host: host.services[project.service] for host in hosts.running}
             lines = last_lines(hosts, failed_host(hosts, rows))
-            ready = [row["release"] for row in rows.values() if row["ready"]]
-            serving = f"{short(ready[0])} still serves on {len(ready)} of {len(rows)} hosts" if ready else "no release serves"
         shown = [error.cause, *lines]
         first, *lines = hosts.data_host.call("without_secrets", group=project.group, texts=shown)  # this may be the log of a CI job
-        cause = "\n".join([first, *(f"  | {line}" for line in lines if line not in first), *filter(None, [serving])])
+        cause = "\n".join([first, *(f"  | {line}" for line in lines if line not in first), serving(hosts)])
         raise ServiceError(project.service, cause, next=f"{project.command('logs')} --failed") from None
 
 

@@ -14,29 +14,45 @@ from supervisor.project.steps.build import Builder
 READY = "--wait=300"
 
 
-def provide(hosts: Hosts, builder: Builder | None, release: str, package: Mapping[str, Any], taken: set[int]) -> list[str]:
-    """Returns the binds of the release. `taken`: the ports that are in use."""
+def install(hosts: Hosts, builder: Builder | None, package: Mapping[str, Any]) -> None:
+    """The packages of new ones; those that were stopped start."""
     project, host = hosts.project, hosts.data_host
-    kinds = wishes.needed(project, package)
-    for kind in kinds:
+    for kind in wishes.needed(project, package):
         name = f"{project.service}-{kind}"
         if name not in host.services and builder is not None:
             host.say(f"{NEEDED_SERVICES[kind].title} runs here, for all hosts")
             packages.from_builder(hosts, builder, builder.package(kind), [host])
         elif name in host.services and host.services[name]["desired"] == "down":
             host.stead("svc", "start", name, READY)
+
+
+def provide(hosts: Hosts, release: str, package: Mapping[str, Any], taken: set[int]) -> None:
+    """They run, and the configuration of the application has their passwords. `taken`: the ports that are in use."""
+    project, host = hosts.project, hosts.data_host
+    kinds = wishes.needed(project, package)
+    if not hosts.running:
+        match_passwords(hosts, package)
     if wishes.gets_database_url(project, package):
         by_variable(hosts, host, taken)
     others = [each.member for each in hosts.all if each is not host]
-    binds = wishes.binds(project, package, hosts.first_running().services[project.service]["binds"] if hosts.running else [])
-    if any(each not in hosts.running or sorted(each.services[project.service]["binds"]) != binds for each in hosts.wanted):
+    if any(each not in hosts.running for each in hosts.wanted):
         shared = others if set(kinds) & set(package["binds"]) else []
         host.call(
             "needs", ident=release, name=project.service, share_with=shared
         )  # it also replaces secrets that a new one has in its code
     if "postgresql" in kinds:
         admit_hosts(hosts, host)
-    return binds
+
+
+def match_passwords(hosts: Hosts, package: Mapping[str, Any]) -> None:
+    """A release refuses the password of a service that it does not know, and one that knows it again needs it again."""
+    host, group = hosts.data_host, hosts.project.group
+    present, stored = settings.applied(host, group), host.secret_readers(group)
+    kinds = [kind for kind in NEEDED_SERVICES if f"{kind}.password" in stored]
+    gone = [f"--unset={kind}" for kind in kinds if kind in present and kind not in package["defaults"]]
+    back = [kind for kind in kinds if kind not in present and kind in package["defaults"]]
+    if gone or back:
+        settings.apply(hosts, host, group, {kind: {"password": {"secret": f"ring:{group}/{kind}.password"}} for kind in back}, *gone)
 
 
 def address_of(host: Host) -> str:

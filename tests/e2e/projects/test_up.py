@@ -84,6 +84,7 @@ def test_changes_failures_and_secrets(ann: Laptop, hosts: Lab) -> None:
     both = deployed(ann, 2)
     assert pages(hosts, both) == {"one fine"}
     assert "rolling out" not in ann.stead("up"), "nothing has changed"
+    assert ann.stead("logs").count("greeter one listens") == 2, "each host has started it once"
 
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
@@ -149,7 +150,7 @@ def test_people_queue_and_an_older_commit_is_refused(ann: Laptop, hosts: Lab) ->
     finally:
         cut(first)
     assert "waiting for `stead up` of greeter by ann" in said
-    assert "deployed by ann, which is newer than this folder" in said
+    assert "deployed by ann, which this folder" in said
     assert hosts.get(host, DOMAIN) == "two fine"
 
     bob.git("pull", "--quiet")
@@ -170,25 +171,29 @@ def test_people_queue_and_an_older_commit_is_refused(ann: Laptop, hosts: Lab) ->
     assert "of staging" not in bob.stead("logs"), "its release has never started with the data of production"
 
 
+@pytest.mark.long
 def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back(ann: Laptop, hosts: Lab) -> None:
     both = deployed(ann, 2)
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
+    ann.git("tag", before := "without-redis")
     binds = '[binds]\nredis = ["port"]\n\n[exports]'
     ann.commit("habitat/plan.toml", "[exports]", binds)
     ann.commit("habitat/default.toml", "[env]", '[redis]\npassword = ""\n\n[env]')
     ann.commit("habitat/config.schema.json", '"host":', '"redis": {"type": "object"}, "host":')
     address = "{{#with bind.redis.first}}export REDIS={{sh sys.ip}}:{{sh cfg.port}}{{/with}} REDISPASS={{sh cfg.redis.password}}\n"
     ann.commit("habitat/plan.toml", "exec perl", f"{address}exec perl")
-    ann.commit("server.pl", '"two"', '"three"')
+    ann.commit("server.pl", '"two"', '"three"; die "no cache"')
+    assert "still serves on 2 of 2 hosts" in ann.stead("up", code=11)
+    assert (pages(hosts, both), ann.json("status")["problems"]) == ({"two fine"}, [])
+    ann.commit("server.pl", '; die "no cache"', "")
     ann.stead("up")
     ping = '$s = IO::Socket::INET->new($ENV{REDIS}) or die; print $s "AUTH $ENV{REDISPASS}\\r\\n"; print scalar <$s>'
     assert ann.run("run", f"--host={both[1]}", "perl", "-MIO::Socket::INET", "-e", ping).stdout.strip() == "+OK"
     assert "rolling out" not in ann.stead("up")
     assert pages(hosts, both) == {"three fine"}
 
-    ann.commit("habitat/plan.toml", binds, "[exports]")
-    ann.commit("habitat/plan.toml", address, "")
+    ann.git("checkout", before, "--", "habitat")
     ann.commit("server.pl", '"three"', '"four"')
     ann.stead("up")
     assert pages(hosts, both) == {"four fine"}
@@ -201,6 +206,7 @@ def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back
     assert pages(hosts, both) == {"five fine"}
 
 
+@pytest.mark.long
 def test_hosts_come_and_go_without_the_laptop_that_has_built(ann: Laptop, hosts: Lab) -> None:
     (first,) = deployed(ann, 1)
     ann.stead("set", "MOOD", given="secretly glad\n")
@@ -230,6 +236,7 @@ def test_hosts_come_and_go_without_the_laptop_that_has_built(ann: Laptop, hosts:
     assert pages(hosts, [first, second]) == {"three secretly glad"}
 
 
+@pytest.mark.long
 def test_old_releases_are_removed(ann: Laptop, hosts: Lab) -> None:
     (host,) = hosts.boot(1)
     ann.create("greeter", QUICK + 'backup-at = "never"\n')

@@ -27,7 +27,14 @@ def test_five_releases_stay_and_always_the_running_one_with_the_one_before() -> 
 
 @pytest.mark.parametrize(
     ("commit", "committed", "relation", "older"),
-    [("b", 1, "included", False), ("b", 9, "ahead", True), ("b", 9, "apart", False), ("b", 1, "apart", True), ("", 0, "apart", True)],
+    [
+        ("b", 1, "included", False),
+        ("b", 9, "ahead", True),
+        ("b", 9, "apart", False),
+        ("b", 5, "apart", True),
+        ("b", 9, "unknown", True),
+        ("", 0, "apart", True),
+    ],
 )
 def test_an_older_commit_is_known_by_ancestry_else_by_time(commit, committed, relation, older) -> None:
     new = Deployment(release="new", commit=commit, committed=committed)
