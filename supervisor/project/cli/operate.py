@@ -216,6 +216,8 @@ def rollback(environment: str, *, as_json: bool) -> None:
             if (now := host.ask("deploy status", group=hosts.project.group))["change"] != seen["change"]:
                 cause = f"was changed meanwhile by {now['by']}; nothing was rolled back"
                 raise ConflictError(hosts.project.service, cause, next=hosts.project.command("status"))
+            if seen["result"] == "done" and "/" in seen["from"]:
+                application.refuse_other_binds(hosts, host, seen["from"].partition(" ")[0])
         stands_for(words, host.label)
         host.stead(*words, f"--wait={settings.WAIT_S}", told=application.progress(), env=settings.signed(hosts))
         host.read_services()

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from hart.cli.console import say
-from hart.errors import InputError, NotFoundError, ServiceError, SteadError
+from hart.errors import ConflictError, InputError, NotFoundError, ServiceError, SteadError
 from hart.ident import Ident
 from hart.toml import dumps
 from hart.version import ident_key
@@ -169,11 +169,20 @@ def roll_out(hosts: Hosts, release: str, table: Mapping[str, Any], why: str) -> 
     host = hosts.first_running()
     settings.await_documents(hosts.data_host, [host])
     words = ["deploy", "start", hosts.project.group, f"--release={release}", "--despite-quarantine", f"--message={why}"]
-    words += [f"--wait={settings.WAIT_S}", *(["--apply=-"] if table else [])]
+    in_force = host.services[hosts.project.service]["config"]  # the last rollout knows none that was applied while nothing was loaded
+    words += [f"--wait={settings.WAIT_S}", *(["--apply=-"] if table else [f"--config={in_force}"] * bool(in_force))]
     say(f"rolling out {short(release)}")
     request = partial(host.stead, *words, given=dumps(table).encode(), told=progress(), env=settings.signed(hosts))
     settings.with_values(hosts, host, request)
     each(hosts.running, Host.read_services)
+
+
+def refuse_other_binds(hosts: Hosts, host: Host, release: str) -> None:
+    """A rollback keeps the binds, and a release does not start with others than its own."""
+    present = sorted(host.services[hosts.project.service]["binds"])
+    if wishes.binds(hosts.project, host.call("package", ident=release), present) != present:
+        following = f"check out its commit; then {hosts.project.command('up')} --force"
+        raise ConflictError(f"rollback to {short(release)}", "is not possible: that release needs other services", next=following)
 
 
 def progress() -> Callable[[str], None]:
