@@ -70,7 +70,7 @@ class ChildProcess:
         if cause and signum != signal.SIGKILL:
             cause = f"the kernel had killed one of its processes: {cause}"
         self.record = as_ended(self.record, code=code, signal=signum, cause=cause)
-        if code == 0 and not cause and not self.signalled and any(map(self._is_daemon, self.left_behind())):
+        if code == 0 and not cause and not self.signalled and self._has_daemon():
             self.record = replace(self.record, held=replace(self.record.held, cause=BACKGROUND))
 
     def send(self, signum: int, *, group: bool) -> bool:
@@ -89,9 +89,12 @@ class ChildProcess:
 
     def left_behind(self) -> list[int]:
         """Pids of living processes that the dead main process left."""
-        pids = self.group.pids()
-        if pids is not None:
-            return [pid for pid in pids if procfs.lives(pid)]
+        for tries_left in reversed(range(TRIES)):
+            if (pids := self.group.pids()) is None:
+                break
+            living = [pid for pid in pids if procfs.lives(pid)]
+            if len(living) == len(pids) or not tries_left:  # else one may have forked before its end
+                return living
         near = self.orphans.near(self.record.held.start_id, self.pid, self.ended_at, ours=self.ours)
         return [pid for pid in near if (found := procfs.stat(pid)) and not found.dead and self._is_left(found)]
 
@@ -147,6 +150,17 @@ class ChildProcess:
         if reserved and self.pid in (found.pgrp, found.session):
             return True
         return procfs.carries(found.pid, self.record.held.start_id)
+
+    def _has_daemon(self) -> bool:
+        """A daemon forks twice, and the process in between can end while it is looked at."""
+        for _ in range(TRIES):
+            left = self.left_behind()
+            if any(map(self._is_daemon, left)):
+                return True
+            if all(map(procfs.lives, left)):
+                break
+            self.orphans.forget_scan()
+        return False
 
     def _is_daemon(self, pid: int) -> bool:
         """Whether a process that was left behind is what the main process had just put into the background.

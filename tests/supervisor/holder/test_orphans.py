@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import sys
+from types import SimpleNamespace
 
 import pytest
 
-from supervisor.holder.process import BACKGROUND
+from supervisor.holder.process import BACKGROUND, ChildProcess
 from supervisor.holder_client import Exited, HolderClient
 from tests.supervisor.holder.stand import Stand, eventually
 
@@ -34,6 +36,13 @@ async def ends(client: HolderClient, count: int) -> dict[str, Exited]:
             if len(found) == count:
                 break
     return found
+
+
+async def test_a_process_that_forks_and_ends_while_its_group_is_read_hides_nothing() -> None:
+    ended = await asyncio.create_subprocess_exec("true")
+    await ended.wait()
+    group = SimpleNamespace(pids=iter([[ended.pid], [os.getpid()]]).__next__)
+    assert ChildProcess.left_behind(SimpleNamespace(group=group)) == [os.getpid()]
 
 
 @pytest.mark.parametrize("grouped", [True, False])
