@@ -131,7 +131,9 @@ def prune(_: Channel, origin: str, *, holds: bool) -> None:
     wanted = {each.release for found in records for each in found.deployments}
     ours = {path.name for path in Path(FOLDER, ".sent").glob("*")}  # what others have installed is not ours to remove
     present = [each.ident for each in tree.list()]
-    old = [*(each for each in present if each.origin == origin), *outdated((each for each in present if each.origin == "stead"), 2)]
+    old = [each for each in present if each.origin == origin]
+    for family in {each.family for each in present if each.origin == "stead"}:  # the one before may still run a command
+        old += outdated((each for each in present if each.family == family), 2)
     tree.remove_unused([each for each in old if each.archive_name(host_target()) in ours and str(each) not in wanted])
     installed = {each.ident.archive_name(host_target()) for each in tree.list()}
     for name in ours - installed:

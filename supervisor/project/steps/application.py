@@ -20,7 +20,6 @@ from supervisor.project.steps import settings
 START_S: Final = 300
 START: Final = f"--wait={START_S}"
 QUIET_S: Final = 20.0  # after so long the turn of a host is shown in detail
-NONE_SERVES: Final = "no release serves"
 LOG_LINES: Final = 15
 
 
@@ -133,13 +132,13 @@ def loaded_anew(hosts: Hosts, because: str) -> Iterator[None]:
         hosts.save(options=options)
         each(rows, lambda host: start(hosts, host, loading(hosts, rows[host]["release"], rows[host]["binds"], options), ""))
         unpin(hosts)
-        error.cause = f"{error.cause.removesuffix(NONE_SERVES).rstrip()}\n{serving(hosts)}"
+        error.cause = f"{error.data.get('cause', error.cause)}\n{serving(hosts)}"
         raise
 
 
 def serving(hosts: Hosts) -> str:
     ready = [row["release"] for host in hosts.running if (row := host.services[hosts.project.service])["ready"]]
-    return f"{short(ready[0])} still serves on {len(ready)} of {len(hosts.running)} hosts" if ready else NONE_SERVES
+    return f"{short(ready[0])} still serves on {len(ready)} of {len(hosts.running)} hosts" if ready else "no release serves"
 
 
 def unload(hosts: Hosts) -> None:
@@ -224,8 +223,10 @@ def explained(hosts: Hosts) -> Iterator[None]:
             lines = last_lines(hosts, failed_host(hosts, rows))
         shown = [error.cause, *lines]
         first, *lines = hosts.data_host.call("without_secrets", group=project.group, texts=shown)  # this may be the log of a CI job
-        cause = "\n".join([first, *(f"  | {line}" for line in lines if line not in first), serving(hosts)])
-        raise ServiceError(project.service, cause, next=f"{project.command('logs')} --failed") from None
+        cause = "\n".join([first, *(f"  | {line}" for line in lines if line not in first)])
+        failure = ServiceError(project.service, f"{cause}\n{serving(hosts)}", next=f"{project.command('logs')} --failed")
+        failure.data = {"cause": cause}
+        raise failure from None
 
 
 def failed_host(hosts: Hosts, rows: Mapping[Host, Mapping[str, Any]]) -> Host | None:
