@@ -29,7 +29,7 @@ PRODUCTION: Final = "production"
 OWN: Final = ("hosts", "domains")  # of each environment
 KEYS: Final = (
     *OWN,
-    *("memory", "cpu", "instances", "healthy-for", "database", "separate-data"),
+    *("memory", "cpu", "instances", "healthy-for", "hosts-at-once", "database", "separate-data"),
     *("certificates", "certificates-trust", "backup-to", "backup-at", "builder", "depot"),
 )
 NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
@@ -77,6 +77,7 @@ class Project:
     limits: Mapping[str, str] = field(default_factory=dict)
     instances: Mapping[str, int] = field(default_factory=dict)
     healthy_for: str = "10s"
+    hosts_at_once: int = 1
     database: str = ""
     separate_data: bool = False
     certificates: str = "letsencrypt"
@@ -151,6 +152,7 @@ def read(fields: Fields, environment: str) -> Project:
         limits={name: str(value) for name, value in limits.items()},
         instances={name: instances.whole(name) for name in instances.table},
         healthy_for=fields.text("healthy-for", "10s"),
+        hosts_at_once=fields.whole("hosts-at-once", 1, least=1, most=HOSTS_MAX),
         database=fields.text("database", ""),
         separate_data=fields.flag("separate-data", False),
         certificates=fields.text("certificates", "letsencrypt"),

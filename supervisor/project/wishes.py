@@ -21,6 +21,7 @@ def load_options(project: Project) -> tuple[str, ...]:
     return (
         "--strategy=rolling",
         f"--min-healthy-time={project.healthy_for}",
+        f"--max-unavailable={project.hosts_at_once}",
         f"--warm-up={duration(project.healthy_for, FILE) if project.domains else 0:g}",
         *(f"--limit={name}={value}" for name, value in sorted(project.limits.items())),
         *(f"--instances={name}={count}" for name, count in sorted(project.instances.items())),
