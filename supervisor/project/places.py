@@ -15,7 +15,8 @@ CHECKOUT: Final = Path(__file__).parents[2]
 
 
 def home() -> Path:
-    return Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share") / "stead"
+    """It has keys, so it is not below ~/.local/share: steps of a build see that where ~/.local/bin is on PATH."""
+    return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "stead"
 
 
 def memory(folder: Path, service: str) -> Path:
@@ -47,7 +48,8 @@ def releases() -> list[Path]:
     if chosen := os.environ.get("STEAD_RELEASE"):
         return [Path(chosen)]
     installed = [place.parent / "release" for place in Path(sys.prefix).parents if place.name == "programs"]
-    return [*installed, home() / "release", Path("/usr/local/share/stead/release"), CHECKOUT / "dist"]
+    own = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share")
+    return [*installed, own / "stead/release", Path("/usr/local/share/stead/release"), CHECKOUT / "dist"]
 
 
 def find_archive(machine: str) -> Archive | None:

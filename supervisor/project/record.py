@@ -31,7 +31,7 @@ class Deployment:
 
     @property
     def source(self) -> str:
-        return f"commit {self.commit[:7]}{' with changes' * self.dirty}" if self.commit else "no commit"
+        return f"commit {self.commit[:7]}{' with changes' * self.dirty}" if self.commit else "a folder without a commit"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -222,7 +222,7 @@ def rollback(environment: str, *, as_json: bool) -> None:
         host.stead(*words, f"--wait={settings.WAIT_S}", told=application.progress(), env=settings.signed(hosts))
         host.read_services()
         release = host.services[hosts.project.service]["release"]
-        source = f" ({last.source})" if (last := hosts.record.deployment(release)) is not None else ""
+        source = f" ({last.source})" if (last := hosts.record.deployment(release)) is not None and last.commit else ""
         show_answer({"release": release}, f"{hosts.project.service} runs {application.short(release)}{source}", as_json=as_json)
 
 

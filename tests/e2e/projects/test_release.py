@@ -50,11 +50,13 @@ def test_the_tutorial_does_what_it_says(hosts: Lab, release: Path, tmp_path: Pat
     """Only the names of the hosts are others, and the authority is that of the ring."""
     first, _ = hosts.boot(2)
     text = WITH_HOSTS.read_text().replace("web1.example.org", "web1.test").replace("web2.example.org", "web2.test")
+    text = text.replace("stead restore", f"ssh {first} sudo systemctl stop ssh\nstead restore")  # it is lost
     (page := tmp_path / "page.md").write_text(text.replace("--domain hello", "--certificates internal --domain hello"))
     (home := tmp_path / "home").mkdir()
     assert install(release, release / "install.sh", home / ".local").returncode == 0
     address = f"$(grep -q web1 stead.toml && echo {hosts.address(first)} || echo {hosts.address('deploy@web2.test')})"
     curl = f'curl() {{ {" ".join(hosts.inside)} curl -k --noproxy "*" --resolve hello.example.org:443:{address} "$@"; }}'
     path = f"{home}/.local/bin:{hosts.folder}/bin:{Path(sys.base_prefix, 'bin')}:{os.environ['PATH']}"
-    identity = "unset XDG_DATA_HOME; git config --global user.name Ann; git config --global user.email ann@example.org"
+    identity = "unset XDG_DATA_HOME XDG_STATE_HOME; git config --global user.name Ann; git config --global user.email ann@example.org"
     type_page(page, home, timeout_s=1200, before=f"{curl}\n{identity}", PATH=path)
+    assert "warning" not in (home / "shown").read_text()

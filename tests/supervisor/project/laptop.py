@@ -20,7 +20,7 @@ class Laptop:
         self.lab, self.home, self.folder, self._release = lab, home, home, release
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_", "GIT_"))}
         git = {f"GIT_{role}_{part}": person for role in ("AUTHOR", "COMMITTER") for part in ("NAME", "EMAIL")}
-        own = {"XDG_DATA_HOME": str(home / "data"), "STEAD_RELEASE": str(release), "STEAD_DEPLOYER": person}
+        own = {"XDG_STATE_HOME": str(home / "data"), "STEAD_RELEASE": str(release), "STEAD_DEPLOYER": person}
         self.env = {**kept, **git, **own, "PATH": f"{lab.folder / 'bin'}:{os.environ['PATH']}"}
         self.said = ""  # by all commands
 
