@@ -259,7 +259,7 @@ GROUPS = {
     "ring token": "Tokens with which new hosts join a ring",
     "ring": "The ring: membership of this host and of the others",
     "lease": "Leader election: one member of a group leads, by a lease",
-    "deploy": "Rollouts: health-checked batches that roll back automatically",
+    "deploy": "Rollouts: health-checked batches that roll back; `stead up` deploys a folder",
     "config": "Configuration of service groups",
     "file": "Files for service groups",
     "certificate": "Certificates for the web servers of a group",

@@ -115,6 +115,7 @@ TOP: Final = {  # command: its synonyms without a group, the most likely command
     "svc restart": "restart reload",
     "svc start": "start",
     "svc stop": "stop kill",
+    "logs": "log",
     "why": "explain reason events describe journal",
     "doctor": "diagnose check",
     "rehearse": "simulate dry-run",

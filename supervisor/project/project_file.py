@@ -167,10 +167,12 @@ def read(fields: Fields, environment: str) -> Project:
 def refuse_wrong_words(fields: Fields) -> None:
     """Hosts would refuse them, too, but in the middle of a deployment."""
     if fields.text("database", "") not in ("", "postgresql"):
-        raise fields.wrong("database", '"postgresql"')
+        raise FormatError(FILE, "database can only be PostgreSQL", next='write database = "postgresql"')
     if (authority := fields.text("certificates", "none")) not in AUTHORITIES and not authority.startswith("https://"):
         raise fields.wrong("certificates", f"one of {', '.join(AUTHORITIES)}, or the address of an ACME directory")
     BackupPlace.parse(fields.text("backup-to", ""))
+    if not isinstance(fields.table.get("healthy-for", ""), str):
+        raise fields.wrong("healthy-for", 'a duration in quotes, such as "10s"')
     schedule.duration(fields.text("healthy-for", "0s"), f"{FILE}: healthy-for")
     if (at := fields.text("backup-at", NEVER)) != NEVER:
         schedule.read({"cron": at}, f"{FILE}: backup-at")
@@ -178,7 +180,11 @@ def refuse_wrong_words(fields: Fields) -> None:
 
 def refuse_unknown(fields: Fields, known: Sequence[str]) -> None:
     for key in fields.table.keys() - set(known):
-        following = "stead set KEY=VALUE sets variables and secrets" if key.isupper() or key in ("env", "secrets") else "docs/projects.md"
+        following = (
+            "stead set KEY=VALUE sets variables and secrets"
+            if key.isupper() or key in ("env", "secrets")
+            else f"keys are {', '.join(known)}"
+        )
         raise FormatError(fields.thing, f"has an unknown key {key}{did_you_mean(key, known)}", next=following)
 
 

@@ -52,7 +52,7 @@ class Ssh:
         if rights == "sudo":
             self._sudo = ("sudo", "-n")
         elif rights == "password":
-            refused = DeniedError(str(self.login), "cannot use sudo without a password", next="allow it in /etc/sudoers.d with NOPASSWD")
+            refused = DeniedError(str(self.login), "needs a password for sudo", next="use a terminal, or NOPASSWD in /etc/sudoers.d")
             if not on_terminal():
                 raise refused
             self._sudo, self._password = ("sudo", "-k", "-S", "-p", ""), f"{getpass(f'password of {self.login} for sudo: ')}\n".encode()

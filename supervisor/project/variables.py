@@ -36,6 +36,10 @@ def sorted_out(assignments: Sequence[str]) -> tuple[dict[str, str], dict[str, st
     """Plain values, values that look like secrets, and the keys without a value."""
     plain, hidden, asked = dict[str, str](), dict[str, str](), list[str]()
     for name, equals, value in (each.partition("=") for each in assignments):
+        if name == "PORT":
+            raise UsageError("PORT", "follows the key `port`, which the web server knows too", next=f"stead set port={value or 'NUMBER'}")
+        if not equals and asked and not VARIABLE.fullmatch(name):
+            raise UsageError(asked[-1].removeprefix("env."), "has a space in place of =", next="stead set KEY=VALUE")
         if not equals:
             asked.append(key_of(name))
         else:
@@ -48,7 +52,7 @@ def from_file(text: str, thing: str) -> dict[str, str]:
     found, text, place = {}, text.replace("\r\n", "\n"), 0
     while (skipped := NOTHING.match(text, place)) and (place := skipped.end()) < len(text):
         if (line := LINE.match(text, place)) is None:
-            raise FormatError(thing, f"line {text.count(chr(10), 0, place) + 1} is not KEY=VALUE", next="close its quotes, or remove it")
+            raise FormatError(thing, f"line {text.count(chr(10), 0, place) + 1} is not KEY=VALUE", next="add the =, or close its quotes")
         unescaped = re.sub(r"\\(.)", lambda escape: ESCAPES.get(escape[1], escape[0]), line[3] or "")
         bare = "" if (line[4] or "").startswith("#") else line[4]
         found[f"env.{line[1]}"], place = line[2] or unescaped or bare or "", line.end()
@@ -90,6 +94,12 @@ def hidden(text: str, secrets: Collection[str]) -> str:
     for part in sorted({line.strip() for value in secrets for line in value.splitlines()}, key=len, reverse=True):
         text = text.replace(part, "***") if len(part) >= HIDDEN_MIN else text
     return str(without_password(text))
+
+
+def differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[str]:
+    """The names that have another value, or none."""
+    one, other = dict(flat(before)), dict(flat(after))
+    return sorted(key.removeprefix("env.") for key in one.keys() | other.keys() if one.get(key) != other.get(key))
 
 
 def referred(table: Mapping[str, Any]) -> set[str]:

@@ -17,7 +17,7 @@ from hart.cli.text_layout import harmless
 from hart.errors import EXIT_DIFFERS, ConflictError, NotFoundError, UsageError
 from hart.spelling import did_you_mean
 from supervisor import clock
-from supervisor.project import folder
+from supervisor.project import folder, variables
 from supervisor.project.cli.options import env_option, stands_for, yes_option
 from supervisor.project.consent import agree
 from supervisor.project.hosts import Host, Hosts, each
@@ -103,14 +103,19 @@ def service_rows(hosts: Hosts) -> list[dict[str, Any]]:
 
 def overview(hosts: Hosts, host: Host) -> tuple[dict[str, Any], list[str]]:
     """Facts about the whole project, and its problems."""
-    project, problems = hosts.project, []
+    project, problems = hosts.project, unnamed_database(hosts, host)
+    named = {login.label for login in project.hosts}
+    others = [member.login for key, member in hosts.record.hosts.items() if key not in {each.id for each in hosts.all}]
+    problems += [f"{login} is a host of the project, and not in {FILE}" for login in others if Login.parse(login).label not in named]
     release = host.services[project.service]["release"]
     facts: dict[str, Any] = {"project": f"{project.name}, {project.environment}", "release": release}
     if (last := hosts.record.deployment(release)) is not None:
         facts["deployed"] = f"{last.source} by {last.by}, {lasted(max(0, round(clock.wall() - last.at)))} ago"
     rollout = host.ask("deploy status", group=project.group)
     if rollout["change"] and rollout["result"] != "done":
-        facts["rollout"] = f"{rollout['result']}: {rollout['because']}"
+        facts["rollout"] = (
+            f"taken back by {rollout['by']}" if "rollback by" in rollout["because"] else f"{rollout['result']}: {rollout['because']}"
+        )
     certificates = web.certificates(host) if project.domains else {}
     facts["addresses"] = []
     for domain in project.domains:
@@ -219,11 +224,25 @@ def rollback(environment: str, *, as_json: bool) -> None:
             if seen["result"] == "done" and "/" in seen["from"]:
                 application.refuse_other_binds(hosts, host, seen["from"].partition(" ")[0])
         stands_for(words, host.label)
+        before = settings.applied(host, hosts.project.group)
         host.stead(*words, f"--wait={settings.WAIT_S}", told=application.progress(), env=settings.signed(hosts))
         host.read_services()
         release = host.services[hosts.project.service]["release"]
         source = f" ({last.source})" if (last := hosts.record.deployment(release)) is not None and last.commit else ""
-        show_answer({"release": release}, f"{hosts.project.service} runs {application.short(release)}{source}", as_json=as_json)
+        changed = variables.differences(before, settings.applied(host, hosts.project.group))
+        text = f"{hosts.project.service} runs {application.short(release)}{source}"
+        text += f"; taken back: {', '.join(changed)}" * bool(changed)
+        show_answer({"release": release, "changed": changed}, text, as_json=as_json)
+        for problem in unnamed_database(hosts, host):
+            warn(problem)
+
+
+def unnamed_database(hosts: Hosts, host: Host) -> list[str]:
+    """An application without the variable may write to SQLite instead."""
+    project = hosts.project
+    if not (hosts.record.database and project.database) or "DATABASE_URL" in settings.applied(host, project.group).get("env", {}):
+        return []
+    return [f"{project.service} has no DATABASE_URL, and does not use its PostgreSQL; next: {project.command('up')}"]
 
 
 @click.command("down")

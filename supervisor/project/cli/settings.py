@@ -11,8 +11,9 @@ from hart.cli.console import show_answer, show_rows, warn
 from hart.cli.given_file import given_bytes
 from hart.cli.options import json_option
 from hart.config.secret_names import generated
-from hart.errors import InputError, ServiceError, UsageError
+from hart.errors import InputError, NotFoundError, ServiceError, UsageError
 from hart.limits import SECRET_MAX, TOML_MAX
+from hart.spelling import did_you_mean
 from hart.text import decode_text, secret_text
 from supervisor import clock
 from supervisor.project import variables
@@ -49,6 +50,8 @@ def set_values(
         warn(f"{key} is stored as a secret, but your shell remembers it; next time type only its name")
     if file is not None:
         hidden |= variables.from_file(decode_text(given_bytes(file, limit=TOML_MAX), thing=file), file)
+        if hidden.pop("env.PORT", None):
+            warn("PORT is left out: it follows the key `port`")
     if len(asked) + (file == "-") > 1 and not generate and not on_terminal():
         raise UsageError("standard input", "has the value of one secret only", next="stead set --from FILE")
     hidden |= {key: generated(key) if generate else read_secret(key) for key in asked}
@@ -59,6 +62,10 @@ def set_values(
         hosts.lock("set")
         each(hosts.wanted, Host.read_ring)
         application.await_rollout(hosts)
+        present = [key for key, _ in variables.shown(settings.applied(hosts.data_host, hosts.project.group))]
+        for name in unset:
+            if not any(f"{key}.".startswith(f"{name.removeprefix('env.')}.") for key in present):
+                raise NotFoundError(name, f"is not set{did_you_mean(name, present)}", next=hosts.project.command("set"))
         change(hosts, plain, hidden, [variables.key_of(name) for name in unset])
         names = [key.removeprefix("env.") for key in (*plain, *hidden, *unset)]
         when = f"runs with the change of {', '.join(names)}" if hosts.running else f"gets {', '.join(names)} when it is deployed"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -20,6 +21,7 @@ from supervisor.project.steps import settings
 START_S: Final = 300
 START: Final = f"--wait={START_S}"
 QUIET_S: Final = 20.0  # after so long the turn of a host is shown in detail
+UNSET: Final = re.compile(r"""(?:KeyError: '|key not found: ")([A-Z][A-Z0-9_]+)['"]""")  # a variable, in Python and Ruby
 LOG_LINES: Final = 15
 
 
@@ -102,7 +104,7 @@ def change_sizes(hosts: Hosts, options: tuple[str, ...]) -> None:
 
     hosts.save(options=tuple(dict.fromkeys((*former, *options))), changing=True)
     for count, host in enumerate(hosts.running, start=1):
-        host.say(f"changing the sizes of {service}")
+        host.say(f"applying sizes and periods of stead.toml to {service}")
         try:
             load(host, former, options)
         except (InputError, ServiceError):
@@ -224,7 +226,9 @@ def explained(hosts: Hosts) -> Iterator[None]:
         shown = [error.cause, *lines]
         first, *lines = hosts.data_host.call("without_secrets", group=project.group, texts=shown)  # this may be the log of a CI job
         cause = "\n".join([first, *(f"  | {line}" for line in lines if line not in first)])
-        failure = ServiceError(project.service, f"{cause}\n{serving(hosts)}", next=f"{project.command('logs')} --failed")
+        unset = UNSET.search(first)
+        following = f"{project.command('set')} {unset[1]}" if unset else f"{project.command('logs')} --failed"
+        failure = ServiceError(project.service, f"{cause}\n{serving(hosts)}", next=following)
         failure.data = {"cause": cause}
         raise failure from None
 

@@ -56,7 +56,8 @@ def choose_authority(hosts: Hosts) -> None:
             host.call("receive", path=(path := f"{FOLDER}/{project.service}/authority.pem"), source=[trust.encode()])
             options.append(f"--trust={path}")
         terms = f", whose terms you accept: {TERMS}" * project.certificates.startswith("letsencrypt")
-        say(f"certificates come from {project.certificates}{terms}")
+        source = "an authority of these hosts, which browsers do not know" if project.certificates == "internal" else project.certificates
+        say(f"certificates come from {source}{terms}")
         host.stead("certificate", "authority", GROUP, project.certificates, *options)
     hosts.save(certificates=project.certificates + trust)
 

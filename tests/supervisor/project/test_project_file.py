@@ -51,7 +51,7 @@ def test_ssh_gets_a_host_as_it_wants_it(text: str, arguments: list[str]) -> None
         ('STRIPE_KEY = "x"', "unknown key"),
         ('depot = "https://ann:hunter2@depot"', "has a password"),
         ('memory = "lots"', "memory"),
-        ('database = "mysql"', "postgresql"),
+        ('database = "mysql"', "PostgreSQL"),
         ('backup-to = "backups"', "none of the known forms"),
         ('healthy-for = "soon"', "healthy-for"),
         ('backup-at = "nightly"', "backup-at"),

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hart.errors import FormatError
+from hart.errors import FormatError, UsageError
 from supervisor.project import variables
 
 
@@ -13,6 +13,17 @@ def test_what_looks_like_a_secret_is_one_but_an_address_of_mail_is_not() -> None
         {"env.API_TOKEN": "x", "env.QUEUE": "amqp://a:b@c/d"},
         ["env.STRIPE"],
     )
+
+
+@pytest.mark.parametrize("given", [["GREETING", "Hi"], ["PORT=5000"]])
+def test_a_usual_mistake_is_refused(given: list[str]) -> None:
+    with pytest.raises(UsageError, match=given[0].partition("=")[0]):
+        variables.sorted_out(given)
+
+
+def test_a_rollback_names_what_it_has_changed() -> None:
+    before, after = {"env": {"A": "1", "B": {"secret": "b.v2"}, "C": "3"}}, {"env": {"A": "1", "B": {"secret": "b.v1"}}}
+    assert variables.differences(before, after) == ["B", "C"]
 
 
 def test_a_file_is_read_as_people_write_it() -> None:
