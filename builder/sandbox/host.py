@@ -124,6 +124,7 @@ def homes(on_path: list[str]) -> tuple[str, ...]:
     except KeyError:  # a user without an entry, as in containers
         own = "/root"
     others = [f"/home/{part.split('/')[2]}" for part in on_path if part.startswith("/home/") and len(part.split("/")) > 2]
+    others += filter(None, (part.removesuffix("/.local/bin") for part in on_path if part.endswith("/.local/bin")))  # HOME of a CI job
     return tuple(dict.fromkeys([own, "/root", *others]))
 
 

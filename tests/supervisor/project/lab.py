@@ -15,7 +15,7 @@ from tests.e2e.story import until
 from tests.isolation import entered, loopback_only
 from tests.supervisor.certificates.pebble import Pebble, pebble, programs
 
-PACKAGES = ("systemd", "openssh-server", "sudo")
+PACKAGES = ("systemd", "openssh-server", "sudo", "apt")
 ROUTER = "192.0.2.1"
 # A system on the kernel of this machine: what belongs to all of its systems is read-only.
 BOOT = r"""
