@@ -223,7 +223,7 @@ def explained(hosts: Hosts) -> Iterator[None]:
             each(hosts.all, Host.read_services)
             rows = {host: host.services[project.service] for host in hosts.running}
             lines = last_lines(hosts, failed_host(hosts, rows))
-        shown = [error.cause, *lines]
+        shown = [error.cause.partition("; last lines: ")[0] if lines else error.cause, *lines]
         first, *lines = hosts.data_host.call("without_secrets", group=project.group, texts=shown)  # this may be the log of a CI job
         cause = "\n".join([first, *(f"  | {line}" for line in lines if line not in first)])
         unset = UNSET.search(first)

@@ -15,7 +15,7 @@ from tests.e2e.story import until
 from tests.isolation import entered, loopback_only
 from tests.supervisor.certificates.pebble import Pebble, pebble, programs
 
-PACKAGES = ("systemd", "openssh-server", "sudo", "apt")
+PACKAGES = ("systemd", "openssh-server", "sudo", "apt", "tzdata")  # the last two are in the smallest system of debootstrap
 ROUTER = "192.0.2.1"
 # A system on the kernel of this machine: what belongs to all of its systems is read-only.
 BOOT = r"""
