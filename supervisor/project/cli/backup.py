@@ -58,6 +58,9 @@ def backup(copy_to: Path | None, environment: str, *, lists: bool, test: bool, a
             raise UsageError("--copy-to", "is for backups in a folder of the host", next="they are elsewhere already")
         stands_for(["svc", "run-once", job], host.label)
         before = backups.state_of(hosts)[0]
+        if host.services[job]["desired"] == "down":  # after `stead down`
+            host.stead("svc", "start", job, "--no-wait")
+            hosts.callback(host.stead, "svc", "stop", job)
         try:
             host.call("stead", words=["svc", "run-once", job, *(["--", "--test"] if test else [])])
         except SteadError as error:
