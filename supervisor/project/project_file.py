@@ -16,6 +16,7 @@ from hart.config.secret_names import without_password
 from hart.dataclass import dataclass
 from hart.errors import FormatError, NotFoundError
 from hart.fields import Fields
+from hart.runtime.needed_services import NEEDED_SERVICES
 from hart.runtime.resource_limits import amount
 from hart.spelling import did_you_mean
 from hart.toml import loads
@@ -34,6 +35,7 @@ KEYS: Final = (
 )
 NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
 TAKEN: Final = ("stead", "included", "web-server")  # origins and services of Stead itself
+BESIDE: Final = tuple(f"-{kind}" for kind in ("backup", *NEEDED_SERVICES))  # endings of the services beside an application
 LOGIN: Final = re.compile(r"(?:(\w[\w.@-]*)@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?")
 AUTHORITIES: Final = ("letsencrypt", "letsencrypt-staging", "internal", "none")
 NEVER: Final = "never"
@@ -97,13 +99,14 @@ class Project:
 
     def command(self, words: str) -> str:
         """A short command for this environment."""
-        verb, _, rest = words.partition(" ") if words.startswith("run ") else (words, "", "")
-        return " ".join(filter(None, ("stead", verb, f"--env {self.environment}" * (self.environment != PRODUCTION), rest)))
+        return f"stead {words}" if self.environment == PRODUCTION else f"stead {words} --env {self.environment}"
 
 
 def name_of(folder: str) -> str:
     """The name of a new project in a folder."""
-    name = re.sub(r"[^a-z0-9_-]+", "-", folder.lower()).strip("-_")[:40]
+    name = re.sub(r"[^a-z0-9_-]+", "-", folder.lower()).strip("-_")[:36]
+    if name.endswith(BESIDE):
+        return f"{name}-app"
     return name if name and name not in TAKEN else "app"
 
 
@@ -127,7 +130,11 @@ def parse(text: str, environment: str) -> Project:
             raise NotFoundError(FILE, cause, next=f"to create it: stead up --env {environment} --host USER@HOST")
         refuse_unknown(others.inner(checked_name(environment, "environment")), KEYS)
         table = {key: value for key, value in table.items() if key not in OWN} | dict(others.inner(environment).table)
-    return read(Fields(table, FILE), environment)
+    project = read(Fields(table, FILE), environment)
+    if project.service.endswith(BESIDE) or project.service in TAKEN:
+        cause = "is the name of a service that Stead runs beside applications"
+        raise FormatError(project.service, cause, next=f"choose another name for the project or the environment in {FILE}")
+    return project
 
 
 def read(fields: Fields, environment: str) -> Project:

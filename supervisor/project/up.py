@@ -171,14 +171,11 @@ def deploy(hosts: Hosts, builder: Builder | None, new: Deployment, ports: set[in
         hosts.save(data_host=hosts.data_host.id)
     needs.install(hosts, builder, package)
     web.serve(hosts)
-    present = [sorted(host.services[project.service]["binds"]) for host in hosts.running]
+    present = [host.services[project.service]["binds"] for host in hosts.running]
     binds = wishes.binds(project, package, present[0] if present else ())
     table = wishes.configuration(project, package, settings.applied(hosts.data_host, project.group), taken)
-    # two copies share a port only at one address, and a release runs only with its own binds
-    because = (
-        "it needs other services" if any(each != binds for each in present) else f"it listens on {table['host']}" if "host" in table else ""
-    )
-    with application.loaded_anew(hosts, because) if present and because else nullcontext():
+    because = wishes.restart_reason(present, binds, table)
+    with application.loaded_anew(hosts, because) if because else nullcontext():
         needs.provide(hosts, new.release, package, ports)
         if request.backup is not None:
             restore.put_data(hosts)

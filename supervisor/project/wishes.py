@@ -51,6 +51,14 @@ def binds(project: Project, package: Mapping[str, Any], present: Sequence[str]) 
     return sorted(known[name] for name in package["binds"] if name in known)
 
 
+def restart_reason(present: Sequence[Sequence[str]], wanted: Sequence[str], table: Mapping[str, Any]) -> str:
+    """Why no rollout can make a change; empty if one can. `present`: the binds on each host. A release runs only with its own binds, and
+    two copies share a port only at one address."""
+    if any(sorted(each) != sorted(wanted) for each in present):
+        return "it needs other services"
+    return f"it listens on {table['host']}" if present and "host" in table else ""
+
+
 def own_data(project: Project, package: Mapping[str, Any]) -> list[str]:
     """The files that the application writes. SQLite is taken for what it uses without its database server."""
     has_server = bool({"postgresql", "mariadb"} & set(needed(project, package)))

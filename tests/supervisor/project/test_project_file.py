@@ -66,6 +66,12 @@ def test_a_wrong_value_is_refused_before_any_host_is_touched(line: str, said: st
     assert "hunter2" not in str(refused.value)
 
 
+@pytest.mark.parametrize(("name", "environment"), [("shop-redis", "production"), ("shop", "backup"), ("web", "server")])
+def test_no_project_has_the_name_of_a_service_that_another_one_would_stop(name: str, environment: str) -> None:
+    with pytest.raises(InputError, match="is the name of a service"):
+        parse(f'name = "{name}"\n[environments.backup]\n[environments.server]\n', environment)
+
+
 def test_other_lines_stay_when_a_value_changes() -> None:
     changed = with_values(TEXT, "production", {"hosts": ["web3"], "database": "postgresql"})
     before, after = TEXT[: TEXT.index("hosts")], TEXT[TEXT.index("memory") :]
@@ -74,7 +80,9 @@ def test_other_lines_stay_when_a_value_changes() -> None:
     assert with_values(TEXT.rstrip(), "qa", {"hosts": ["q"]}) == f'{TEXT}\n[environments.qa]\nhosts = ["q"]\n'
 
 
-@pytest.mark.parametrize(("name", "project"), [("My Shop (2)", "my-shop-2"), ("лавка", "app"), ("stead", "app")])
+@pytest.mark.parametrize(
+    ("name", "project"), [("My Shop (2)", "my-shop-2"), ("лавка", "app"), ("stead", "app"), ("db-backup", "db-backup-app")]
+)
 def test_any_folder_gives_a_name(name: str, project: str) -> None:
     assert name_of(name) == project
 

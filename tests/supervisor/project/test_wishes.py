@@ -33,6 +33,13 @@ def test_configuration_follows_domains_and_hosts_and_then_stays() -> None:
     assert (grown["host"], grown["env"]) == ("0.0.0.0", {"ALLOWED_HOSTS": "t.org,localhost,127.0.0.1"})
 
 
+def test_only_other_binds_and_another_address_need_a_restart_of_all_hosts() -> None:
+    redis = ["redis:s-redis.default"]
+    assert wishes.restart_reason([redis, redis], redis, {"web": {}}) == wishes.restart_reason([], redis, {"host": "0.0.0.0"}) == ""
+    assert wishes.restart_reason([redis, []], redis, {}) == "it needs other services"
+    assert wishes.restart_reason([[]], [], {"host": "0.0.0.0"}) == "it listens on 0.0.0.0"
+
+
 def test_what_a_person_has_set_stays() -> None:
     applied = {"host": "10.0.0.1", "env": {"ALLOWED_HOSTS": "*"}}
     assert set(wishes.configuration(Project(name="s", hosts=ONE, domains=("s.org",)), PACKAGE, applied, {80})) == {"web"}
