@@ -85,7 +85,10 @@ REPOSITORIES["mvn"] = SOURCES | {
     "packages/api/pom.xml": f"<project>{PARENT}<relativePath>../..</relativePath></parent><artifactId>api</artifactId>"
     f"<dependencies>{DEPENDENCY}</dependencies></project>",
 }
-LOCKS = {"node": ["npm", "install", "--package-lock-only", "--offline"], "cargo": ["cargo", "generate-lockfile", "--offline"]}
+LOCKS = {
+    "node": ["npm", "install", "--package-lock-only", "--offline", "--no-update-notifier"],
+    "cargo": ["cargo", "generate-lockfile", "--offline"],
+}
 MARKS = {"gradle": pytest.mark.long, "mvn": [pytest.mark.long, pytest.mark.network]}
 PROGRAMS = {
     "gradle": ["java", "-cp", "lib/*", "org.acme.Main"],
