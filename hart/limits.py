@@ -311,6 +311,7 @@ RING_FETCH_KEYS: Final = 256  # records fetched over one stream: their keys fit 
 RING_KEY_TEXT_MAX: Final = 512  # characters of a record's key: a group, a file's name, and their words
 RING_SAVE_S: Final = 30.0  # between writes of the member list, which a restarted host uses to join; Habitat's value
 RING_LOOK_S: Final = 2.0  # between checks whether to write it: a host that crashes soon after its join can join again
+RING_CONTACT_S: Final = 3.0  # after a start, for the first answer of a known member: a stop waits so long for somebody to tell
 RING_ALONE_S: Final = 10.0  # without any response until a warning: name lookups and two wan periods take less
 RING_SAVE_APART_S: Final = 10.0  # between two such writes in a ring that comes and goes: a megabyte each, at 1,024 members
 RING_STIR_S: Final = 0.05  # many changes of one moment are one for the services: a member that joins brings a dozen facts

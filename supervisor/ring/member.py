@@ -21,7 +21,7 @@ from hart.clouds.table import Feature, cloud_of
 from hart.errors import ConflictError, SteadError, StorageError
 from hart.files import is_absent, storage, write_atomic
 from hart.keys.cache import KeyCache
-from hart.limits import DRAIN_ROUNDS, RING_ALONE_S, RING_LOOK_S, RING_SAVE_APART_S, RING_SAVE_S, RING_STIR_S
+from hart.limits import DRAIN_ROUNDS, RING_ALONE_S, RING_CONTACT_S, RING_LOOK_S, RING_SAVE_APART_S, RING_SAVE_S, RING_STIR_S
 from supervisor import clock
 from supervisor.cloud import Clouds
 from supervisor.critical_section import CriticalSection
@@ -123,6 +123,7 @@ class Ring:
         self.codec = Codec(keyring, secrets.token_bytes)
         self.keys = Keychain(self.codec, cache, say)
         self._changed, self._heard, self._saved_at = False, False, float("-inf")  # who is there
+        self._contact = asyncio.Event()  # a member has answered since the start, or none is waited for any more
         self.alone = False  # somebody should be there, and nobody has answered
         self.node = self._make_node()
 
@@ -167,6 +168,7 @@ class Ring:
         self._on_change, self._end, self._facts, self._moved = on_change, end, facts, moved
         self._tasks.create_task(self._write(), name="ring documents")
         self._tasks.create_task(self._run_checks(), name="ring members")
+        asyncio.get_running_loop().call_later(RING_CONTACT_S, self._contact.set)
         if (keys := self.records.get(DOCUMENT)) is not None:
             self._unwritten.put(keys)  # its keys may have missed the key cache
         if self._sockets is None:
@@ -239,6 +241,11 @@ class Ring:
     def news_s(self) -> float:
         """Seconds until a broadcast has reached nearly all other members; 0 without any."""
         return DRAIN_ROUNDS * PRESETS[self.settings.ring.preset].gossip_s if self.driver is not None and self.others() else 0.0
+
+    async def until_in_contact(self) -> None:
+        """Until news can spread. After a restart the other members still have the facts of the supervisor before."""
+        if self.had_company and not self.departed:
+            await self._contact.wait()
 
     @property
     def discovery(self) -> list[dict[str, Any]]:
@@ -382,6 +389,7 @@ class Ring:
         match effect:
             case SeenMember(member, health, because):
                 self._changed = self._heard = True
+                self._contact.set()
                 self.because.pop(member, None)
                 if health is not None:
                     self.because[member] = because

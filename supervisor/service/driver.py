@@ -115,7 +115,8 @@ class ServiceDriver:
                 return
             happened = replace(happened, because="; ".join(filter(None, [happened.because, lack])))
             happened = replace(happened, beside=service.overlap.possible and not lack, covered=service.overlap.stands_by)
-        if happened.event in (Event.WANTED_DOWN, Event.RESTART) and (service.serving or service.out_of_rotation) and not happened.covered:
+        if happened.event in (Event.WANTED_DOWN, Event.RESTART) and service.may_get_requests and not happened.covered:
+            await self._host.ring.until_in_contact()
             happened = replace(happened, news_s=self._host.ring.news_s)
         effects = service.machine.handle(happened, clock.now())
         service.tell_parts(lambda part: part.event_handled(), "after an event")

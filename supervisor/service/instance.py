@@ -375,11 +375,20 @@ class Service:
             return False
         if self.overlap.stands_in is not None:
             return True
-        if self.run.taken_over and machine.state is ServiceState.READY and machine.last_check is None:
+        if self._is_found_unchecked:
             # without a health check ready is enough, once it is at rest: it may have been found in the middle of a stop
             stays = not machine.plan.health_check and self.at_rest and self.queue.empty()
             return self.records.current.run.serving or stays
         return machine.serving
+
+    @property
+    def _is_found_unchecked(self) -> bool:
+        return self.run.taken_over and self.machine.state is ServiceState.READY and self.machine.last_check is None
+
+    @property
+    def may_get_requests(self) -> bool:
+        """From other hosts. The supervisor before may have ended before it told them that it does not serve."""
+        return self.serving or bool(self.out_of_rotation) or self._is_found_unchecked
 
     @property
     def failing(self) -> list[Service]:

@@ -193,6 +193,8 @@ class FakeRing:
             records=Records(self.keyring.ring_id),
         )
 
+    async def until_in_contact(self) -> None: ...
+
     @property
     def records(self) -> Records:
         return self.node.records

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shutil
+import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -131,6 +134,27 @@ def test_a_killed_supervisor_is_the_same_member_again_and_documents_outlive_it(t
         assert id_of(a) == before
         until_together(a, b)
         assert [row["key"] for row in a.ask("ring records", prefix="group/")["rows"]] == ["group/db.default/config"]
+
+
+@pytest.mark.parametrize("serving", ["true", "false"], ids=["not begun", "recorded but not told"])
+def test_a_stop_that_the_next_supervisor_finds_waits_for_the_other_hosts(tmp_path: Path, serving: str) -> None:
+    """They still send requests to the service, and that supervisor begins without contact with them."""
+    with rack(tmp_path) as hosts:
+        a, b = hosts.start("a"), hosts.start("b")
+        lay_package(b.root, "t/db/1/20260101000000", files=DB)
+        until_together(a, b)
+        b.load("t/db")
+        b.until("it has saved its members", (b.settings.ring_state / "members").exists)
+        pid = b.ask("sup status")["pid"]
+        os.kill(pid, signal.SIGSTOP)
+        spec = b.settings.specs / "db.spec"
+        spec.write_text(spec.read_text().replace('desired_state = "up"', 'desired_state = "down"'))
+        record = b.settings.running / "db.toml"
+        record.write_text(re.sub(r"(?m)^serving = .*", f"serving = {serving}", record.read_text()))
+        b.kill_supervisor(pid)
+        b.until_state("db", "down")
+        log = b.log().rpartition("was found running")[2]
+        assert "until other hosts know" in log.partition(": alive: ")[2], log
 
 
 def test_a_copied_state_directory_becomes_a_new_member(tmp_path: Path) -> None:
