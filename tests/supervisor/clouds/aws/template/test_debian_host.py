@@ -107,6 +107,10 @@ class OtherHost(BaseHTTPRequestHandler):
     def log_message(self, *_: object) -> None: ...
 
 
+class OtherServer(ThreadingHTTPServer):
+    request_queue_size = 512  # with the usual 5, the kernel drops connections during a pause of this process
+
+
 def user_data(made: Made, url: str, author: Root) -> str:
     """Of the template, after CloudFormation."""
     options = ["--archive", f"s3://acme-stead/{made.archive.name}", "--sha256", made.sha256, "--service", "t/web", "--url", url, "--json"]
@@ -125,12 +129,12 @@ def test_a_host_without_python_serves_and_ends_without_a_failed_request(tmp_path
         front = Front(stack.enter_context(moto()))
         stack.enter_context(serving(front.server))
         instances, scaling = Instances(front, tmp_path, stack), Group(front)
-        balancer = TargetGroups(front, healthy=accepts, drain_s=1.0)
+        balancer = TargetGroups(front, healthy=lambda place: place[0] == "i-other" or accepts(place), drain_s=1.0)
         create_group(front, "prod-8080", port=PORT)
         bucket = boto3.client("s3", endpoint_url=front.url, region_name="eu-west-1", aws_access_key_id="t", aws_secret_access_key="t")
         bucket.create_bucket(Bucket="acme-stead", CreateBucketConfiguration={"LocationConstraint": "eu-west-1"})
         bucket.upload_file(str(made.archive), "acme-stead", made.archive.name)
-        other = ThreadingHTTPServer(("127.0.0.1", 0), OtherHost)
+        other = OtherServer(("127.0.0.1", 0), OtherHost)
         stack.enter_context(serving(other))
         balancer.targets["i-other", other.server_port] = Registered(time.monotonic())
         source = stack.enter_context(depot(tmp_path / "depot"))
