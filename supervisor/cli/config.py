@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from hart.cli.options import json_option, root_option
-from supervisor.cli.options import ask, login, seconds
+from supervisor.cli.options import ask, given, login, seconds
 from supervisor.control.request import group_named
 
 
@@ -52,6 +52,8 @@ def change(
 @click.option("--secret", is_flag=True, help="GROUP KEY [FILE|-]: encrypt one value for certain hosts; without FILE it is asked for.")
 @click.option("--generate", is_flag=True, help="With --secret: a random value.")
 @click.option("--for", "hosts", multiple=True, metavar="HOST,HOST", help="With --secret: the hosts that can read it [as before].")
+@click.option("--max-unavailable", metavar="N|N%", help="Of its rollout: members that may be unavailable at once [the group's].")
+@click.option("--min-healthy-time", metavar="DURATION", help="Of its rollout: how long a member must be healthy [the group's].")
 @change_options
 def config_apply(
     group: str,
@@ -82,6 +84,7 @@ def config_apply(
     """
     from hart.errors import UsageError
 
+    options |= given({key: options.pop(key) for key in ("max_unavailable", "min_healthy_time")})
     words = [each for each in (version, file, *more) if each is not None]
     if secret:
         if more:

@@ -46,7 +46,9 @@ from supervisor.render.restart_or_reload import FileAction
 from supervisor.rollout.document import Mode
 from supervisor.rollout.target import RolloutTarget
 from supervisor.service.instance import Service
+from supervisor.spec import update_policy
 from supervisor.spec.spec import ServiceGroup, ServiceSpec
+from supervisor.spec.update_policy import Policy
 
 ROLLBACK_S = 3.0  # from a member's report that its service fails to the version that its host writes: a disk write and a round of gossip
 
@@ -109,6 +111,11 @@ async def revert(host: Host, request: Request, say: Say) -> dict[str, Any]:
     return await apply_change(host, order, request, say)
 
 
+def policy_for(host: Host, group: ServiceGroup, request: Request) -> Policy:
+    """The policy of the group, with the options of this rollout."""
+    return update_policy.checked(update_policy.read(request.table("policy"), "policy", host.proposer.policy_of(group)), "policy")
+
+
 def signed(host: Host, request: Request) -> str:
     """The person that makes the change, as the command reports it; for the history."""
     return f"{request.text('by', 'somebody')}@{host.sys.hostname}"
@@ -116,6 +123,7 @@ def signed(host: Host, request: Request) -> str:
 
 async def apply_change(host: Host, order: Order, request: Request, say: Say) -> dict[str, Any]:
     group, dry_run = order.group, request.flag("dry_run")
+    policy = policy_for(host, group, request) if "policy" in request.fields else None
     if said := emptied(order, host.proposer.counting(group)):
         say(said)
     with host.journal.quotes.errors_restored(privileged=request.privileged):
@@ -140,7 +148,7 @@ async def apply_change(host: Host, order: Order, request: Request, say: Say) -> 
         say(shared)
     wait_s = request.number("wait_s", COMMAND_WAIT_S)
     if is_new and document.rolled:
-        return {**result, "change": await roll_out(host, order, document, wait_s, say)}
+        return {**result, "change": await roll_out(host, order, document, policy, wait_s, say)}
     return result if wait_s <= 0 else {**result, **await acknowledged(host, group, document.version, wait_s, say)}
 
 
@@ -165,12 +173,12 @@ def report_dry_run_limits(host: Host, group: ServiceGroup, document: ConfigDocum
         say(f"it would go out together with {going.release}, which is on its way")
 
 
-async def roll_out(host: Host, order: Order, document: ConfigDocument, wait_s: float, say: Say) -> dict[str, Any]:
+async def roll_out(host: Host, order: Order, document: ConfigDocument, policy: Policy | None, wait_s: float, say: Say) -> dict[str, Any]:
     """Members take the configuration in batches. It joins a release that is being rolled out."""
     group = order.group
     why = order.why or f"configuration {document.version}"
     renew = partial(store_for_release, host, replace(order, version=None, expect=None), None)
-    change = await host.proposer.propose(group, RolloutTarget(None, document.version), by=order.by, why=why, renew=renew)
+    change = await host.proposer.propose(group, RolloutTarget(None, document.version), by=order.by, why=why, policy=policy, renew=renew)
     along = f" together with {change.target.release}, which is on its way" if change.target.release != change.base.release else ""
     waits = f"; {change.command_reason}: stead deploy resume {group}" if change.mode is Mode.PAUSED else ""
     if not host.proposer.waits(change):

@@ -15,8 +15,8 @@ from hart.limits import REHEARSAL_RUNS
 from supervisor import clock
 from supervisor.commands import freeze
 from supervisor.commands.command import Command, operate, view
-from supervisor.commands.config import signed
-from supervisor.commands.deploy_request import bad_elsewhere, configured, follows_channel, policy_for, refuse_secrets, release_of
+from supervisor.commands.config import policy_for, signed
+from supervisor.commands.deploy_request import bad_elsewhere, configured, follows_channel, refuse_secrets, release_of
 from supervisor.commands.deploy_view import NOWHERE, detail, followed, group_of, known_group, need_known, overview, why_of
 from supervisor.control.client import Say
 from supervisor.control.request import Request

@@ -10,9 +10,7 @@ from supervisor.commands.deploy_view import why_of
 from supervisor.control.client import Say
 from supervisor.control.request import Request
 from supervisor.host import Host
-from supervisor.spec import update_policy
 from supervisor.spec.spec import ServiceGroup, ServiceSpec
-from supervisor.spec.update_policy import Policy
 
 
 def follows_channel(request: Request) -> bool:
@@ -86,11 +84,6 @@ async def refuse_unknown(host: Host, spec: ServiceSpec | None, release: Ident, s
             "is neither here nor in the depot",
             next=f"stead pkg search {release.name}; one that is only a file: stead pkg install FILE, here first",
         )
-
-
-def policy_for(host: Host, group: ServiceGroup, request: Request) -> Policy:
-    """The policy of the group, with the options of this rollout."""
-    return update_policy.checked(update_policy.read(request.table("policy"), "policy", host.proposer.policy_of(group)), "policy")
 
 
 def bad_elsewhere(host: Host, group: ServiceGroup, release: Ident | None) -> list[tuple[str, str]]:
