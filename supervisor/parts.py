@@ -15,6 +15,7 @@ from supervisor.maintenance.target_health import TargetHealth
 from supervisor.monitoring.cloudwatch import CloudWatch
 from supervisor.monitoring.notifier import Notifier
 from supervisor.monitoring.release_reporter import ReleaseReporter
+from supervisor.monitoring.stored_webhook import StoredWebhook
 from supervisor.monitoring.targets import sender_to
 from supervisor.part import FunctionPart, HostPart
 from supervisor.rollout.alarm_reader import AlarmReader
@@ -53,6 +54,7 @@ def parts_of(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
         yield Journald(host)
     for target in dict.fromkeys(settings.notify):
         yield Notifier(host, host.rollouts, target, sender_to(target, ring=settings.ring.name, environ=host.environ, clouds=host.clouds))
+    yield StoredWebhook(host, host.rollouts)
     if settings.report_releases:
         yield ReleaseReporter(host)
     if settings.cloudwatch:

@@ -31,6 +31,7 @@ class EventKind(StrEnum):
     UNHEALTHY = "unhealthy"
     GROUP_DOWN = "group down"
     JOB_FAILED = "job failed"
+    TEST = "test"  # of a new webhook
     RESOLVED = "resolved"  # the end of an incident, or a lost host is back
 
 

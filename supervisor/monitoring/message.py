@@ -12,14 +12,18 @@ import base64
 import binascii
 import hmac
 import json
+from contextlib import suppress
 from datetime import UTC, datetime
 from html import escape
 from typing import Final
+from urllib.parse import urlsplit
 
 from hart.cli.duration import lasted
+from hart.errors import FormatError
 from supervisor.monitoring.events import Event, EventKind
 
 SECRET: Final = "STEAD_WEBHOOK_SECRET"  # noqa: S105  the name of the variable
+GROUP, ADDRESS, SIGNING = "notifications.default", "webhook", "signing_secret"  # the secrets of a webhook that the ring stores
 PREFIX: Final = "whsec_"  # of a secret that is base64
 KEY_BYTES: Final = range(24, 65)  # of a key, by Standard Webhooks
 SENTENCES: Final = {
@@ -33,6 +37,7 @@ SENTENCES: Final = {
     EventKind.EXPIRES: "{what} ends on {until}.",
     EventKind.UNHEALTHY: "{group} on {host} is unhealthy since {time}: {because}. {change}Next: {next}",
     EventKind.GROUP_DOWN: "No member of {group} serves since {time}: {because}. {change}Next: {next}",
+    EventKind.TEST: "Incidents of {group} are reported here from now on, as {by} has asked.",
     EventKind.JOB_FAILED: "Job {service} on {host} failed at {time}: {because}. {change}Next: {next}",
 }
 ENDS: Final = {
@@ -42,6 +47,15 @@ ENDS: Final = {
     EventKind.JOB_FAILED: "Job {service} on {host} has succeeded again, or was stopped",
     EventKind.HOST_LOST: "Host {host} is reachable again",
 }  # of a resolved event
+
+
+def checked_address(text: str) -> str:
+    """FormatError, which does not quote it."""
+    with suppress(ValueError):
+        parts = urlsplit(address := text.strip())
+        if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and address.isprintable() and " " not in address:
+            return address
+    raise FormatError("the address of the webhook", "is no web address", next="copy all of it, from https:// on")
 
 
 def text(event: Event) -> str:
