@@ -169,6 +169,8 @@ def save(service: str, into: Repository) -> None:
     for kind in databases.SERVERS:
         if is_loaded(f"{service}-{kind}"):
             databases.dump(service, kind, copies / kind)
+    if any(row["service"] == f"{service}-redis" and row["ready"] for row in ask(None, "status")):  # else its file is all that it has
+        databases.run_as(f"{service}-redis", databases.SAVE_REDIS)
     for name in databases.sqlite_files(folders[service]) if service in folders else ():
         databases.copy_sqlite(folders[service] / name, copies / "sqlite" / name)
     into.run("backup", "--quiet", f"--host={service}", str(copies), *map(str, folders.values()))

@@ -47,11 +47,22 @@ SERVERS: Final = {
         load='mariadb $to "$1"',
     ),
 }
+# Redis keeps its last changes in memory. It refuses the command while it saves by itself.
+SAVE_REDIS: Final = """
+setting() { sed -n "s/^$1 \\([^ ]*\\).*/\\1/p" config/redis.conf; }
+[ -z "$(cat config/password)" ] || export REDISCLI_AUTH="$(cat config/password)"
+save() { redis-cli -e -h "$(setting bind)" -p "$(setting port)" SAVE >&2; }
+save || { sleep 5; save; }
+"""
 
 
 def ask_server(service: str, kind: str, script: str, database: str, given: IO[bytes] | None = None, into: IO[bytes] | None = None) -> None:
-    name = f"{service}-{kind}"
-    start = as_service(Root(DEFAULT_ROOT), name, ["/bin/sh", "-ec", f"{SERVERS[kind].enter}; {script}", "sh", database])
+    run_as(f"{service}-{kind}", f"{SERVERS[kind].enter}; {script}", database, given=given, into=into)
+
+
+def run_as(name: str, script: str, *arguments: str, given: IO[bytes] | None = None, into: IO[bytes] | None = None) -> None:
+    """In the directory of a service. ServiceError."""
+    start = as_service(Root(DEFAULT_ROOT), name, ["/bin/sh", "-ec", script, "sh", *arguments])
     done = subprocess.run(
         **start, stdin=given or subprocess.DEVNULL, stdout=into or subprocess.DEVNULL, stderr=subprocess.PIPE, check=False
     )
