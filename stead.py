@@ -27,6 +27,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "rollback": ("supervisor.project.cli.operate", "rollback", "Take back the last change of this project"),
     "backup": ("supervisor.project.cli.backup", "backup", "Save the data and secrets of this project now"),
     "restore": ("supervisor.project.cli.backup", "restore", "Bring this project back from a backup, also on new hosts"),
+    "notify": ("supervisor.project.cli.notify", "notify", "Let the hosts of this project report incidents to a chat"),
     "down": ("supervisor.project.cli.operate", "down", "Stop this project on all its hosts; its data stays"),
     "host add": ("supervisor.project.cli.up", "add_host", "Set up more hosts, and run this project there"),
     "host remove": ("supervisor.project.cli.up", "remove_host", "Drain and stop this project on hosts, and remove them from it"),

@@ -42,13 +42,18 @@ INVALID: Final = "invalid-spec"  # the state of a service with an unreadable spe
 
 
 async def status(host: Host, request: Request, say: Say) -> list[dict[str, Any]]:
-    """One row for each service, or for the named ones; with `wait_s` when they are ready."""
+    """One row for each service, or for the named ones; with `wait_s` when they are ready; with `overlap` also whether it would serve on
+    during a change."""
     names = sorted({*host.services, *host.complaints}) if "name" not in request.fields else members(host, name_of(host, request))
     if wait_s := request.number("wait_s", 0):
         loaded = [host.services[name] for name in names if name in host.services]
         named = "name" in request.fields
         await all_ready(host, [each.name for each in loaded if named or each.spec.wanted], wait_s, say)
-    return [row_or_complaint(host, name) for name in names if name in host.services or name in host.complaints]
+    rows = [row_or_complaint(host, name) for name in names if name in host.services or name in host.complaints]
+    for row in rows if request.flag("overlap") else ():
+        service = host.services.get(row["service"])
+        row["can_overlap"] = service is not None and await service.overlap.covers_a_change()
+    return rows
 
 
 def members(host: Host, name: str) -> list[str]:

@@ -6,9 +6,10 @@ from typing import Final
 
 from hart.cli.duration import lasted
 from hart.dataclass import dataclass
+from supervisor.spec.schedule import Schedule, due_after
 
 DAY_S: Final = 86_400.0
-OLD_S: Final = 26 * 3600.0  # a day, and the time that a run can take
+RUN_S: Final = 2 * 3600.0  # that a backup can take
 TEST_EVERY_S: Final = 7 * DAY_S
 TEST_OLD_S: Final = 2 * TEST_EVERY_S
 
@@ -26,15 +27,15 @@ class BackupState:
     def needs_test(self, now_s: float) -> bool:
         return now_s - self.tested >= TEST_EVERY_S
 
-    def warning(self, now_s: float) -> str:
-        """Empty if all is well. A new project has a day for its first backup."""
+    def warning(self, schedule: Schedule, now_s: float) -> str:
+        """Empty if all is well: no backup that was due is missing."""
         if self.problem:
             return f"the last backup failed: {self.problem}"
-        if now_s - (self.saved or self.since) > OLD_S:
+        if now_s > due_after(schedule, self.saved or self.since) + RUN_S:
             return f"the last backup is {lasted(now_s - self.saved)} old" if self.saved else "there is no backup"
         if self.saved and not self.tested:
             return "no backup was ever restored in a test"
-        if self.saved and now_s - self.tested > TEST_OLD_S:
+        if self.saved - self.tested > TEST_OLD_S:
             return f"no backup was restored in a test for {lasted(now_s - self.tested)}"
         return ""
 

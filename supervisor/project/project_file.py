@@ -79,7 +79,7 @@ class Project:
     limits: Mapping[str, str] = field(default_factory=dict)
     instances: Mapping[str, int] = field(default_factory=dict)
     healthy_for: str = "10s"
-    hosts_at_once: int = 1
+    hosts_at_once: int | None = None
     database: str = ""
     separate_data: bool = False
     certificates: str = "letsencrypt"
@@ -159,7 +159,7 @@ def read(fields: Fields, environment: str) -> Project:
         limits={name: str(value) for name, value in limits.items()},
         instances={name: instances.whole(name) for name in instances.table},
         healthy_for=fields.text("healthy-for", "10s"),
-        hosts_at_once=fields.whole("hosts-at-once", 1, least=1, most=HOSTS_MAX),
+        hosts_at_once=fields.whole("hosts-at-once", least=1, most=HOSTS_MAX) if "hosts-at-once" in fields else None,
         database=fields.text("database", ""),
         separate_data=fields.flag("separate-data", False),
         certificates=fields.text("certificates", "letsencrypt"),

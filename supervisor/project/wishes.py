@@ -13,6 +13,7 @@ from supervisor.spec.schedule import duration
 
 SQLITE: Final = re.compile(r"\.(?:db|sqlite3?)(?:-wal|-shm|-journal)?$")
 HOST_LISTS: Final = ("ALLOWED_HOSTS", "DJANGO_ALLOWED_HOSTS")  # Django answers 400 for other domains
+WARM_UP: Final = 0.7  # of the health-check period: a failure in this part reaches no request
 EVERYWHERE, HERE = "0.0.0.0", "127.0.0.1"  # noqa: S104  the web servers of other hosts reach it
 
 
@@ -21,11 +22,24 @@ def load_options(project: Project) -> tuple[str, ...]:
     return (
         "--strategy=rolling",
         f"--min-healthy-time={project.healthy_for}",
-        f"--max-unavailable={project.hosts_at_once}",
-        f"--warm-up={duration(project.healthy_for, FILE) if project.domains else 0:g}",
+        f"--max-unavailable={project.hosts_at_once or 1}",
+        f"--warm-up={warm_up_s(project):g}",
         *(f"--limit={name}={value}" for name, value in sorted(project.limits.items())),
         *(f"--instances={name}={count}" for name, count in sorted(project.instances.items())),
     )
+
+
+def warm_up_s(project: Project) -> float:
+    return round(WARM_UP * duration(project.healthy_for, FILE), 3) if project.domains else 0.0
+
+
+def pace(project: Project, overlaps: Sequence[bool]) -> list[str]:
+    """Options of one rollout. `overlaps`: for each host, whether its present copy goes on serving while the next one starts. Then no host
+    is unavailable, so all are updated at once, and the warm-up is a part of the health-check period."""
+    if not overlaps or not all(overlaps):
+        return []
+    trial_s = duration(project.healthy_for, FILE) - warm_up_s(project)
+    return [f"--max-unavailable={project.hosts_at_once or len(overlaps)}", f"--min-healthy-time={trial_s:.3f}s"]
 
 
 def changed_options(before: Sequence[str], now: Sequence[str]) -> list[str]:

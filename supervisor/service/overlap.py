@@ -116,6 +116,10 @@ class Overlap(ServicePart):
         prepared, holder = self._service.run.prepared, self._service.host.holder
         return prepared is None or not prepared.own_ports or (holder.shares_ports and self._shares)
 
+    async def covers_a_change(self) -> bool:
+        """Whether a copy would serve throughout. A change waits for the end of an earlier copy, and so begins with the present one."""
+        return (self._may_overlap if self.active else self.possible) and not await self.missing_memory()
+
     async def missing_memory(self) -> str:
         """Why a second copy has no room; then the earlier one stops first."""
         process = self._service.run.process

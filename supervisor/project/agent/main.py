@@ -38,6 +38,7 @@ OF_HOSTS = (
         projects.store_secrets,
         projects.needs,
         projects.answer,
+        projects.try_webhook,
     ),
     *(projects.prune, projects.mark_sent, projects.signers, projects.forget_keys),
     *(backups.backup_key, backups.backup_login, backups.configure_backups, backups.backup_state, backups.snapshots, backups.pack_backups),

@@ -64,10 +64,12 @@ def package(_: Channel, ident: str) -> dict[str, Any]:
     """What a deployment has to know of an installed release."""
     metadata = InstalledTree(ROOT).get(Ident.parse(ident)).metadata
     schema = Fields(json.loads(metadata.schema or "{}"), ident).inner("properties")
+    service = Fields(loads(metadata.service or "", thing=ident), ident)
     return {
         "name": metadata.ident.name,
         "binds": [*metadata.binds, *metadata.binds_optional],
-        "data": Fields(loads(metadata.service or "", thing=ident), ident).texts("data", []),
+        "data": service.texts("data", []),
+        "overlap": service.flag("overlap", False),
         "exports": dict(metadata.exports),
         "defaults": json.loads(json.dumps(loads(metadata.default_config, thing=ident), default=str)),
         "variables": list(schema.inner("env").inner("properties").table),
@@ -183,3 +185,15 @@ def answer(_: Channel, domain: str, *, secure: bool) -> str:
             return reader.readline(200).decode(errors="replace").partition(" ")[2][:3] or "no answer"
     except OSError as error:
         return str(error)
+
+
+def try_webhook(_: Channel, address: str, secret: str, service: str, by: str) -> None:
+    """UnavailableError if it does not accept a message from this host."""
+    import asyncio
+
+    from supervisor import clock
+    from supervisor.monitoring.events import Event, EventKind
+    from supervisor.monitoring.webhook import Webhook
+
+    event = Event(kind=EventKind.TEST, subject=service, at=clock.wall(), detail={"group": f"{service}.default", "by": by})
+    asyncio.run(Webhook(address, secret, ring=ask(None, "ring status")["ring"])(event))

@@ -17,6 +17,7 @@ from hart.cli.text_layout import harmless
 from hart.errors import EXIT_DIFFERS, ConflictError, NotFoundError, UsageError
 from hart.spelling import did_you_mean
 from supervisor import clock
+from supervisor.monitoring import message
 from supervisor.project import folder, variables
 from supervisor.project.cli.options import env_option, stands_for, yes_option
 from supervisor.project.consent import agree
@@ -126,8 +127,10 @@ def overview(hosts: Hosts, host: Host) -> tuple[dict[str, Any], list[str]]:
     if project.backup_at != NEVER and hosts.record.data_host in ("", hosts.data_host.id):
         state, now_s = backups.state_of(hosts)
         facts["backup"] = state.summary(now_s) if state.place else "not set up"
-        if warning := state.warning(now_s):
+        if warning := backups.warning(hosts, state, now_s):
             problems.append(f"{warning}; next: {project.command('backup' if state.place else 'up')}")
+    is_notifying = message.ADDRESS in host.secret_readers(message.GROUP)
+    facts["notifications"] = "to a webhook" if is_notifying else f"no webhook; to name one: {project.command('notify')}"
     return facts, problems
 
 

@@ -72,10 +72,10 @@ def set_values(
         show_answer({"changed": names}, f"{hosts.project.service} {when}", as_json=as_json)
 
 
-def read_secret(key: str) -> str:
+def read_secret(key: str, otherwise: str = "to remove it: stead set --unset KEY") -> str:
     data = getpass(f"{key.removeprefix('env.')} (not shown): ").encode() if on_terminal() else given_bytes("-", limit=SECRET_MAX)
     if not data.strip(b"\r\n"):
-        raise UsageError(f"the value of {key.removeprefix('env.')}", "is empty", next="to remove it: stead set --unset KEY")
+        raise UsageError(f"the value of {key.removeprefix('env.')}", "is empty", next=otherwise)
     return secret_text(data, "secret")
 
 
@@ -89,7 +89,8 @@ def change(hosts: Hosts, plain: Mapping[str, str], hidden: Mapping[str, str], un
     try:
         with application.explained(hosts):
             table = variables.nested({**plain, **references})
-            settings.apply(hosts, host, group, table, *(f"--unset={key}" for key in unset), told=application.progress())
+            options = [*(f"--unset={key}" for key in unset), *application.pace(hosts)]
+            settings.apply(hosts, host, group, table, *options, told=application.progress())
     except (InputError, ServiceError):
         settings.forget(host, group, set(names.values()) - variables.referred(settings.applied(host, group)))
         raise

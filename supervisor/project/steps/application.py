@@ -173,9 +173,19 @@ def roll_out(hosts: Hosts, release: str, table: Mapping[str, Any], why: str) -> 
     in_force = host.services[hosts.project.service]["config"]  # the last rollout knows none that was applied while nothing was loaded
     words += [f"--wait={settings.WAIT_S}", *(["--apply=-"] if table else [f"--config={in_force}"] * bool(in_force))]
     say(f"rolling out {short(release)}")
-    request = partial(host.stead, *words, given=dumps(table).encode(), told=progress(), env=settings.signed(hosts))
+    request = partial(host.stead, *words, *pace(hosts, release), given=dumps(table).encode(), told=progress(), env=settings.signed(hosts))
     settings.with_values(hosts, host, request)
     each(hosts.running, Host.read_services)
+
+
+def pace(hosts: Hosts, release: str = "") -> list[str]:
+    """Options of the next rollout, to a release or of the configuration."""
+    if not hosts.running or (release and not hosts.running[0].call("package", ident=release).get("overlap")):
+        return []
+    if hosts.record.options != wishes.load_options(hosts.project) or hosts.silent:  # the hosts have another warm-up, or are not all known
+        return []
+    rows = each(hosts.running, lambda host: host.ask("status", name=hosts.project.service, overlap=True)[0])
+    return wishes.pace(hosts.project, [row.get("can_overlap", False) for row in rows])
 
 
 def refuse_other_binds(hosts: Hosts, host: Host, release: str) -> None:

@@ -16,6 +16,7 @@ from supervisor.project.backup_state import BackupState
 from supervisor.project.hosts import Host, Hosts, each
 from supervisor.project.project_file import FILE, NEVER, Login
 from supervisor.project.ssh import Ssh
+from supervisor.spec.schedule import WORDS, Schedule
 
 NIGHTLY: Final = "17 3 * * *"
 CREDENTIALS: Final = ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "DEFAULT_REGION")  # not the person's own AWS_…, which can do much more
@@ -102,9 +103,14 @@ def schedule(hosts: Hosts) -> None:
     if is_new:
         alone = f"; they are lost with that host, unless backup-to in {FILE} names another place" * (not project.backup_to)
         say(f"backups go {'each night ' * (at == NIGHTLY)}from {host.label} to {place}{alone}")
-    state, now_s = state_of(hosts)
-    if warning := state.warning(now_s):
-        warn(f"{warning}; next: {project.command('backup')}")
+    if problem := warning(hosts, *state_of(hosts)):
+        warn(f"{problem}; next: {project.command('backup')}")
+
+
+def warning(hosts: Hosts, state: BackupState, now_s: float) -> str:
+    """By the schedule that the host has."""
+    at = hosts.record.backup_at or NIGHTLY
+    return state.warning(Schedule(cron=WORDS.get(at.strip(), at)), now_s)
 
 
 def unload(host: Host, job: str) -> None:

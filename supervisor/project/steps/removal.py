@@ -9,6 +9,7 @@ from hart.cli.console import warn
 from hart.errors import ConflictError, UnavailableError
 from hart.files import make_dirs, write_atomic
 from hart.runtime.needed_services import NEEDED_SERVICES
+from supervisor.monitoring import message
 from supervisor.project import places
 from supervisor.project.hosts import Host, Hosts
 from supervisor.project.project_file import FILE, Login
@@ -93,7 +94,7 @@ def remove(hosts: Hosts, host: Host) -> None:
     host.say(f"draining and stopping {hosts.project.service}")
     for name in (*ours, *([WEB_SERVER] if is_empty and WEB_SERVER in host.services else [])):
         host.stead("svc", "unload", name)
-    for group in (hosts.project.group, *([GROUP] if is_empty else [])):
+    for group in (hosts.project.group, *([GROUP, message.GROUP] if is_empty else [])):
         if any(host.member[:8] in readers for readers in hosts.wanted[0].secret_readers(group).values()):
             hosts.wanted[0].stead("config", "secret-readers", group, f"--remove={host.member}")
     if is_empty:

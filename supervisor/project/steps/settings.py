@@ -37,10 +37,10 @@ def store_secret(
     host.stead("config", "apply", "--secret", group, key, *options, given=value.encode(), env=signed(hosts))
 
 
-def store_secrets(hosts: Hosts, host: Host, values: Mapping[str, str]) -> None:
-    """By their names, for all hosts of the project. The configuration does not change."""
+def store_secrets(hosts: Hosts, host: Host, values: Mapping[str, str], group: str = "") -> None:
+    """By their names, for all hosts of the project, by default in its own group. The configuration does not change."""
     readers = [member.member for member in hosts.record.hosts.values() if not member.departed]
-    host.call("store_secrets", group=hosts.project.group, values=dict(values), readers=readers or hosts.members(), by=hosts.person)
+    host.call("store_secrets", group=group or hosts.project.group, values=dict(values), readers=readers or hosts.members(), by=hosts.person)
 
 
 def forget(host: Host, group: str, names: Collection[str]) -> None:

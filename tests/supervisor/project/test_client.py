@@ -38,7 +38,7 @@ def imports(*modules: str) -> str:
 @pytest.mark.slow
 def test_the_client_imports_nothing_that_only_linux_has() -> None:
     modules = {module for module, _, _ in stead.VERBS.values() if module.startswith("supervisor.project.cli")}
-    assert len(modules) == 5
+    assert "supervisor.project.cli.up" in modules
     assert imports(*modules) == ""
     assert "ModuleNotFoundError" in imports("supervisor.daemon"), "the check itself"
 

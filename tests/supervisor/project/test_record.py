@@ -6,6 +6,7 @@ import pytest
 
 from supervisor.project.backup_state import DAY_S, BackupState
 from supervisor.project.record import Deployment, Member, Record, is_older
+from supervisor.spec.schedule import Schedule
 
 
 def test_a_record_survives_the_wire_and_keys_of_later_versions() -> None:
@@ -47,13 +48,21 @@ def test_an_older_commit_is_known_by_ancestry_else_by_time(commit, committed, re
     [
         ({"since": 0.5}, ""),
         ({"since": 2}, "there is no backup"),
-        ({"saved": 1, "tested": 8}, ""),
+        ({"saved": 0.8, "tested": 8}, ""),
         ({"saved": 2, "tested": 2}, "the last backup is 2 d"),
-        ({"saved": 1}, "no backup was ever restored"),
-        ({"saved": 1, "tested": 15}, "no backup was restored in a test for 15 d"),
+        ({"saved": 0.8}, "no backup was ever restored"),
+        ({"saved": 0.8, "tested": 15}, "no backup was restored in a test for 15 d"),
     ],
 )
 def test_an_old_or_untested_backup_is_a_warning(days_ago: dict[str, float], said: str) -> None:
-    warning = BackupState(**{name: (100 - days) * DAY_S for name, days in days_ago.items()}).warning(100 * DAY_S)
+    warning = BackupState(**{name: (100 - days) * DAY_S for name, days in days_ago.items()}).warning(
+        Schedule(cron="17 3 * * *"), 100 * DAY_S
+    )
     assert warning.startswith(said)
     assert bool(warning) is bool(said)
+
+
+def test_a_backup_is_old_only_when_its_schedule_has_another_one() -> None:
+    monthly, january = Schedule(cron="0 3 1 * *"), BackupState(saved=4 * 3600, tested=4 * 3600)
+    assert january.warning(monthly, 31 * DAY_S + 4 * 3600) == ""
+    assert january.warning(monthly, 31 * DAY_S + 6 * 3600).startswith("the last backup is 31 d")

@@ -23,6 +23,14 @@ def test_a_size_that_is_gone_is_the_plans_again() -> None:
     assert wishes.changed_options(before, now) == [*now, "--limit=memory=", "--instances=worker="]
 
 
+def test_hosts_are_updated_together_only_if_each_one_serves_meanwhile() -> None:
+    project = Project(name="s", domains=("s.org",))
+    assert "--warm-up=7" in wishes.load_options(project)
+    assert wishes.pace(project, [True] * 3) == ["--max-unavailable=3", "--min-healthy-time=3.000s"]
+    assert wishes.pace(project, [True, False, True]) == wishes.pace(project, []) == []
+    assert wishes.pace(Project(name="s", hosts_at_once=1), [True] * 3) == ["--max-unavailable=1", "--min-healthy-time=10.000s"]
+
+
 def test_configuration_follows_domains_and_hosts_and_then_stays() -> None:
     project = Project(name="s", hosts=ONE, domains=("s.org", "*.s.org"))
     first = wishes.configuration(project, PACKAGE, {}, {8000, 8001})
