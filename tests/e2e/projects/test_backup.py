@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.projects.test_up import deployed
+from tests.e2e.story import until
 from tests.supervisor.project.lab import Lab
 from tests.supervisor.project.laptop import Laptop, naming
 
@@ -85,3 +87,46 @@ def test_files_and_sqlite_come_back_from_another_place(ann: Laptop, hosts: Lab, 
         assert (picture, token, notes.execute("SELECT * FROM notes").fetchall()) == ("picture", "hunter2", [("kept",)])
     bob.stead("backup")
     assert len(bob.json("backup", "--list")) == 2
+
+
+def test_a_backup_that_fails_is_reported_to_the_webhook(ann: Laptop, hosts: Lab) -> None:
+    (host,), (address, messages) = deployed(ann, 1), hosts.webhook()
+    assert "is no web address" in ann.stead("notify", given="hooks.example.org/T0K3N", code=3)
+    assert "answered with status 404" in ann.stead("notify", given=f"{address}x\n", code=7)
+    assert ann.json("status")["notifications"].startswith("no webhook")
+    ann.stead("notify", given=f"{address}\n")
+    assert messages[-1]["text"] == "Incidents of greeter.default are reported here from now on, as ann has asked."
+    until("it watches", lambda: "/notifications/" in hosts.run(host, "stead ring records --json").stdout)
+    hosts.run(host, "mv /var/backups/stead /var/backups/moved")
+    ann.stead("backup", code=11)
+    until("it is reported", lambda: messages[-1]["type"] == "job failed")
+    assert messages[-1]["text"].startswith("Job greeter-backup on web1 failed")
+    found = hosts.run(host, "grep -rs -f - /hab/sup /hab/projects /etc /proc/*/cmdline; journalctl", "T0K3N").stdout
+    assert "T0K3N" not in ann.said + found
+    ann.stead("notify", "--off")
+    assert ann.json("status", code=12)["notifications"].startswith("no webhook")
+
+
+@pytest.mark.long
+def test_mariadb_and_redis_come_back_on_a_new_host(ann: Laptop, hosts: Lab, tmp_path: Path) -> None:
+    old, new = hosts.boot(2)
+    ann.create("greeter", QUICK)
+    ann.commit("habitat/plan.toml", "[exports]", '[binds]\nredis = ["port"]\nmariadb = ["port"]\n\n[exports]')
+    ann.commit("habitat/default.toml", "[env]", '[redis]\npassword = ""\n\n[mariadb]\naccount = "app"\npassword = ""\n\n[env]')
+    ann.commit("habitat/config.schema.json", '"host":', '"redis": {"type": "object"}, "mariadb": {"type": "object"}, "host":')
+    ann.commit("habitat/plan.toml", "exec perl", "export REDIS={{sh cfg.redis.password}} MYSQL_PWD={{sh cfg.mariadb.password}}\nexec perl")
+
+    def ask(host: str, sql: str, command: str) -> list[str]:
+        """With the passwords that the application has."""
+        redis, mariadb = ann.run("run", "printenv", "REDIS", "MYSQL_PWD").stdout.split()
+        script = f"""MYSQL_PWD={mariadb} stead pkg exec greeter/mariadb mariadb --no-defaults -N -h 127.0.0.1 -u app app -e "{sql}"
+            REDISCLI_AUTH={redis} stead pkg exec greeter/redis redis-cli {command}"""
+        done = hosts.run(host, script)
+        return (done.stdout + done.stderr).split()
+
+    ann.stead("up", f"--host={old}")
+    assert ask(old, "CREATE TABLE notes (text TEXT); INSERT INTO notes VALUES ('kept')", "SET note cached") == ["OK"]
+    assert "restored in a test" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    hosts.lose(old)
+    ann.stead("restore", f"--host={new}", f"--from={tmp_path / 'copy'}", "--yes")
+    assert ask(new, "SELECT * FROM notes", "GET note") == ["kept", "cached"]

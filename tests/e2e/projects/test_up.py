@@ -87,7 +87,10 @@ def test_changes_failures_and_secrets(ann: Laptop, hosts: Lab) -> None:
     assert ann.stead("logs").count("greeter one listens") == 2, "each host has started it once"
 
     ann.commit("server.pl", '"one"', '"two"')
-    ann.stead("up")
+    with hosts.requests(both[0], DOMAIN) as answers:
+        ann.stead("up")
+    assert set(answers) <= {"one fine", "two fine"}
+    assert "2 at a time" in hosts.run(both[0], "stead deploy status greeter.default --json").stdout
     assert pages(hosts, both) == {"two fine"}
     assert "greeter two listens" in ann.stead("logs")
 
@@ -105,6 +108,7 @@ def test_changes_failures_and_secrets(ann: Laptop, hosts: Lab) -> None:
     assert pages(hosts, both) == {"two fine"}
 
     ann.stead("set", "MOOD=glad")
+    assert "2 at a time" in hosts.run(both[0], "stead deploy status greeter.default --json").stdout
     assert pages(hosts, both) == {"two glad"}
     assert "bad mood" not in ann.stead("set", "MOOD", given="bad mood\n", code=11)
     assert pages(hosts, both) == {"two glad"}, "also a secret is rolled back"

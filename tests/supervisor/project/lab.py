@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import subprocess
 import sys
-from collections.abc import Iterator
+import threading
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 
 from tests import debian
 from tests.e2e.story import until
 from tests.isolation import entered, loopback_only
 from tests.supervisor.certificates.pebble import Pebble, pebble, programs
+from tests.supervisor.clouds.aws.front import serving
 
 PACKAGES = ("systemd", "openssh-server", "sudo", "apt", "tzdata")  # the last two are in the smallest system of debootstrap
 ROUTER = "192.0.2.1"
@@ -122,13 +127,56 @@ class Lab:
 
     def bucket(self, name: str) -> str:
         """The address of one in an object store."""
-        argv = [*self.inside, Path(sys.executable).with_name("moto_server"), f"--host={ROUTER}", "--port=9000"]
-        store = subprocess.Popen(argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        self.servers.callback(store.wait)
-        self.servers.callback(store.kill)
-        create = [*self.inside, "curl", "-fs", "--noproxy", "*", "-X", "PUT", address := f"http://{ROUTER}:9000/{name}"]
-        until("the bucket exists", lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0)
+        address = f"http://{ROUTER}:9000/{name}"
+        self.serve([Path(sys.executable).with_name("moto_server"), f"--host={ROUTER}", "--port=9000"], address, "-f", "-X", "PUT")
         return address
+
+    def serve(self, argv: Sequence[str | Path], address: str, *request: str) -> None:
+        """Run a server in the network of the hosts; returns when it has answered a request."""
+        server = subprocess.Popen([*self.inside, *argv], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.servers.callback(server.wait)
+        self.servers.callback(server.kill)
+        ask = [*self.inside, "curl", "-s", "--noproxy", "*", *request, address]
+        until(f"{address} answers", lambda: subprocess.run(ask, capture_output=True, check=False).returncode == 0)
+
+    def webhook(self) -> tuple[str, list[dict[str, Any]]]:
+        """The address of one, and the messages that it gets."""
+        messages = list[dict[str, Any]]()
+
+        class Receiver(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                messages.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+                self.send_response(204 if self.path == "/hooks/T0K3N" else 404)
+                self.end_headers()
+
+            def log_message(self, *_: object) -> None: ...
+
+        with entered(self._network):
+            server = ThreadingHTTPServer((ROUTER, 0), Receiver)
+        self.servers.enter_context(serving(server))
+        return f"http://{ROUTER}:{server.server_port}/hooks/T0K3N", messages
+
+    def feed(self, host: str, script: str, given: bytes) -> None:
+        """As root, a script that has to succeed."""
+        argv = [self.folder / "bin/ssh", host, f"sudo sh -ec {shlex.quote(script)}"]
+        done = subprocess.run(argv, input=given, capture_output=True, check=False, timeout=300)
+        assert done.returncode == 0, done.stderr
+
+    @contextmanager
+    def requests(self, host: str, domain: str) -> Iterator[list[str]]:
+        """The answers to requests that are sent one after the other meanwhile."""
+        answers, over = list[str](), threading.Event()
+
+        def ask() -> None:
+            while not over.wait(0.05):
+                answers.append(self.get(host, domain))
+
+        (thread := threading.Thread(target=ask)).start()
+        try:
+            yield answers
+        finally:
+            over.set()
+            thread.join()
 
     def run(self, host: str, script: str, given: str = "") -> subprocess.CompletedProcess[str]:
         """As root."""

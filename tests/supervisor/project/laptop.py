@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import select
 import shutil
 import subprocess
 from pathlib import Path
@@ -23,6 +25,13 @@ class Laptop:
         own = {"XDG_STATE_HOME": str(home / "data"), "STEAD_RELEASE": str(release), "STEAD_DEPLOYER": person}
         self.env = {**kept, **git, **own, "PATH": f"{lab.folder / 'bin'}:{os.environ['PATH']}"}
         self.said = ""  # by all commands
+        self._program = [forked.STEAD]
+
+    def reach_the_lab(self) -> Laptop:
+        """Commands run in the network of the hosts, and no longer reach a package index."""
+        self._program = [*self.lab.inside, forked.STEAD]
+        self.env["no_proxy"] = self.env["NO_PROXY"] = "*"
+        return self
 
     def create(self, application: str, more: str = "") -> Laptop:
         """A repository with an application, and a file that names the authority of the lab."""
@@ -56,16 +65,37 @@ class Laptop:
     def start(self, *words: str) -> subprocess.Popen[str]:
         """With a process group of its own, and all output in one pipe."""
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-        return subprocess.Popen([forked.STEAD, *words], cwd=self.folder, env=self.env, text=True, start_new_session=True, **streams)
+        return subprocess.Popen([*self._program, *words], cwd=self.folder, env=self.env, text=True, start_new_session=True, **streams)
 
     def run(self, *words: str, given: str = "", code: int = 0) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(
-            [forked.STEAD, *words], cwd=self.folder, env=self.env, input=given, capture_output=True, text=True, check=False
+            [*self._program, *words], cwd=self.folder, env=self.env, input=given, capture_output=True, text=True, check=False
         )
         self.said += done.stderr + done.stdout
         print(f"$ stead {' '.join(words)}\n{done.stderr}{done.stdout}", flush=True)
         assert done.returncode == code, done.stderr + done.stdout
         return done
+
+    def on_terminal(self, *words: str, password: str = "", code: int = 0) -> str:
+        """All that a terminal shows, on which a person types the password whenever it is asked for."""
+        ours, theirs = os.openpty()
+        streams, shown = dict.fromkeys(("stdin", "stdout", "stderr"), theirs), ""
+        with subprocess.Popen(["setsid", "--ctty", "--wait", *self._program, *words], cwd=self.folder, env=self.env, **streams) as process:
+            os.close(theirs)
+            with open(ours, "r+b", buffering=0) as terminal:
+                while process.poll() is None or select.select([terminal], [], [], 0)[0]:
+                    if not select.select([terminal], [], [], 0.1)[0]:
+                        continue
+                    try:
+                        shown += terminal.read(4096).decode(errors="replace")
+                    except OSError:  # its last writer has ended
+                        break
+                    if re.search(r"password .*: $", shown):
+                        terminal.write(f"{password}\n".encode())
+                process.wait()
+        print(f"$ stead {' '.join(words)}\n{shown}", flush=True)
+        assert process.returncode == code, shown
+        return shown
 
     def stead(self, *words: str, **how: Any) -> str:
         """All that it prints."""
