@@ -55,8 +55,9 @@ def test_one_build_at_a_time_for_one_release(workshop: Workshop) -> None:
 
 def test_a_build_in_a_hurry_does_not_wait_until_its_files_are_gone(workshop: Workshop) -> None:
     """A thread removes them; the next build finds its directory free."""
+    before = set(threading.enumerate())
     built = workshop.build(workshop.plan(TINY), hurry=True)
-    for thread in set(threading.enumerate()) - {threading.main_thread()}:
+    for thread in [each for each in set(threading.enumerate()) - before if not each.daemon]:
         thread.join(60)
     assert built.logs is not None
     assert [path.name for path in built.logs.parent.iterdir()] == ["logs"]
