@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from hart.cli.console import say
-from hart.errors import ConflictError, DeniedError, NotFoundError, SteadError, StorageError
+from hart.errors import ConflictError, DeniedError, NotFoundError, ServiceError, SteadError, StorageError
 from hart.files import walk, write_atomic
 from hart.runtime.program import run_program
 from supervisor import clock
@@ -142,6 +142,7 @@ def run_job(service: str, *, test: bool) -> None:
                 raise ConflictError(service, "is being restored", next="stead restore")
             found = repository(service)
             found.run("unlock")  # of a run that was killed
+            unsaved = save_redis(service)
             with servers_started(service):
                 save(service, found)
                 note(service, saved=clock.wall())
@@ -149,6 +150,8 @@ def run_job(service: str, *, test: bool) -> None:
                     try_restoring(service, found)
                     note(service, tested=clock.wall())
             found.run("forget", "--quiet", "--prune", "--group-by=", *KEEP)
+            if unsaved is not None:
+                raise ServiceError(unsaved.thing, f"{unsaved.cause}; the backup has its last file, and all other data", next=unsaved.next)
         except (SteadError, OSError) as error:
             note(service, problem=str(error))
             raise
@@ -156,6 +159,16 @@ def run_job(service: str, *, test: bool) -> None:
             for name in ("copies", "test"):
                 shutil.rmtree(folder_of(service) / name, ignore_errors=True)
         note(service, problem="")
+
+
+def save_redis(service: str) -> ServiceError | None:
+    """A failure must not keep the other data from being saved. One that does not run has written its file."""
+    try:
+        if any(row["service"] == f"{service}-redis" and row["ready"] for row in ask(None, "status")):
+            databases.run_as(f"{service}-redis", databases.SAVE_REDIS)
+    except ServiceError as error:
+        return error
+    return None
 
 
 def save(service: str, into: Repository) -> None:
@@ -169,8 +182,6 @@ def save(service: str, into: Repository) -> None:
     for kind in databases.SERVERS:
         if is_loaded(f"{service}-{kind}"):
             databases.dump(service, kind, copies / kind)
-    if any(row["service"] == f"{service}-redis" and row["ready"] for row in ask(None, "status")):  # else its file is all that it has
-        databases.run_as(f"{service}-redis", databases.SAVE_REDIS)
     for name in databases.sqlite_files(folders[service]) if service in folders else ():
         databases.copy_sqlite(folders[service] / name, copies / "sqlite" / name)
     into.run("backup", "--quiet", f"--host={service}", str(copies), *map(str, folders.values()))

@@ -47,12 +47,14 @@ SERVERS: Final = {
         load='mariadb $to "$1"',
     ),
 }
-# Redis keeps its last changes in memory. It refuses the command while it saves by itself.
-SAVE_REDIS: Final = """
-setting() { sed -n "s/^$1 \\([^ ]*\\).*/\\1/p" config/redis.conf; }
+# Redis keeps its last changes in memory. It writes them in the background, and refuses to begin while it does that by itself.
+SAVE_REDIS: Final = r"""
+setting() { sed -n "s/^$1 \([^ ]*\).*/\1/p" config/redis.conf; }
 [ -z "$(cat config/password)" ] || export REDISCLI_AUTH="$(cat config/password)"
-save() { redis-cli -e -h "$(setting bind)" -p "$(setting port)" SAVE >&2; }
-save || { sleep 5; save; }
+ask() { timeout 60 redis-cli -h "$(setting bind)" -p "$(setting port)" "$@"; }
+idle() { while ask INFO persistence | grep -q ^rdb_bgsave_in_progress:1; do sleep 0.2; done; }
+idle; ask BGSAVE >&2; idle
+ask INFO persistence | grep -q ^rdb_last_bgsave_status:ok || { echo "error: it cannot write its data" >&2; exit 1; }
 """
 
 
