@@ -23,7 +23,7 @@ from hart.errors import FormatError
 from supervisor.monitoring.events import Event, EventKind
 
 SECRET: Final = "STEAD_WEBHOOK_SECRET"  # noqa: S105  the name of the variable
-GROUP, ADDRESS, SIGNING = "notifications.default", "webhook", "signing_secret"  # the secrets of a webhook that the ring stores
+GROUP, ADDRESS, SIGNING = "stead.notifications", "webhook", "signing_secret"  # the secrets of a webhook that the ring stores
 PREFIX: Final = "whsec_"  # of a secret that is base64
 KEY_BYTES: Final = range(24, 65)  # of a key, by Standard Webhooks
 SENTENCES: Final = {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from hart.cli.duration import typed
@@ -38,7 +39,9 @@ class Notifier(HostPart):
 
     name = "notifications"
 
-    def __init__(self, host: ServicesHost, observed: ObservedRollouts, target: str, send: Send) -> None:
+    def __init__(self, host: ServicesHost, observed: ObservedRollouts, target: str, send: Send, *, is_new: bool = False) -> None:
+        """`is_new`: nobody has told this destination of the incidents that go on."""
+        self._is_new = is_new
         self._host, self._observed, self._target, self._sink = host, observed, target, send
         self._before: RingState | None = None
         self._events: Sequence[Event] = ()
@@ -63,6 +66,7 @@ class Notifier(HostPart):
         before, self._before = self._before, self._state(now, self._before)
         if before is None or self._report is None:
             self._report = SenderReport(since=now)
+            self._before = replace(self._before, incidents={}) if self._is_new else self._before
             self._host.sync.publish()
             return
         noticed = [*self._events, *events_between(before, self._before, now)]

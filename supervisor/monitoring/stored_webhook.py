@@ -8,7 +8,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hart.errors import SteadError, with_next
-from hart.limits import NOTIFY_LOOK_S
+from hart.limits import NOTIFY_LOOK_S, NOTIFY_SAME_S
+from supervisor import clock
 from supervisor.monitoring.message import ADDRESS, GROUP, SIGNING, checked_address
 from supervisor.monitoring.notifier import Notifier
 from supervisor.monitoring.webhook import Webhook, send_each
@@ -61,4 +62,8 @@ class StoredWebhook(HostPart):
             self._notifier = None
             self._host.sync.publish()
         elif webhook is not None and self._notifier is None:
-            self._notifier = Notifier(self._host, self._observed, TARGET, lambda events: send_each(self._webhook or webhook, events))
+            stored = sealed.stored(self._host.records, GROUP, ADDRESS)
+            is_new = stored is not None and clock.wall() - stored.at < NOTIFY_SAME_S
+            self._notifier = Notifier(
+                self._host, self._observed, TARGET, lambda events: send_each(self._webhook or webhook, events), is_new=is_new
+            )

@@ -13,7 +13,6 @@ from hart.errors import ConflictError, NotFoundError, ServiceError, UnavailableE
 from hart.ident import Ident
 from hart.spelling import did_you_mean
 from supervisor import clock
-from supervisor.monitoring import message
 from supervisor.project import commit, wishes
 from supervisor.project.consent import agree
 from supervisor.project.folder import ProjectFolder
@@ -164,8 +163,8 @@ def deploy(hosts: Hosts, builder: Builder | None, new: Deployment, ports: set[in
     packages.from_hosts(hosts, new.release)
     package = hosts.data_host.call("package", ident=new.release)
     wishes.refuse_spread_data(project, package)
-    for group in (project.group, message.GROUP):
-        settings.share_secrets(hosts, group)
+    settings.share_secrets(hosts, project.group)
+    settings.share_webhook(hosts)
     if request.backup is not None:
         restore.put_settings(hosts, request.backup, restore.fetch(hosts, request.backup, package, yes=request.yes), package)
     has_data = bool(wishes.needed(project, package) or (wishes.own_data(project, package) and not project.separate_data))

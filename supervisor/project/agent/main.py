@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from hart.errors import SteadError, StorageError
+from hart.errors import ConflictError, SteadError, StorageError
 from supervisor.control.client import error_to_wire
 from supervisor.project.agent import backups, commands, projects, system
 from supervisor.project.agent.channel import Channel
@@ -69,6 +69,8 @@ def serve(channel: Channel, host: str) -> None:
     while True:
         request = channel.receive()
         try:
+            if request["operation"] not in OPERATIONS:
+                raise ConflictError("Stead on this host", "is too old for this command", next="stead up")
             channel.send(result=OPERATIONS[request["operation"]](channel, **request["fields"]))
         except SteadError as error:
             channel.send(error=error_to_wire(error))

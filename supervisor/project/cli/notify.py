@@ -12,8 +12,9 @@ from hart.cli.options import json_option
 from hart.config.secret_names import generated
 from supervisor.monitoring.message import ADDRESS, GROUP, SECRET, SIGNING, checked_address
 from supervisor.project.cli.operate import connected
-from supervisor.project.cli.options import env_option, stands_for
+from supervisor.project.cli.options import env_option, stands_for, yes_option
 from supervisor.project.cli.settings import read_secret
+from supervisor.project.consent import agree
 from supervisor.project.hosts import Host, each
 from supervisor.project.steps import settings
 
@@ -21,26 +22,32 @@ from supervisor.project.steps import settings
 @click.command("notify")
 @click.option("--off", is_flag=True, help="Send no more notifications.")
 @env_option
+@yes_option
 @json_option
-def notify(environment: str, *, off: bool, as_json: bool) -> None:
+def notify(environment: str, *, off: bool, yes: bool, as_json: bool) -> None:
     """Let the hosts report failed backups, crashes, rollouts and lost hosts to a webhook, such as that of a chat.
 
     Its address is asked for, or read from standard input, and stored encrypted. A first message tests it. Projects on the same hosts
-    share it. It stands for `stead config apply --secret notifications.default webhook` on a host.
+    share it. It stands for `stead config apply --secret stead.notifications webhook` on a host.
     """
     address = "" if off else checked_address(read_secret("address of the webhook", "to stop notifications: stead notify --off"))
     with connected(environment) as hosts:
         hosts.lock("notify")
-        host = hosts.wanted[0]
+        each(hosts.wanted, Host.read_ring)
+        host = next((host for host in hosts.wanted if settings.can_read(host, GROUP)), hosts.wanted[0])
+        stored = {ADDRESS, SIGNING} & host.secret_readers(GROUP).keys()
+        agree([f"{'remove' if off else 'replace'} the webhook of these hosts, also for other projects"] * (ADDRESS in stored), yes=yes)
         if off:
             stands_for(["config", "secret-readers", GROUP, f"--forget={ADDRESS}"], host.label)
-            settings.forget(host, GROUP, {ADDRESS, SIGNING} & host.secret_readers(GROUP).keys())
+            settings.forget(host, GROUP, stored)
             show_answer({"notifications": None}, "the hosts send no notifications", as_json=as_json)
             return
         stands_for(["config", "apply", "--secret", GROUP, ADDRESS], host.label)
-        each(hosts.wanted, Host.read_ring)
         values = {SIGNING: os.environ.get(SECRET) or generated(), ADDRESS: address}
         host.call("try_webhook", address=address, secret=values[SIGNING], service=hosts.project.service, by=hosts.person)
-        settings.store_secrets(hosts, host, values, GROUP)
+        readers = [] if settings.can_read(host, GROUP) else hosts.members()  # none: as before
+        host.call("store_secrets", group=GROUP, values=values, readers=readers, by=hosts.person)
+        settings.await_documents(host, hosts.all)
+        settings.share_webhook(hosts)
         server = urlsplit(address).hostname
         show_answer({"notifications": server}, f"notifications go to {server}, which has accepted a test", as_json=as_json)

@@ -14,6 +14,7 @@ from supervisor.project import places
 from supervisor.project.hosts import Host, Hosts
 from supervisor.project.project_file import FILE, Login
 from supervisor.project.record import Member
+from supervisor.project.steps import settings
 from supervisor.project.steps.web import GROUP
 from supervisor.project.survey import WEB_SERVER
 
@@ -94,7 +95,8 @@ def remove(hosts: Hosts, host: Host) -> None:
     host.say(f"draining and stopping {hosts.project.service}")
     for name in (*ours, *([WEB_SERVER] if is_empty and WEB_SERVER in host.services else [])):
         host.stead("svc", "unload", name)
-    for group in (hosts.project.group, *([GROUP, message.GROUP] if is_empty else [])):
+    shared = [GROUP, *[message.GROUP] * settings.can_read(hosts.wanted[0], message.GROUP)] if is_empty else []
+    for group in (hosts.project.group, *shared):
         if any(host.member[:8] in readers for readers in hosts.wanted[0].secret_readers(group).values()):
             hosts.wanted[0].stead("config", "secret-readers", group, f"--remove={host.member}")
     if is_empty:

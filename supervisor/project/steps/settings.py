@@ -11,6 +11,7 @@ from hart.cli.console import say
 from hart.config.secret_names import generated, is_own, is_secret
 from hart.errors import ConfigError, UnavailableError
 from hart.toml import dumps
+from supervisor.monitoring import message
 from supervisor.project.hosts import Host, Hosts
 from supervisor.project.ssh import on_terminal
 
@@ -37,10 +38,10 @@ def store_secret(
     host.stead("config", "apply", "--secret", group, key, *options, given=value.encode(), env=signed(hosts))
 
 
-def store_secrets(hosts: Hosts, host: Host, values: Mapping[str, str], group: str = "") -> None:
-    """By their names, for all hosts of the project, by default in its own group. The configuration does not change."""
+def store_secrets(hosts: Hosts, host: Host, values: Mapping[str, str]) -> None:
+    """By their names, for all hosts of the project. The configuration does not change."""
     readers = [member.member for member in hosts.record.hosts.values() if not member.departed]
-    host.call("store_secrets", group=group or hosts.project.group, values=dict(values), readers=readers or hosts.members(), by=hosts.person)
+    host.call("store_secrets", group=hosts.project.group, values=dict(values), readers=readers or hosts.members(), by=hosts.person)
 
 
 def forget(host: Host, group: str, names: Collection[str]) -> None:
@@ -64,6 +65,18 @@ def share_secrets(hosts: Hosts, group: str) -> None:
         reader = max(hosts.all, key=reads)
         reader.stead("config", "secret-readers", group, *(f"--add={host.member}" for host in lacking))
         await_documents(reader, hosts.all)
+
+
+def can_read(host: Host, group: str) -> bool:
+    """Whether a group has secrets, and this host can read them all."""
+    rows = host.secret_readers(group).values()
+    return bool(rows) and all(host.member[:8] in readers for readers in rows)
+
+
+def share_webhook(hosts: Hosts) -> None:
+    """Not one that only other hosts of the ring can read."""
+    if any(can_read(host, message.GROUP) for host in hosts.all):
+        share_secrets(hosts, message.GROUP)
 
 
 def await_documents(source: Host, hosts: Sequence[Host]) -> None:

@@ -94,16 +94,18 @@ def test_a_backup_that_fails_is_reported_to_the_webhook(ann: Laptop, hosts: Lab)
     assert "is no web address" in ann.stead("notify", given="hooks.example.org/T0K3N", code=3)
     assert "answered with status 404" in ann.stead("notify", given=f"{address}x\n", code=7)
     assert ann.json("status")["notifications"].startswith("no webhook")
-    ann.stead("notify", given=f"{address}\n")
-    assert messages[-1]["text"] == "Incidents of greeter.default are reported here from now on, as ann has asked."
-    until("it watches", lambda: "/notifications/" in hosts.run(host, "stead ring records --json").stdout)
     hosts.run(host, "mv /var/backups/stead /var/backups/moved")
     ann.stead("backup", code=11)
-    until("it is reported", lambda: messages[-1]["type"] == "job failed")
+    ann.stead("notify", given=f"{address}\n")
+    until("the failure from before is reported", lambda: messages[-1]["type"] == "job failed")
+    assert messages[-2]["text"] == "Incidents of greeter.default are reported here from now on, as ann has asked."
     assert messages[-1]["text"].startswith("Job greeter-backup on web1 failed")
-    found = hosts.run(host, "grep -rs -f - /hab/sup /hab/projects /etc /proc/*/cmdline; journalctl", "T0K3N").stdout
-    assert "T0K3N" not in ann.said + found
-    ann.stead("notify", "--off")
+    search = "grep -rlsa -f - /hab/sup /hab/projects /etc /proc/*/cmdline"
+    assert (hosts.run(host, search, "T0K3N").stdout, bool(hosts.run(host, search, "stead.notifications").stdout)) == ("", True)
+    assert "T0K3N" not in ann.said + hosts.run(host, "journalctl").stdout
+    assert "replace the webhook" in ann.stead("notify", given=f"{address}\n", code=6)
+    ann.stead("notify", "--yes", given=f"{address}\n")
+    ann.stead("notify", "--off", "--yes")
     assert ann.json("status", code=12)["notifications"].startswith("no webhook")
 
 
@@ -125,6 +127,7 @@ def test_mariadb_and_redis_come_back_on_a_new_host(ann: Laptop, hosts: Lab, tmp_
         return (done.stdout + done.stderr).split()
 
     ann.stead("up", f"--host={old}")
+    assert ask(old, "SELECT 1", "CONFIG SET save ''") == ["1", "OK"]
     assert ask(old, "CREATE TABLE notes (text TEXT); INSERT INTO notes VALUES ('kept')", "SET note cached") == ["OK"]
     assert "restored in a test" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
     hosts.lose(old)
