@@ -21,7 +21,6 @@ from tests.supervisor.project.laptop import Laptop, naming
 
 # application: the file with its text, and options of its first `up`
 APPLICATIONS = {"shop": ("shop/urls.py", ["--database=postgresql"]), "notes": ("server.js", []), "quotes": ("main.go", [])}
-PERIOD_S = 10.0  # the default of `healthy-for`
 
 
 def timed(laptop: Laptop, *words: str) -> tuple[float, float]:
@@ -41,18 +40,27 @@ def timed(laptop: Laptop, *words: str) -> tuple[float, float]:
 
 
 def measure(name: str, release: Path, system: Path, folder: Path, count: int) -> str:
-    (file, options), domain = APPLICATIONS[name], f"{name}.test"
+    options, domain = APPLICATIONS[name][1], f"{name}.test"
     (folder / "lab").mkdir(parents=True)
     with lab(folder / "lab", system) as made:
         hosts, laptop = made.boot(count), Laptop(made, release, folder / "laptop").create(name)
         made.point(domain, *hosts)
         first = timed(laptop, "up", *naming(hosts), f"--domain={domain}", *options)
         assert all(made.get(host, domain).startswith(f"{name} 1") for host in hosts)
-        laptop.commit(file, f"{name} 1", f"{name} 2")
-        change = timed(laptop, "up")
-        assert all(made.get(host, domain).startswith(f"{name} 2") for host in hosts)
-        periods_s = count * PERIOD_S * (2 if "\noverlap = true" in (laptop.folder / "habitat/plan.toml").read_text() else 1)
-    return f"| {name} | {first[0]:.0f} s | {first[1]:.0f} s | {change[0]:.0f} s | {periods_s:.0f} s | {change[1] - periods_s:.1f} s |"
+        changes = [change(laptop, hosts, name, 2)]
+        if "\noverlap = true" not in (laptop.folder / "habitat/plan.toml").read_text():  # as the manual advises with PostgreSQL
+            laptop.commit("habitat/plan.toml", "[service]\n", "[service]\noverlap = true\n")
+            timed(laptop, "up")
+            changes.append(change(laptop, hosts, name, 3))
+    without = f"{changes[0][1]:.1f} s" if len(changes) > 1 else ""
+    return f"| {name} | {first[0]:.0f} s | {first[1]:.0f} s | {changes[-1][0]:.0f} s | {changes[-1][1]:.1f} s | {without} |"
+
+
+def change(laptop: Laptop, hosts: list[str], name: str, number: int) -> tuple[float, float]:
+    laptop.commit(APPLICATIONS[name][0], f"{name} {number - 1}", f"{name} {number}")
+    found = timed(laptop, "up")
+    assert all(laptop.lab.get(host, f"{name}.test").startswith(f"{name} {number}") for host in hosts)
+    return found
 
 
 def main() -> None:
@@ -67,7 +75,11 @@ def main() -> None:
         sys.exit(0 if given.quick else 1)
     with tempfile.TemporaryDirectory(prefix="stead-up-") as name:
         system = given.system or debian.minimal_system(Path(name), *PACKAGES)
-        print("| | First build | Set-up and start | Build of a change | Health-check periods | Rest of the change |\n" + "|---" * 6 + "|")
+        print(
+            "| | First build | Set-up and start | Build of a change | Change, with 10 s of health checks | Without `overlap` |\n"
+            + "|---" * 6
+            + "|"
+        )
         for each in given.applications:
             print(measure(each, given.release.absolute(), system, Path(name, each), given.hosts), flush=True)
 

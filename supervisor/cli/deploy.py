@@ -164,8 +164,8 @@ def start(group: str, root: str | None, release: str | None, config: int | None,
 def command(name: str, help_text: str, *, waits: bool = False) -> Any:
     """A command whose only argument is the group."""
 
-    def run(group: str, root: str | None, message: str | None, as_json: bool, wait_s: float | None = None) -> None:
-        show_outcome(request(f"deploy {name}", root, message=message, group=group, wait_s=wait_s), as_json=as_json)
+    def run(group: str, root: str | None, message: str | None, as_json: bool, wait_s: float | None = None, **more: Any) -> None:
+        show_outcome(request(f"deploy {name}", root, message=message, group=group, wait_s=wait_s, **given(more)), as_json=as_json)
 
     with_options: Any = json_option(message_option(root_option(click.argument("group")(run))))
     return click.command(name, help=help_text)(wait_option(with_options) if waits else with_options)
@@ -174,7 +174,9 @@ def command(name: str, help_text: str, *, waits: bool = False) -> Any:
 pause = command("pause", "Pause a rollout; a member that is being updated is finished.")
 resume = command("resume", "Resume a paused rollout.")
 abort = command("abort", "Cancel a rollout, and roll back the members that it has updated.", waits=True)
-rollback = command("rollback", "Roll back the last rollout, also when it is done.", waits=True)
+rollback = click.option(
+    "--max-unavailable", metavar="N|N%", help="After a rollout that is done: members that may be unavailable at once [as in that rollout]."
+)(command("rollback", "Roll back the last rollout, also when it is done.", waits=True))
 retry = command("retry", "Retry a rollout that halted, failed or was rolled back; its release leaves quarantine.", waits=True)
 
 

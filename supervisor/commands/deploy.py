@@ -7,6 +7,7 @@ changed. Waiting ends with this rollout; any result other than `done` is an erro
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -29,6 +30,7 @@ from supervisor.rollout.proposal import last_good
 from supervisor.rollout.simulation import Injection, Player, summary
 from supervisor.rollout.simulation import rehearse as rehearsed
 from supervisor.rollout.target import RolloutTarget
+from supervisor.spec import update_policy
 from supervisor.spec.spec import ServiceGroup, Strategy
 from supervisor.spec.windows import closed_because
 
@@ -260,7 +262,8 @@ async def rollback(host: Host, request: Request, say: Say) -> dict[str, Any]:
     refuse_secrets(host, group, good.config, request)
     by = signed(host, request)
     why = f"rollback by {by}" + (f" ({why_of(host, request)})" if why_of(host, request) else "")
-    made = await host.proposer.undo(change, good, by=by, why=why)
+    policy = update_policy.read(request.table("policy"), "policy", change.policy) if "policy" in request.fields else change.policy
+    made = await host.proposer.undo(replace(change, policy=policy), good, by=by, why=why)
     say(f"{len(made.roster)} members go back from {made.target} to {made.base}")
     return await ended(host, made, request, say)
 

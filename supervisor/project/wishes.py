@@ -7,7 +7,9 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from hart.errors import ConflictError
+from hart.ident import Ident
 from hart.runtime.needed_services import NEEDED_SERVICES
+from hart.version import ident_key
 from supervisor.project.project_file import FILE, Project
 from supervisor.spec.schedule import duration
 
@@ -31,6 +33,14 @@ def load_options(project: Project) -> tuple[str, ...]:
 
 def warm_up_s(project: Project) -> float:
     return round(WARM_UP * duration(project.healthy_for, FILE), 3) if project.domains else 0.0
+
+
+def warms_up_beside(present: Mapping[str, Any], following: Mapping[str, Any] | None) -> bool:
+    """Whether a change from one package to another starts a second copy, with a warm-up. `following` None: the configuration changes."""
+    if following is None:
+        return not present["reconfigures"]
+    is_older = ident_key(Ident.parse(following["ident"])) < ident_key(Ident.parse(present["ident"]))
+    return bool(following["overlap"]) and following["user"] == present["user"] and not is_older
 
 
 def pace(project: Project, overlaps: Sequence[bool]) -> list[str]:

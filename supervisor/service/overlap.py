@@ -118,7 +118,10 @@ class Overlap(ServicePart):
 
     async def covers_a_change(self) -> bool:
         """Whether a copy would serve throughout. A change waits for the end of an earlier copy, and so begins with the present one."""
-        return (self._may_overlap if self.active else self.possible) and not await self.missing_memory()
+        service = self._service
+        if not (self._may_overlap and service.host.holder.promotes and self._can_share) or await self.missing_memory():
+            return False
+        return await asyncio.to_thread(sockets.can_share, self._holder, service.run.process.held_as)
 
     async def missing_memory(self) -> str:
         """Why a second copy has no room; then the earlier one stops first."""

@@ -192,7 +192,10 @@ def simulated(
     with virtual_time() as time, patch.object(os, "fsync", lambda _: None):  # this host never loses power
         holder = SimulatedHolder()
         no_sockets = dict.fromkeys(("provide", "share", "choose", "settle", "close"), lambda *_, **__: None)
-        with patch.object(hook_runner, "run", holder.run_hook), patch.multiple(sockets, **no_sockets, listens=lambda *_: True):
+        with (
+            patch.object(hook_runner, "run", holder.run_hook),
+            patch.multiple(sockets, **no_sockets, listens=lambda *_: True, can_share=lambda *_: True),
+        ):
             host = Simulated(time, made, holder, depot, parts)
             try:
                 yield host

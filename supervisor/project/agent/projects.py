@@ -62,14 +62,18 @@ def inventory(_: Channel) -> dict[str, list[str]]:
 
 def package(_: Channel, ident: str) -> dict[str, Any]:
     """What a deployment has to know of an installed release."""
-    metadata = InstalledTree(ROOT).get(Ident.parse(ident)).metadata
+    found = InstalledTree(ROOT).get(Ident.parse(ident))
+    metadata = found.metadata
     schema = Fields(json.loads(metadata.schema or "{}"), ident).inner("properties")
     service = Fields(loads(metadata.service or "", thing=ident), ident)
     return {
+        "ident": str(metadata.ident),
         "name": metadata.ident.name,
         "binds": [*metadata.binds, *metadata.binds_optional],
         "data": service.texts("data", []),
         "overlap": service.flag("overlap", False),
+        "user": metadata.svc_user,
+        "reconfigures": any((found.path / "hooks" / name).exists() for name in ("reconfigure", "reload")),
         "exports": dict(metadata.exports),
         "defaults": json.loads(json.dumps(loads(metadata.default_config, thing=ident), default=str)),
         "variables": list(schema.inner("env").inner("properties").table),

@@ -228,7 +228,9 @@ def rollback(environment: str, *, as_json: bool) -> None:
                 application.refuse_other_binds(hosts, host, seen["from"].partition(" ")[0])
         stands_for(words, host.label)
         before = settings.applied(host, hosts.project.group)
-        host.stead(*words, f"--wait={settings.WAIT_S}", told=application.progress(), env=settings.signed(hosts))
+        host.stead(
+            *words, application.pace_back(hosts), f"--wait={settings.WAIT_S}", told=application.progress(), env=settings.signed(hosts)
+        )
         host.read_services()
         release = host.services[hosts.project.service]["release"]
         source = f" ({last.source})" if (last := hosts.record.deployment(release)) is not None and last.commit else ""

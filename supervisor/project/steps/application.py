@@ -180,12 +180,25 @@ def roll_out(hosts: Hosts, release: str, table: Mapping[str, Any], why: str) -> 
 
 def pace(hosts: Hosts, release: str = "") -> list[str]:
     """Options of the next rollout, to a release or of the configuration."""
-    if not hosts.running or (release and not hosts.running[0].call("package", ident=release).get("overlap")):
+    if hosts.record.options != wishes.load_options(hosts.project):  # the hosts have another warm-up
         return []
-    if hosts.record.options != wishes.load_options(hosts.project) or hosts.silent:  # the hosts have another warm-up, or are not all known
-        return []
+    for host in hosts.running:
+        present = host.services[hosts.project.service]["release"]
+        following = host.call("package", ident=release) if release not in ("", present) else None
+        if present is None or not wishes.warms_up_beside(host.call("package", ident=present), following):
+            return []
+    return wishes.pace(hosts.project, overlaps(hosts))
+
+
+def pace_back(hosts: Hosts) -> str:
+    """The option of a rollback. Hosts that were updated together may have no room for two copies any more."""
+    return (wishes.pace(hosts.project, overlaps(hosts)) or [f"--max-unavailable={hosts.project.hosts_at_once or 1}"])[0]
+
+
+def overlaps(hosts: Hosts) -> list[bool]:
+    """For each host, whether it would serve on during a change."""
     rows = each(hosts.running, lambda host: host.ask("status", name=hosts.project.service, overlap=True)[0])
-    return wishes.pace(hosts.project, [row.get("can_overlap", False) for row in rows])
+    return [row.get("can_overlap", False) for row in rows] + [False] * len(hosts.silent)
 
 
 def refuse_other_binds(hosts: Hosts, host: Host, release: str) -> None:

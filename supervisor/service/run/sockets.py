@@ -49,14 +49,30 @@ def share(holder: Path, held_as: str) -> None:
     """This copy has opened its ports itself: it goes on to get the connections when the next one opens them. ServiceError: the next one
     cannot."""
     with _kept(holder, held_as) as opened:
-        shared = {address: each for address, each in opened.items() if _is_shared(each)}
-        ports = {each.getsockname()[1] for address, each in shared.items() if gate.probes_reach(address)}
-        if others := [address for address, each in shared.items() if each.getsockname()[1] not in ports]:
-            raise ServiceError(held_as, f"{', '.join(others)} is for one copy only")
+        shared = _shareable(held_as, opened)
         try:
             gate.choose(shared.values(), 0)
         except OSError as error:
             raise ServiceError(held_as, f"its connections cannot be directed: {error.strerror}") from error
+
+
+def can_share(holder: Path, held_as: str) -> bool:
+    """Whether a next copy could have the same ports as this one. Nothing changes."""
+    try:
+        with _kept(holder, held_as) as opened:
+            _shareable(held_as, opened)
+    except SteadError:
+        return False
+    return True
+
+
+def _shareable(held_as: str, opened: Mapping[str, socket.socket]) -> dict[str, socket.socket]:
+    """ServiceError."""
+    shared = {address: each for address, each in opened.items() if _is_shared(each)}
+    ports = {each.getsockname()[1] for address, each in shared.items() if gate.probes_reach(address)}
+    if others := [address for address, each in shared.items() if each.getsockname()[1] not in ports]:
+        raise ServiceError(held_as, f"{', '.join(others)} is for one copy only")
+    return shared
 
 
 def listens(holder: Path, held_as: str, earlier: str) -> bool:

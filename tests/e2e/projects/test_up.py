@@ -87,9 +87,8 @@ def test_changes_failures_and_secrets(ann: Laptop, hosts: Lab) -> None:
     assert ann.stead("logs").count("greeter one listens") == 2, "each host has started it once"
 
     ann.commit("server.pl", '"one"', '"two"')
-    with hosts.requests(both[0], DOMAIN) as answers:
-        ann.stead("up")
-    assert set(answers) <= {"one fine", "two fine"}
+    ann.stead("up")
+    assert all(": draining: " not in hosts.run(host, "journalctl -o cat -u stead").stdout for host in both), "none has stopped serving"
     assert "2 at a time" in hosts.run(both[0], "stead deploy status greeter.default --json").stdout
     assert pages(hosts, both) == {"two fine"}
     assert "greeter two listens" in ann.stead("logs")

@@ -31,6 +31,16 @@ def test_hosts_are_updated_together_only_if_each_one_serves_meanwhile() -> None:
     assert wishes.pace(Project(name="s", hosts_at_once=1), [True] * 3) == ["--max-unavailable=1", "--min-healthy-time=10.000s"]
 
 
+def test_only_a_newer_release_of_the_same_user_or_a_restart_has_a_warm_up() -> None:
+    present = {"ident": "s/s/2.0/20260101000000", "overlap": True, "user": "hab", "reconfigures": False}
+    newer = {**present, "ident": "s/s/2.0/20260102000000"}
+    assert wishes.warms_up_beside(present, newer)
+    assert wishes.warms_up_beside(present, None)
+    for other in ({"ident": "s/s/1.0/20260102000000"}, {"user": "root"}, {"overlap": False}):
+        assert not wishes.warms_up_beside(present, newer | other)
+    assert not wishes.warms_up_beside(present | {"reconfigures": True}, None)
+
+
 def test_configuration_follows_domains_and_hosts_and_then_stays() -> None:
     project = Project(name="s", hosts=ONE, domains=("s.org", "*.s.org"))
     first = wishes.configuration(project, PACKAGE, {}, {8000, 8001})

@@ -498,3 +498,23 @@ def test_sockets_of_a_next_copy_that_was_never_started_are_closed(root: Root, mo
             patch.setattr(sockets, "close", lambda _, held_as: closed.append(held_as))
         host.until_again("web", first)
         assert sorted(closed) == ["web._former", "web._next"]
+
+
+def test_the_status_says_whether_a_copy_would_serve_during_a_change(root: Root, well: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    lay_package(root, WEB, files=CHECKED)
+    lay_package(root, "t/db/1.0/20260101000000")
+    with simulated(root) as host:
+
+        def can(name: str = "web") -> bool:
+            return host.ask("status", name=name, overlap=True)[0]["can_overlap"]
+
+        host.load("t/web")
+        host.load("t/db")
+        assert (can(), can("db")) == (True, False)
+        for module, name, answer in ((memory, "missing_memory", "it is full"), (sockets, "can_share", False)):
+            with monkeypatch.context() as patched:
+                patched.setattr(module, name, lambda *_, answer=answer: answer)
+                assert not can()
+        host.does("web", "probe", fails(1))
+        host.until("it is unhealthy", lambda: host.row("web")["health"] == "unhealthy")
+        assert not can()
