@@ -54,11 +54,18 @@ def _how_it_ended(change: Rollout) -> str:
     }
     failed = [each for each in change.outcomes if each.because and each.step in worth and each.because != change.alarm]
     said = [change.alarm] if change.alarm else []
-    said += [f"{each.name}: {each.because}" for each in failed[:3]]
+    hosts: dict[str, list[str]] = {}
+    for each in failed:
+        hosts.setdefault(each.because, []).append(each.name)
+    said += [f"{_few(names)}: {because}" for because, names in [*hosts.items()][:3]]
     said += [f"{each.name} was skipped: {each.because}" for each in change.skipped[:3]]
     if change.result is Result.ABORTED:
         said.insert(0, change.command_reason)
     return "; ".join(filter(None, said))
+
+
+def _few(names: Sequence[str]) -> str:
+    return ", ".join(names[:3]) + " …" * (len(names) > 3)
 
 
 def _standing(board: RolloutProgress) -> tuple[RolloutWord, str, str]:
@@ -198,11 +205,7 @@ def tally(steps: Iterable[tuple[str, str]]) -> str:
         names.setdefault(step, []).append(name)
     parts = []
     for step, found in names.items():
-        few = (
-            f" ({', '.join(found[:3])}{' …' if len(found) > 3 else ''})"
-            if step not in (RolloutStep.DONE, RolloutStep.REVERTED, RolloutStep.NOT_STARTED)
-            else ""
-        )
+        few = f" ({_few(found)})" if step not in (RolloutStep.DONE, RolloutStep.REVERTED, RolloutStep.NOT_STARTED) else ""
         parts.append(f"{len(found)} {step}{few}")
     return ", ".join(parts)
 

@@ -38,6 +38,13 @@ def test_a_way_back_says_why_and_which_host_has_not_answered_yet() -> None:
     assert (stands.word, stands.because, stands.host) == ("turning back", "rollback by ann; waiting for h1 to acknowledge", "h1")
 
 
+def test_a_reason_that_several_hosts_have_stands_once() -> None:
+    reasons = ("no such table", "no space", "no such table")
+    outcomes = tuple(RolloutOutcome(seat.id, seat.name, RolloutStep.FAILED, why) for seat, why in zip(CHANGE.roster, reasons, strict=True))
+    stands = situation(replace(CHANGE, result=Result.ROLLED_BACK, outcomes=outcomes), view(), 0.0)
+    assert stands.because == "h1, h3: no such table; h2: no space"
+
+
 def test_a_freeze_names_who_said_it_and_the_command_that_ends_it() -> None:
     """Of the group where that is held, else of the ring."""
 
