@@ -32,7 +32,7 @@ def timed(laptop: Laptop, *words: str) -> tuple[float, float]:
         for line in process.stdout:
             now = time.monotonic()
             print(f"{now - began:6.1f} {line}", end="", file=sys.stderr)
-            build_s += now - last if line.startswith("  ") and not line.startswith("  web") else 0
+            build_s += now - last if line.startswith("  ") and not line.startswith(("  web", "  all ")) else 0
             last = now
     if process.returncode != 0:
         raise SystemExit(f"stead {words[0]} has failed")

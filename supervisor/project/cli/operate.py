@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import threading
 from collections.abc import Callable
 from dataclasses import replace
@@ -160,7 +161,7 @@ def logs(environment: str, host: str | None, *, web_server: bool, as_json: bool,
         def take(source: Host, line: str) -> None:
             with showing:
                 shown = labelled(source.label, line, as_json=as_json, alone=len(hosts.running) == 1)
-                show_lines([shown]) if options["follow"] else collected.append(("" if options["failed"] else line[:32], shown))
+                show_lines([shown]) if options["follow"] else collected.append(("" if options["failed"] else time_of(line), shown))
 
         def read(source: Host) -> NotFoundError | None:
             try:
@@ -173,6 +174,12 @@ def logs(environment: str, host: str | None, *, web_server: bool, as_json: bool,
         if all(errors) and errors[0] is not None:
             raise errors[0]
         show_lines(shown for _, shown in sorted(collected, key=lambda pair: pair[0]))
+
+
+def time_of(line: str) -> str:
+    """Of a line of a log, also as JSON. Lines of one moment keep their order."""
+    found = re.search(r"\d{4}-\d\d-\d\dT[\d:.]+", line)
+    return found[0] if found else ""
 
 
 def labelled(label: str, line: str, *, as_json: bool, alone: bool) -> str:
@@ -224,12 +231,19 @@ def rollback(environment: str, *, as_json: bool) -> None:
             if (now := host.ask("deploy status", group=hosts.project.group))["change"] != seen["change"]:
                 cause = f"was changed meanwhile by {now['by']}; nothing was rolled back"
                 raise ConflictError(hosts.project.service, cause, next=hosts.project.command("status"))
+            if seen["result"] in ("rolled back", "aborted"):
+                following = f"for an earlier state: check out its commit; then {hosts.project.command('up')} --force"
+                raise ConflictError(hosts.project.service, "its last change was taken back already", next=following)
             if seen["result"] == "done" and "/" in seen["from"]:
                 application.refuse_other_binds(hosts, host, seen["from"].partition(" ")[0])
         stands_for(words, host.label)
         before = settings.applied(host, hosts.project.group)
         host.stead(
-            *words, application.pace_back(hosts), f"--wait={settings.WAIT_S}", told=application.progress(), env=settings.signed(hosts)
+            *words,
+            application.pace_back(hosts),
+            f"--wait={settings.WAIT_S}",
+            told=application.progress(hosts, ()),
+            env=settings.signed(hosts),
         )
         host.read_services()
         release = host.services[hosts.project.service]["release"]

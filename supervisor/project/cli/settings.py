@@ -90,7 +90,7 @@ def change(hosts: Hosts, plain: Mapping[str, str], hidden: Mapping[str, str], un
         with application.explained(hosts):
             table = variables.nested({**plain, **references})
             options = [*(f"--unset={key}" for key in unset), *application.pace(hosts)]
-            settings.apply(hosts, host, group, table, *options, told=application.progress())
+            settings.apply(hosts, host, group, table, *options, told=application.progress(hosts, options))
     except (InputError, ServiceError):
         settings.forget(host, group, set(names.values()) - variables.referred(settings.applied(host, group)))
         raise

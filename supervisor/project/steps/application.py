@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final
@@ -173,7 +173,9 @@ def roll_out(hosts: Hosts, release: str, table: Mapping[str, Any], why: str) -> 
     in_force = host.services[hosts.project.service]["config"]  # the last rollout knows none that was applied while nothing was loaded
     words += [f"--wait={settings.WAIT_S}", *(["--apply=-"] if table else [f"--config={in_force}"] * bool(in_force))]
     say(f"rolling out {short(release)}")
-    request = partial(host.stead, *words, *pace(hosts, release), given=dumps(table).encode(), told=progress(), env=settings.signed(hosts))
+    options = pace(hosts, release)
+    told = progress(hosts, options)
+    request = partial(host.stead, *words, *options, given=dumps(table).encode(), told=told, env=settings.signed(hosts))
     settings.with_values(hosts, host, request)
     each(hosts.running, Host.read_services)
 
@@ -209,8 +211,10 @@ def refuse_other_binds(hosts: Hosts, host: Host, release: str) -> None:
         raise ConflictError(f"rollback to {short(release)}", "is not possible: that release needs other services", next=following)
 
 
-def progress() -> Callable[[str], None]:
-    """Shows a line for each host of a rollout, and details of one that takes long. Not the reasons of a rollback: the error has them."""
+def progress(hosts: Hosts, options: Collection[str]) -> Callable[[str], None]:
+    """Shows a line for each host of a rollout with these options, or one for all that go together, and details of one that takes long.
+    Not the reasons of a rollback: the error has them."""
+    together = len(hosts.running) > 1 and f"--max-unavailable={len(hosts.running)}" in options
     began: dict[str, float] = {}
 
     def show(line: str) -> None:
@@ -219,7 +223,9 @@ def progress() -> Callable[[str], None]:
         if word in ("paused", "halted") or (word in ("preparing", "rolling") and "stead deploy skip" in rest):
             say(f"  {line}")
         elif word == "rolling" and rest.startswith("is switching"):
-            if host not in began:
+            if together and not began:
+                say("  all hosts: updating beside the present copies, then the health-check period")
+            elif not together and host not in began:
                 say(f"  {host}: updating, then its health-check period")
             if time.monotonic() - began.setdefault(host, time.monotonic()) > QUIET_S and "health-check period" not in rest:
                 say(f"  {host}: {rest.partition(': ')[2]}")

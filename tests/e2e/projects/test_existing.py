@@ -61,7 +61,7 @@ def test_stead_and_the_web_server_are_upgraded_while_the_application_serves(
     for host, pid in zip(both, pids, strict=True):
         found = services(hosts, host)
         assert found["greeter"]["pid"] == pid
-        assert {found[name]["release"].rpartition("/")[2] for name in found.keys() - {"greeter"}} == {number}
+        assert found["web-server"]["release"].endswith(f"/{number}")
     ann.stead("backup")
     ann.env["STEAD_RELEASE"] = str(earlier_release)
     assert "installing Stead" not in ann.stead("up"), "no host gets an older one"

@@ -99,6 +99,9 @@ def test_changes_failures_and_secrets(ann: Laptop, hosts: Lab) -> None:
     assert said.count("no such table: greetings") == said.count("exited with code") == 1
     assert "| reading the settings" in error
     assert "still serves on 2 of 2 hosts" in error
+    assert "was taken back already" in ann.stead("rollback", code=6)
+    logged = ann.stead("logs", f"--host={both[0]}")
+    assert logged.find("reading the settings") <= logged.find("no such table")
     assert pages(hosts, both) == {"two fine"}
     ann.git("revert", "--no-edit", "HEAD")
     ann.commit("server.pl", '"two"', '"three"')
