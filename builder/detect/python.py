@@ -47,8 +47,11 @@ INSTALLED = (f'mv {PACKAGES} "$out/lib"', 'mkdir -p "$out/lib/bin"', COPY)
 INSTALL = (
     'mkdir -p "$out/lib/bin"',
     COPY,
-    # scripts name the interpreter of the build
-    """grep -rlI '^#!.*python' "$out/lib/bin" | xargs -r sed -i '1s|^#!.*|#!/usr/bin/env python3|'""",
+    # scripts name the interpreter of the build: in three lines if its path is long, or has spaces
+    (
+        r"""grep -rlIZ python "$out/lib/bin" | xargs -0r sed -zEi """
+        r"""'1s@^#!(/bin/sh\n.{3}exec[^\n]*\n. .{3}|[^\n]*python[^\n]*)@#!/usr/bin/env python3@'"""
+    ),
 )
 
 

@@ -41,6 +41,8 @@ QUIET: Final = ["--no-input", "--progress-bar", "off", "--disable-pip-version-ch
 PIP: Final = ["--no-deps", "--require-hashes", *QUIET]
 MANIFESTS: Final = ("pyproject.toml", "requirements.txt")
 NO_WHEEL: Final = re.compile(r"No matching distribution found for ([A-Za-z0-9._-]+)")
+# pip writes the second form for a path that is long, or has spaces
+STARTS_PYTHON: Final = re.compile(rb"#!.*python.*|#!/bin/sh\n.{3}exec' .*python.*\n' .{3}")
 WRONG: Final = re.compile(r"^\s*([^\n]+?) from [^\n]+\n(?:\s*Expected[^\n]+\n)+\s*Got\s+([0-9a-f]+)", re.MULTILINE)
 
 
@@ -242,8 +244,8 @@ def install(files: Sequence[Path], python: Interpreter, lock: LockFetch) -> None
     with storage(lock.installed):
         lock.installed.mkdir(exist_ok=True)  # pip makes none for no packages
         for script in lock.installed.glob("bin/*"):
-            if script.is_file() and re.match(rb"#!.*python", text := script.read_bytes()):
-                script.write_bytes(b"#!/usr/bin/env python3\n" + text.partition(b"\n")[2])
+            if script.is_file() and (start := STARTS_PYTHON.match(text := script.read_bytes())):
+                script.write_bytes(b"#!/usr/bin/env python3" + text[start.end() :])
         for record in lock.installed.glob("*.dist-info/RECORD"):  # it has the hashes of the scripts, and so of this host's paths
             record.write_text(re.sub(r"(?m)^([^,\n]*/bin/[^,\n]*),.*$", r"\1,,", record.read_text()))
 
