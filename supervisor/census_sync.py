@@ -54,7 +54,7 @@ class CensusSync(HostPart):
     def census(self) -> Census:
         """All known members; the same object while nothing has changed."""
         ring, me = self._host.ring, bytes.fromhex(self._host.sys.member_id)
-        found = self._cache.refreshed(self._own_members, me, self._host.records, ring.health_of, ring.members.state)
+        found = self._cache.refreshed(self._own_members, me, self._host.records, ring.health_of, ring.members.changes)
         return self._leader_cache.with_leaders(found, self._leases.leaders)
 
     @property

@@ -22,6 +22,7 @@ _ID = r"(?P<id>[0-9a-f]{32})"
 _GROUP = r"[A-Za-z0-9_-]{1,128}\.[A-Za-z0-9_-]{1,128}"
 _PART = r"[A-Za-z0-9_@+~][A-Za-z0-9._@+~-]{0,127}"
 FLOOR = "floor"  # the version floor of a member's facts: see records/records.py
+DEPARTED = "ring/departed/"
 LATER = "later"  # documents of groups that a later version of Stead understands
 
 
@@ -85,4 +86,4 @@ def fact_prefix(member: MemberId) -> str:
 
 def departed_key(member: MemberId) -> str:
     """The key of the document that removes it from the ring."""
-    return f"ring/departed/{member.hex()}"
+    return f"{DEPARTED}{member.hex()}"

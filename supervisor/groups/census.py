@@ -13,10 +13,12 @@ Not here: the published form of a member (facts.py), updates of the census from 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field, replace
 from enum import StrEnum
-from typing import Any
+from operator import attrgetter
+from typing import Any, Final
 
 from hart.dataclass import dataclass
 from hart.ident import Ident
@@ -24,6 +26,9 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.web_table import WebTable
 from supervisor.spec.spec import Bind, ServiceGroup
 from supervisor.spec.update_policy import Policy
+
+ID: Final = attrgetter("sys.member_id")
+Seat = tuple[str, str]  # a group, and the id of a host
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,6 +119,7 @@ class GroupMember:
     since: int = 0  # seconds since 1970: when this release got its present state and health; 0: an earlier version does not say it
     web: WebTable | None = None  # the domains and paths whose requests it gets
     trouble: Trouble | None = None  # None: it works, is being changed, or has an earlier version
+    views: dict[bool | None, Any] = field(default_factory=dict, init=False, repr=False, compare=False)  # see render/context.py
 
     @property
     def present(self) -> bool:
@@ -159,7 +165,14 @@ class Census:
 
     def leader(self, group: ServiceGroup | str) -> GroupMember | None:
         led = self.leaders.get(str(group))
-        return next((member for member in self.members(group) if led is not None and member.sys.member_id == led[0]), None)
+        place = self.place_of(group, led[0]) if led is not None else None
+        return self.members(group)[place] if place is not None else None
+
+    def place_of(self, group: ServiceGroup | str, member_id: str) -> int | None:
+        """Among the members of the group."""
+        members = self.members(group)
+        place = bisect_left(members, member_id, key=ID)
+        return place if place < len(members) and members[place].sys.member_id == member_id else None
 
     def token(self, group: ServiceGroup | str) -> int | None:
         """The token of the leader's lease."""
@@ -182,21 +195,32 @@ class LeaderCache:
         return self._made
 
 
-def build_census(members: Iterable[GroupMember], before: Census | None = None) -> Census:
-    """The census of all known members. Unchanged groups are the same objects as in `before`."""
-    found: dict[str, list[GroupMember]] = {}
-    for member in members:
-        found.setdefault(str(member.group), []).append(member)
-    groups: dict[str, tuple[GroupMember, ...]] = {}
-    looks: dict[str, tuple[object, ...]] = {}
-    for name in sorted(found):
-        group = tuple(sorted(found[name], key=lambda member: member.sys.member_id))
-        look: tuple[object, ...] = tuple(member.appearance for member in group)
-        if before is not None:
-            group = kept if (kept := before.groups.get(name)) == group else group
-            look = seen if (seen := before.visible_states.get(name)) == look else look
-        groups[name], looks[name] = group, look
-    return Census(groups, looks)
+def build_census(members: Iterable[GroupMember]) -> Census:
+    """The census of these members."""
+    return revised(Census(), by_seat(members))
+
+
+def by_seat(members: Iterable[GroupMember]) -> dict[Seat, GroupMember]:
+    return {(str(member.group), member.sys.member_id): member for member in members}
+
+
+def revised(census: Census, changes: Mapping[Seat, GroupMember | None]) -> Census:
+    """With other members in these seats; None: that one is gone. What stays equal stays the same object, also the census itself."""
+    edited: dict[str, tuple[list[GroupMember], list[object]]] = {}
+    for (name, member_id), member in changes.items():
+        members, looks = edited.get(name) or edited.setdefault(name, ([*census.members(name)], [*census.visible_state(name)]))
+        start = bisect_left(members, member_id, key=ID)
+        end = start + (start < len(members) and members[start].sys.member_id == member_id)
+        members[start:end], looks[start:end] = ([member], [member.appearance]) if member is not None else ([], [])
+    groups, states, differs = dict(census.groups), dict(census.visible_states), False
+    for name, (members, looks) in edited.items():
+        if (group := tuple(members)) != census.members(name):
+            groups[name], differs = group, True
+            states[name] = seen if (seen := census.visible_state(name)) == (look := tuple(looks)) else look
+    if not differs:
+        return census
+    names = [name for name in sorted(groups) if groups[name]]
+    return Census({name: groups[name] for name in names}, {name: states[name] for name in names})
 
 
 def missing(census: Census, bind: Bind, exports: Sequence[str]) -> str | None:

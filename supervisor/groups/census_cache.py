@@ -1,23 +1,27 @@
 """The census cache: updates the census from this host's services and the facts of other members. Pure.
 
 Rules
-- A record is read only once. Unchanged groups, and an unchanged census, are the same objects as before.
+- Only the hosts whose facts or presence have changed are looked at, and a record is read only once.
+- Unchanged groups, and an unchanged census, are the same objects as before.
 - An invalid fact is left out, counted, and reported once.
 - A fact from before a host's absence does not make its member serve, until the host publishes it again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
 from hart.errors import InputError
+from supervisor.gossip.change_log import ChangeLog, ChangeReader
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
+from supervisor.gossip.record_types import fact_prefix
 from supervisor.groups import facts
-from supervisor.groups.census import Census, GroupMember, build_census
+from supervisor.groups.census import Census, GroupMember, Seat, by_seat, revised
 
 HealthOf = Callable[[MemberId], MemberHealth | None]
+ReadFact = tuple[Record, GroupMember | str]  # or the error in it
 
 
 class RecordReader(Protocol):
@@ -25,6 +29,8 @@ class RecordReader(Protocol):
 
     @property
     def digest(self) -> bytes: ...
+    @property
+    def changes(self) -> ChangeLog[str]: ...
     def get(self, key: str, /) -> Record | None: ...
     def history(self, key: str, /) -> list[Record]: ...
     def is_over(self, fact: Record, member: MemberId, /) -> bool: ...
@@ -36,34 +42,32 @@ class CensusCache:
 
     def __init__(self) -> None:
         self.ignored = 0  # number of invalid facts so far
-        self._read: dict[str, tuple[Record, MemberId, GroupMember | str]] = {}  # or the error in the fact
+        self._read: dict[MemberId, dict[str, ReadFact]] = {}
+        self._seats: dict[MemberId, dict[Seat, GroupMember]] = {}  # of other hosts, as the census has them
+        self._own: dict[Seat, GroupMember] = {}
+        self._records, self._presence = ChangeReader[str](), ChangeReader[MemberId]()
         self._news: list[str] = []
-        self._digest = b""
-        self._own: tuple[GroupMember, ...] | None = None
-        self._state: object = None  # of all hosts together
-        self._presence: list[tuple[MemberHealth | None, bool]] = []  # state of each host, and whether the fact is from before an absence
         self._census = Census()
 
     def refreshed(
-        self, own: Sequence[GroupMember], me: MemberId, records: RecordReader, health_of: HealthOf, state: object = None
+        self,
+        own: Sequence[GroupMember],
+        me: MemberId,
+        records: RecordReader,
+        health_of: HealthOf,
+        presence: ChangeLog[MemberId] | None = None,
     ) -> Census:
-        """The present census. `me` is this member: its records may be older than the state of its services. `state`: an object that is
-        replaced when the presence of any host changes; with it an unchanged census costs the same for any number of hosts."""
-        if (digest := records.digest) != self._digest:
-            self._read_changes(records)
-        elif state is not None and state is self._state and tuple(own) == self._own:
-            return self._census
-        self._state = state
-        presence = [(health_of(owner), records.is_over(record, owner)) for record, owner, _ in self._read.values()]
-        if digest == self._digest and presence == self._presence and tuple(own) == self._own:
-            return self._census
-        self._digest, self._presence, self._own = digest, presence, tuple(own)
-        others = [
-            as_seen(member, health, over=over)
-            for (_, owner, member), (health, over) in zip(self._read.values(), presence, strict=True)
-            if isinstance(member, GroupMember) and owner != me and health is not None
-        ]
-        self._census = build_census([*own, *others], self._census)
+        """The present census. `me` is this member: its records may be older than the state of its services. `presence`: the hosts whose
+        health has changed; without it all are asked for theirs."""
+        changes = differences(self._own, mine := by_seat(own))
+        self._own = mine
+        for host in self._changed_hosts(records, presence) - {me}:
+            seats = by_seat(self._members_of(host, records, health_of(host)))
+            changes |= differences(self._seats.pop(host, {}), seats)
+            if seats:
+                self._seats[host] = seats
+        if changes:
+            self._census = revised(self._census, changes)
         return self._census
 
     def news(self) -> list[str]:
@@ -71,26 +75,36 @@ class CensusCache:
         news, self._news = self._news, []
         return news
 
-    def _read_changes(self, records: RecordReader) -> None:
-        """Read the facts that have changed."""
-        before, self._read = self._read, {}
-        for key in records.keys("member/"):
-            record = records.get(key)
-            known = before.get(key)
-            if known is not None and known[0] == record:
-                self._read[key] = known
-            elif record is not None and (owner := facts.author(key)) is not None:
-                self._read[key] = (record, owner, self._member(record, known))
+    def _changed_hosts(self, records: RecordReader, presence: ChangeLog[MemberId] | None) -> set[MemberId]:
+        keys, hosts = self._records.changed(records.changes), self._presence.changed(presence)
+        found = set(self._read) if keys is None or hosts is None else hosts
+        return found.union(filter(None, map(facts.author, records.keys("member/") if keys is None else keys)))
 
-    def _member(self, record: Record, before: tuple[Record, MemberId, GroupMember | str] | None) -> GroupMember | str:
+    def _members_of(self, host: MemberId, records: RecordReader, health: MemberHealth | None) -> list[GroupMember]:
+        before, read = self._read.pop(host, {}), dict[str, ReadFact]()
+        for key in records.keys(f"{fact_prefix(host)}{facts.SERVICE}"):
+            if (record := records.get(key)) is not None:
+                known = before.get(key)
+                read[key] = known if known is not None and known[0] == record else (record, self._member(record, known))
+        if read:
+            self._read[host] = read
+        valid = ((record, member) for record, member in read.values() if isinstance(member, GroupMember))
+        return [as_seen(member, health, over=records.is_over(record, host)) for record, member in valid] if health is not None else []
+
+    def _member(self, record: Record, before: ReadFact | None) -> GroupMember | str:
         try:
             return facts.read(record)
         except InputError as error:
             self.ignored += 1
             trouble = f"{error.thing}: {error.cause}"
-            if before is None or before[2] != trouble:
+            if before is None or before[1] != trouble:
                 self._news.append(trouble)
             return trouble
+
+
+def differences(before: Mapping[Seat, GroupMember], now: Mapping[Seat, GroupMember]) -> dict[Seat, GroupMember | None]:
+    other = {seat: member for seat, member in now.items() if (known := before.get(seat)) is not member and known != member}
+    return {**dict.fromkeys(before.keys() - now.keys()), **other}
 
 
 def as_seen(member: GroupMember, health: MemberHealth, *, over: bool) -> GroupMember:

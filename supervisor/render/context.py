@@ -12,6 +12,7 @@ Rules
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -21,7 +22,7 @@ from hart.metafiles import Metadata
 from hart.runtime.package_view import PackageView, ident_view, pkg_view
 from hart.template.absent_bind import AbsentBind
 from supervisor.gossip.messages import MemberHealth
-from supervisor.groups.census import Census, GroupMember, Sys
+from supervisor.groups.census import ID, Census, GroupMember, Sys
 from supervisor.spec.spec import ServiceGroup
 
 NO_ELECTION = {f"{prefix}election_is_{state}": False for prefix in ("", "update_") for state in ("running", "no_quorum", "finished")}
@@ -32,7 +33,9 @@ def render_context(
 ) -> dict[str, Any]:
     """The data of a service's templates. `binds` has the serving members of each bind that is satisfied. The others are false in strict
     templates, and undefined in Habitat's."""
-    members = with_me(census.serving(me.group), me)
+    everybody = with_me(census, me)
+    views = member_views(everybody, census)
+    members = [view for view, member in zip(views, everybody, strict=True) if member is me or (member.serving and member.present)]
     led = census.leaders.get(str(me.group))
     leader = member_view(me, census) if led is not None and led[0] == me.sys.member_id else leader_view(census, me.group)
     return {
@@ -45,11 +48,11 @@ def render_context(
             "org": None,
             **NO_ELECTION,
             "me": member_view(me, census),
-            "members": [member_view(member, census) for member in members],
-            "all_members": [member_view(member, census) for member in with_me(census.members(me.group), me)],
+            "members": members,
+            "all_members": views,
             "leader": leader,
             "leader_term": census.token(me.group) or 0,
-            "first": member_view(members[0], census),
+            "first": members[0],
             "update_leader": None,
         },
         "bind": absent_binds(place.metadata) | {name: bind_view(found, census) for name, found in binds.items() if found},
@@ -86,10 +89,13 @@ def blank(value: Any) -> Any:
     return "" if isinstance(value, str) else False if isinstance(value, bool) else None
 
 
-def with_me(members: Sequence[GroupMember], me: GroupMember) -> list[GroupMember]:
+def with_me(census: Census, me: GroupMember) -> list[GroupMember]:
     """The peers and the own member, by member id."""
-    peers = [member for member in members if member.sys.member_id != me.sys.member_id]
-    return sorted([*peers, me], key=lambda member: member.sys.member_id)
+    members = [*census.members(me.group)]
+    if (place := census.place_of(me.group, me.sys.member_id)) is not None:
+        del members[place]
+    insort(members, me, key=ID)
+    return members
 
 
 def bind_view(bound: Sequence[GroupMember], census: Census) -> dict[str, Any]:
@@ -99,8 +105,8 @@ def bind_view(bound: Sequence[GroupMember], census: Census) -> dict[str, Any]:
     return {
         "first": member_view(bound[0], census),
         "leader": leader_view(census, group),
-        "members": [member_view(member, census) for member in bound if member.sys.member_id in serving],
-        "all_members": [member_view(member, census) for member in census.members(group)],
+        "members": member_views([member for member in bound if member.sys.member_id in serving], census),
+        "all_members": member_views(census.members(group), census),
     }
 
 
@@ -110,9 +116,19 @@ def leader_view(census: Census, group: ServiceGroup) -> dict[str, Any] | None:
 
 
 def member_view(member: GroupMember, census: Census) -> dict[str, Any]:
+    return member_views([member], census)[0]
+
+
+def member_views(members: Sequence[GroupMember], census: Census) -> list[dict[str, Any]]:
+    """Of members of one group. Each keeps its view, which nobody changes: a large group is rendered again for each of its changes."""
+    led = census.leaders.get(str(members[0].group)) if members else None
+    roles = [None] * len(members) if led is None else [led[0] == member.sys.member_id for member in members]
+    return [each.views.get(role) or each.views.setdefault(role, _view(each, leads=role)) for each, role in zip(members, roles, strict=True)]
+
+
+def _view(member: GroupMember, *, leads: bool | None) -> dict[str, Any]:
     """A member as templates see it. It has no value that changes while the member just runs, because the rendered files must not change
-    either."""
-    led = census.leaders.get(str(member.group))
+    either. `leads` None: its group has no leader."""
     return {
         "member_id": member.sys.member_id,
         "pkg": ident_view(member.pkg),
@@ -122,8 +138,8 @@ def member_view(member: GroupMember, census: Census) -> dict[str, Any]:
         "group": member.group.group,
         "org": None,
         "persistent": member.sys.permanent,
-        "leader": led is not None and led[0] == member.sys.member_id,
-        "follower": led is not None and led[0] != member.sys.member_id,
+        "leader": leads is True,
+        "follower": leads is False,
         "update_leader": False,
         "update_follower": False,
         **NO_ELECTION,

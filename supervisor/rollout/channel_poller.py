@@ -67,7 +67,7 @@ class Poller(HostPart):
     def _groups(self) -> dict[Hashable, Service]:
         """The services here for whose groups this host polls."""
         self._update_outages(clock.now())
-        census = self.host.census  # once: it looks at every fact of the ring
+        census = self.host.census
         mine = [service for service in self.host.services.values() if self.polls(service, census)]
         self._show_polling_member([service.spec.service_group for service in mine], census)
         polled: dict[Hashable, Service] = {poll_key(service): service for service in mine}

@@ -126,7 +126,7 @@ class FakeHost:
     def census(self) -> Census:
         own = [member for each in self.services.values() if (member := each.published.member) is not None]
         return self.census_cache.refreshed(
-            [*own, *self.others], self.ring.members.me.id, self.records, self.ring.health_of, self.ring.members.state
+            [*own, *self.others], self.ring.members.me.id, self.records, self.ring.health_of, self.ring.members.changes
         )
 
     def announce(self) -> None:

@@ -116,6 +116,14 @@ class Simulated(Operator):
         with self.without_supervisor():
             pass
 
+    @property
+    def inside(self) -> Host:
+        return self._host.result()
+
+    def soon(self, act: Callable[[], object]) -> None:
+        """In its event loop, when time passes next."""
+        self._loop.call_soon(act)
+
     # --- the operator
 
     def ask(self, command: str, **fields: Any) -> Any:

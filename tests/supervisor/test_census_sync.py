@@ -26,7 +26,7 @@ class Stage:
         host: Any = SimpleNamespace(
             sys=SimpleNamespace(member_id="00"),
             changed=ChangeCondition(),
-            ring=SimpleNamespace(publish=self.publish, health_of=None, members=SimpleNamespace(state=0)),
+            ring=SimpleNamespace(publish=self.publish, health_of=None, members=SimpleNamespace(changes=None)),
             records=None,
             rollout_driver=SimpleNamespace(wake=lambda: None),
         )

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from hart.limits import RING_GONE_MAX, RING_MEMBERS_MAX
+from supervisor.gossip.change_log import ChangeLog
 from supervisor.gossip.membership.suspicion import Suspicion
 from supervisor.gossip.messages import Address, Announcement, MemberHealth, MemberId
 from supervisor.gossip.records.digest import Sum, bucket_of, hash16
@@ -88,7 +89,7 @@ class RingMember:
 class Members:
     """The table. The member itself is in it, always alive, until it departs."""
 
-    __slots__ = ("_by_public", "_gone", "_sum", "by_id", "dead", "living", "me", "order", "place_of_me", "state", "turn")
+    __slots__ = ("_by_public", "_gone", "_sum", "by_id", "changes", "dead", "living", "me", "order", "place_of_me", "turn")
 
     def __init__(self, me: MemberId, announcement: Announcement, now: float) -> None:
         self.by_id: dict[MemberId, RingMember] = {}
@@ -98,7 +99,7 @@ class Members:
         self.order: list[MemberId] = []  # sorted ids of alive and suspect members, this one included
         self.turn: list[RingMember] = []  # the same members, in the same order
         self.place_of_me = 0  # in `order`
-        self.state = object()  # another one after each change of presence: whether a member is known, its health, when it came
+        self.changes = ChangeLog[MemberId]()  # of presence: whether a member is known, its health, when it came
         self.living: list[RingMember] = []  # the others of them, in no order
         self.dead: list[RingMember] = []  # held dead, not departed
         self.me = RingMember(me, announcement, MemberHealth.ALIVE, now)
@@ -196,7 +197,7 @@ class Members:
         assert member is not self.me
         self._leave(member)
         self._sum.remove(bucket_of(member.id), _hash(member))
-        self.state = object()
+        self.changes.note(member.id)
         del self.by_id[member.id]
         del self._by_public[member.announcement.public]
         self.bar(member.id, member.generation)
@@ -209,7 +210,7 @@ class Members:
         self._gone[member_id] = barred
 
     def _insert(self, member: RingMember) -> None:
-        self.state = object()
+        self.changes.note(member.id)
         self.by_id[member.id] = member
         self._by_public[member.announcement.public] = member
         self._sum.add(bucket_of(member.id), _hash(member))
@@ -218,7 +219,7 @@ class Members:
     def _settle(self, member: RingMember, health: MemberHealth, now: float) -> None:
         if health is member.health:
             return
-        self.state = object()
+        self.changes.note(member.id)
         moves = settled(health) is not settled(member.health)
         if moves:
             self._leave(member)

@@ -37,9 +37,10 @@ from hart.limits import (
     RING_RECORD_OVERHEAD,
     RING_REVISION_STEP,
 )
+from supervisor.gossip.change_log import ChangeLog
 from supervisor.gossip.keys.identity import MemberKey, Verify, member_id, record_ok, sign_record, verify
 from supervisor.gossip.messages import MemberId, Record, RecordVersion
-from supervisor.gossip.record_types import FLOOR, LATER, RecordPlace, RecordType, fact_prefix, place
+from supervisor.gossip.record_types import DEPARTED, FLOOR, LATER, RecordPlace, RecordType, fact_prefix, place
 from supervisor.gossip.records.digest import Sum, bucket_of, hash16
 
 NO_REVISION = 0  # of a document that nobody has written
@@ -153,6 +154,7 @@ class Records:
         self.known = known
         self.came: Callable[[MemberId], int] = lambda _: 0  # the generation in which a member came, or came back; set as `known` is
         self.refused: Counter[str] = Counter()  # by the words of Refusal
+        self.changes = ChangeLog[str]()
         self._verify = verify
         self._slots: dict[str, RecordSlot] = {}
         self._buckets: dict[int, dict[bytes, RecordSlot]] = {}
@@ -186,7 +188,8 @@ class Records:
     def keys(self, prefix: str) -> list[str]:
         """The keys that have a body and begin so, sorted."""
         member = _member_of(prefix)
-        among: Iterable[str] = self._documents if prefix.startswith("group/") else self._slots
+        unbound = prefix.startswith(("group/", "ring/")) and not (prefix.startswith(DEPARTED) or DEPARTED.startswith(prefix))
+        among: Iterable[str] = self._documents if unbound else self._slots
         if member is not None:
             among = self._bound[member].keys if member in self._bound else ()
         return sorted(key for key in among if key.startswith(prefix) and self._slots[key].live)
@@ -288,6 +291,7 @@ class Records:
         """The only place where anything changes: slots, buckets, sums and use go together."""
         slot = new or old
         assert slot is not None
+        self.changes.note(key)
         bucket = bucket_of(slot.hash)
         for gone in () if old is None else old.held:
             self._sum.remove(bucket, gone.digest)

@@ -15,8 +15,9 @@ from tests.supervisor.fake_host import FakeHost
 RELEASE = Ident.parse_full("t/web/1.0/20260101000000")
 
 
-def many_members(host: FakeHost, count: int, services: int) -> None:
-    """So many other hosts with so many services each. One in fifty is unreachable, and on one in twenty a service fails."""
+def many_members(host: FakeHost, count: int, services: int, group_max: int = 1 << 30) -> None:
+    """So many other hosts with so many services each. One in fifty is unreachable, and on one in twenty a service fails.
+    `group_max`: further hosts are in other groups than `default`."""
     ring, now = host.ring.keyring.ring_id, clock.now()
     for number in range(count):
         key = MemberKey(number.to_bytes(32, "big"))
@@ -27,7 +28,8 @@ def many_members(host: FakeHost, count: int, services: int) -> None:
         member = host.ring.members.admit(key.id, said, MemberHealth.ALIVE, now)
         assert member is not None
         sys = Sys(version="0.1.0", member_id=key.id.hex(), ip=said.host, hostname=name, zone=f"eu-central-1{'abc'[number % 3]}")
-        told, _ = publishable_facts([_service(sys, each, fails=each == 0 and number % 20 == 3) for each in range(services)], sys, {})
+        group = f"cell-{number // group_max}" if number >= group_max else "default"
+        told, _ = publishable_facts([_service(sys, each, group, fails=each == 0 and number % 20 == 3) for each in range(services)], sys, {})
         for kind, body in told.items():
             fact = sign_record(key, ring=ring, record_key=f"{fact_prefix(key.id)}{kind}", version=RecordVersion(1, 1), body=body)
             assert host.records.merge(fact)
@@ -35,7 +37,7 @@ def many_members(host: FakeHost, count: int, services: int) -> None:
             host.ring.members.judge(member, MemberHealth.DEAD, 0, now - 600)
 
 
-def _service(sys: Sys, number: int, *, fails: bool) -> GroupMember:
+def _service(sys: Sys, number: int, name: str, *, fails: bool) -> GroupMember:
     state, health = ("crash-looping", "unknown") if fails else ("ready", "healthy")
-    group = ServiceGroup(f"app-{number}", "default")
+    group = ServiceGroup(f"app-{number}", name)
     return GroupMember(group=group, pkg=RELEASE, sys=sys, serving=not fails, state=state, health=health, strategy="rolling")

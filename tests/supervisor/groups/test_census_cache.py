@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from random import Random
 
+import pytest
+
+from supervisor.gossip import change_log
+from supervisor.gossip.change_log import ChangeLog
 from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import MemberHealth, MemberId, Record, RecordVersion
 from supervisor.gossip.record_types import fact_prefix
@@ -149,3 +154,43 @@ def test_a_fact_of_another_that_cannot_be_read_is_left_out_and_told_once() -> No
     ring.records.merge(fact(PEER, "service/api.default", b"\xc1"))
     ring.census()
     assert (len(ring.cache.news()), ring.cache.ignored, ring.cache.news()) == (1, 2, [])
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_census_that_follows_each_change_is_the_one_that_is_built_anew(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also when it has missed more changes than are kept."""
+    monkeypatch.setattr(change_log, "KEPT", 3)
+    ring, chance, presence = Ring(), Random(seed), ChangeLog[MemberId]()
+    for counter in range(1, 150):
+        key, service = chance.choice((PEER, THIRD)), chance.choice(("web", "db"))
+        match chance.choice(("told", "told", "withdrawn", "health", "dropped")):
+            case "told":
+                ring.records.merge(told(member(key, service, serving=chance.random() < 0.5, state=str(counter % 2)), key, counter))
+            case "withdrawn":
+                ring.records.merge(fact(key, f"service/{service}.default", None, counter))
+            case "health":
+                ring.healths[key.id] = chance.choice((*MemberHealth, None))
+                presence.note(key.id)
+            case _:
+                ring.records.drop_member(key.id)
+        if chance.random() < 0.4:
+            own = [member(ME, service)] * chance.randrange(2)
+            followed = ring.cache.refreshed(own, ME.id, ring.records, ring.healths.get, presence)
+            anew = CensusCache().refreshed(own, ME.id, ring.records, ring.healths.get)
+            assert (followed, [*followed.groups]) == (anew, sorted(anew.groups))
+
+
+def test_only_the_host_of_a_change_is_looked_at() -> None:
+    ring, presence, asked = Ring(), ChangeLog[MemberId](), list[MemberId]()
+
+    def health_of(host: MemberId) -> MemberHealth:
+        asked.append(host)
+        return MemberHealth.ALIVE
+
+    for key in (PEER, THIRD):
+        ring.records.merge(told(member(key), key))
+    ring.cache.refreshed([], ME.id, ring.records, health_of, presence)
+    asked.clear()
+    ring.records.merge(told(member(PEER, serving=False), PEER, 2))
+    ring.cache.refreshed([], ME.id, ring.records, health_of, presence)
+    assert asked == [PEER.id]
