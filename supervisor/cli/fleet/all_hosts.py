@@ -1,31 +1,38 @@
-"""`stead --on all COMMAND`: the command on each host of the ring, one after the other; the one that passes the others' on is the last.
+"""`stead --on all COMMAND`: the command on each host of the ring.
 
-Rules: a host that fails does not keep the others from being asked; the exit code is the highest. With `--json` one list, in which each host
-has its result or its error. The services of all hosts are one table (status_table.py).
+Rules
+- A command that only reads goes to many hosts at once, and its answers are printed as they arrive. Any other goes to one host after the
+  other, so that they do not stop together; the one that passes the others' on is the last.
+- A host that fails does not keep the others from being asked; the exit code is the highest.
+- With `--json` one list, in which each host has its result or its error. The services of all hosts are one table (status_table.py).
 """
 
 from __future__ import annotations
 
-import io
 import json
 import os
 import sys
 from collections import Counter
-from collections.abc import Callable, Collection
-from contextlib import redirect_stdout
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
 from hart.errors import SteadError, UnavailableError, UsageError
+from supervisor.cli.fleet.side_by_side import Ended, captured, side_by_side
 
 Run = Callable[[list[str]], int]
 ONE_EACH: Final = frozenset({"apply", "export"})  # their file or output is for one host
+QUICK: Final = ("sup status", "svc status", "why", "ring status", "ring members", "ring records")  # they only read
+READS: Final = (*QUICK, "doctor")
+PATIENCE_S: Final = 7.0  # for a quick one without --wait: a supervisor that hangs still accepts connections
+Commands = Iterator[tuple[dict[str, Any], Callable[[], int]]]  # for each member: it prints the answer, and returns the exit code
 
 
 def run_on_all(args: list[str], run: Run, verbs: Collection[str]) -> int:
     """`run` gets the id of a member and the command; `verbs` are the commands that concern one host."""
     words = " ".join(args)
-    if not any(words == verb or words.startswith(f"{verb} ") for verb in verbs):
+    if not is_among(args, verbs):
         raise UsageError(f"--on all {words[:60]}", "is not a command for each host", next=f"stead {words[:60]} concerns the whole ring")
     if args[0] in ONE_EACH:
         raise UsageError(f"--on all {words[:60]}", "reads or writes the file of one host", next=f"stead --on HOST {words[:60]}, for each")
@@ -33,28 +40,58 @@ def run_on_all(args: list[str], run: Run, verbs: Collection[str]) -> int:
     found = members(root_of(args))
     if args[:2] == ["svc", "status"] and not as_json and not any(arg.startswith(("--format", "-h", "--help")) for arg in args):
         return table_of_all(found, args, run)
-    results, worst = [], 0
-    for member in found:
-        result, code = on_member(member, args, run, as_json=as_json)
-        results.append({"host": member["name"], "member": member["member"], **result})
-        worst = max(worst, code)
+    results, worst = dict[str, dict[str, Any]](), 0
+    with (at_once if is_among(args, READS) else in_turn)(found, args, run) as commands:
+        for member, command in commands:
+            results[member["member"]], code = on_member(member, command, as_json=as_json)
+            worst = max(worst, code)
     if as_json:
         from hart.cli.console import show_json
 
-        show_json(results)
+        show_json([{"host": member["name"], "member": member["member"], **results[member["member"]]} for member in found])
     return worst
+
+
+def is_among(args: list[str], verbs: Collection[str]) -> bool:
+    return any(args[: len(words := verb.split())] == words for verb in verbs)
+
+
+def ask(member: dict[str, Any], args: list[str], run: Run) -> int:
+    check_reachable(member)
+    return run([member["member"], *args])
+
+
+@contextmanager
+def in_turn(found: list[dict[str, Any]], args: list[str], run: Run) -> Iterator[Commands]:
+    yield ((member, partial(ask, member, args, run)) for member in found)
+
+
+@contextmanager
+def at_once(found: list[dict[str, Any]], args: list[str], run: Run) -> Iterator[Commands]:
+    """In the order of their answers."""
+    patience_s = PATIENCE_S if is_among(args, QUICK) and not any(arg.startswith("--wait") for arg in args) else None
+    with side_by_side([partial(ask, member, args, run) for member in found], patience_s) as ends:
+        yield ((found[place], partial(replay, found[place], ended)) for place, ended in ends)
+
+
+def replay(member: dict[str, Any], ended: Ended) -> int:
+    """As if the command ran now."""
+    ended.show()
+    if ended.error is not None:
+        raise ended.error
+    if ended.code is None:
+        following = f"stead --on {member['name']} sup status waits longer"
+        raise UnavailableError(f"host {member['name']}", f"has not answered within {PATIENCE_S:g} s", next=following)
+    return ended.code
 
 
 def table_of_all(found: list[dict[str, Any]], args: list[str], run: Run) -> int:
     from supervisor.cli.fleet.status_table import answer_of, show
 
-    def ask(member: dict[str, Any]) -> int:
-        check_reachable(member)
-        return run([member["member"], *args, "--json"])
-
     names = Counter(each["name"] for each in found)
-    shown = [each["name"] if names[each["name"]] == 1 else f"{each['name']} ({each['member'][:8]})" for each in found]
-    answers = [answer_of(name, partial(ask, member)) for name, member in zip(shown, found, strict=True)]
+    shown = {each["member"]: each["name"] if names[each["name"]] == 1 else f"{each['name']} ({each['member'][:8]})" for each in found}
+    with at_once(found, [*args, "--json"], run) as commands:
+        answers = [answer_of(shown[member["member"]], command) for member, command in commands]
     return show(sorted(answers, key=lambda each: each.host), check="--check" in args)
 
 
@@ -83,21 +120,20 @@ def check_reachable(member: dict[str, Any]) -> None:
         raise UnavailableError(f"host {member['name']}", f"is unreachable since {member['since']}", next="stead ring members")
 
 
-def on_member(member: dict[str, Any], args: list[str], run: Run, *, as_json: bool) -> tuple[dict[str, Any], int]:
+def on_member(member: dict[str, Any], command: Callable[[], int], *, as_json: bool) -> tuple[dict[str, Any], int]:
     """What `--json` shows of a host, and the exit code; else the command prints by itself."""
     from hart.cli.console import show_error, show_lines
 
-    captured = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
     try:
         check_reachable(member)
         if as_json:
-            with redirect_stdout(captured):
-                code = run([member["member"], *args])
-            text = captured.buffer.getvalue()
+            with captured() as printed:
+                code = command()
+            text = printed.buffer.getvalue()
             return {"result": json.loads(text) if text else None}, code
         show_lines([f"== {member['name']}"])
         sys.stdout.flush()
-        return {}, run([member["member"], *args])
+        return {}, command()
     except SteadError as error:
         if not as_json:
             show_error(error)

@@ -5,16 +5,15 @@ Rules: a host that fails has its error below the table. A service that was asked
 
 from __future__ import annotations
 
-import io
 import json
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import redirect_stdout
 from dataclasses import field
 from typing import Any
 
 from hart.dataclass import dataclass
 from hart.errors import EXIT_DIFFERS, NotFoundError, SteadError
+from supervisor.cli.fleet.side_by_side import captured
 
 Run = Callable[[list[str]], int]
 
@@ -32,15 +31,14 @@ class HostAnswer:
 
 def answer_of(host: str, ask: Callable[[], int]) -> HostAnswer:
     """`ask` prints the rows as JSON, and returns the exit code."""
-    captured = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
     try:
-        with redirect_stdout(captured):
+        with captured() as printed:
             code = ask()
     except NotFoundError as error:
         return HostAnswer(host, missing={error.thing: error}) if error.thing.startswith("service ") else HostAnswer(host, error=error)
     except SteadError as error:
         return HostAnswer(host, error=error)
-    found = json.loads(captured.buffer.getvalue() or b"[]")
+    found = json.loads(printed.buffer.getvalue() or b"[]")
     missing = {f"service {row['service']}": row for row in found if "error" in row}
     return HostAnswer(
         host,
