@@ -9,9 +9,10 @@ from typing import Any, Final
 from hart.dataclass import dataclass
 from hart.errors import InputError
 from hart.ident import Ident
-from supervisor.fleet.overview import level_of
+from supervisor.fleet.overview import ServiceLine, level_of
 from supervisor.fleet.service_level import StatusLevel
 from supervisor.groups.census import GroupMember
+from supervisor.groups.config import ConfigDocument
 from supervisor.rollout.document import Rollout
 
 STOPPED_ROLLOUTS: Final = frozenset({"halted", "paused"})
@@ -78,6 +79,41 @@ def group_line(status: Mapping[str, Any], members: Sequence[GroupMember], change
         releases=[(short(str(release), str(status["group"])), number) for release, number in releases],
         offer=offered,
     )
+
+
+def member_row(member: GroupMember) -> dict[str, Any]:
+    """Its present state, with the keys of a rollout's rows."""
+    return {
+        "host": member.sys.hostname,
+        "member": member.sys.member_id,
+        "step": ServiceLine(member=member, level=level_of(member)).state,
+        "has": short(str(member.pkg), str(member.group)),
+        "serves": member.serving if member.present else None,
+        "heard": "yes" if member.present else member.presence.name.lower(),
+        "because": member.trouble.because if member.trouble is not None and member.present else "",
+    }
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChangeLine:
+    """`at` in seconds since 1970. `result`: of its rollout; empty: it had none."""
+
+    group: str
+    what: str
+    by: str
+    at: float
+    result: str = ""
+
+
+def change_lines(group: str, change: Rollout | None, config: ConfigDocument | None) -> list[ChangeLine]:
+    """A group's last rollout, if it has ended, and its configuration, if that went out without one."""
+    found = []
+    if change is not None and not change.open:
+        what = short(str(change.target), group)
+        found.append(ChangeLine(group=group, what=what, by=change.by, at=change.ended or change.at, result=str(change.result)))
+    if config is not None and not config.rolled:
+        found.append(ChangeLine(group=group, what=f"configuration {config.version}", by=config.by, at=config.at))
+    return found
 
 
 def short(release: str, group: str) -> str:

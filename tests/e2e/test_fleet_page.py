@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Page, expect
 
+from hart.ident import Ident
 from hart.keys.cache import generate_ring_key
 from tests.browser import browser_page, needs_chromium
 from tests.e2e.balancer import Traffic
@@ -63,7 +64,7 @@ async def test_a_bad_release_is_rolled_back_from_the_page_of_a_host_without_serv
         with Traffic(made.gateways, members=count) as traffic:
             made.members[0].ask("deploy start", group=GROUP, release=bad, by="ann")
             async with signed_in(made.gateways[-1], token) as page:
-                rollout = page.locator("tr", has=page.get_by_role("link", name=GROUP))
+                rollout = page.locator("#rollouts tr", has=page.get_by_role("link", name=GROUP))
                 await expect(rollout).to_contain_text("halted", timeout=SOON_MS)
                 await expect(rollout).to_contain_text("no such table: users")
                 await rollout.get_by_role("link", name=GROUP).click()
@@ -82,3 +83,28 @@ async def test_a_bad_release_is_rolled_back_from_the_page_of_a_host_without_serv
             await expect(page.locator("#page")).to_contain_text("aborted")
         commands = [row["result"] for row in made.members[0].ask("deploy history", group=GROUP)["rows"]]
         assert commands == ["aborted"], "the command was carried out once"
+
+
+async def test_a_release_that_fails_after_its_rollout_is_one_click_from_its_cause_and_its_way_back(tmp_path: Path) -> None:
+    key = generate_ring_key("prod", "20260101000000").text()
+    with fleet(tmp_path, 2, environ=lambda _: {"STEAD_RING_KEY": key}, more=["--no-mdns"]) as made:
+        first, late = made.members[0].row("web")["release"], made.lay(2, fails="when told")
+        token = made.watcher.ask("sup token create", name="ann", role="operate")["token"]
+        made.deploy(late)
+        assert made.until_over()["result"] == "done"
+        for host in made.members:
+            (host.root.package(Ident.parse(late)) / "sick").touch()
+        async with signed_in(made.gateways[-1], token) as page:
+            incident = page.locator("#incidents tbody tr")
+            for text in ("no member serves", "500", "Last change", late):
+                await expect(incident).to_contain_text(text, timeout=SOON_MS)
+            await expect(page.locator("#lately")).to_contain_text("by ann")
+            await incident.get_by_role("link", name=GROUP).click()
+            await expect(page.locator("#now")).to_contain_text("no member serves")
+            await expect(page.locator("#page .good")).to_have_count(0)
+            question = page.locator("details.confirm").first
+            await question.locator("summary").click()
+            await expect(question).to_contain_text(first)
+            await question.get_by_role("button", name="Roll back").click()
+            await expect(page.locator("#now")).to_have_text("2 of 2 serve", timeout=SOON_MS)
+        made.until("all are back", lambda: made.all_serve(first))

@@ -42,7 +42,7 @@ server.bind(("127.0.0.1", config["port"]))
 server.listen(128)
 
 def healthy():
-    if config["poison"]:
+    if config["poison"] or (nature["fails"] == "when told" and os.path.exists(os.path.join(os.path.dirname(sys.argv[0]), "sick"))):
         return False
     return not (nature["fails"] == "sickens" and time.monotonic() - began > nature["after_s"])
 

@@ -133,3 +133,17 @@ async def test_releases_are_followed_to_their_hosts_without_the_depot(fleet: Fle
         row = page.locator("#releases tbody tr")
         await expect(row).to_have_count(1)
         await expect(row).to_contain_text(re.compile(r"ready\s+since"))
+
+
+async def test_a_question_stays_open_when_a_page_arrives_that_was_asked_for_before(fleet: Fleet) -> None:
+    async with signed_in(fleet) as page:
+        await page.goto("/groups/web.default")
+        await expect(page.locator("#now")).to_have_text("1 of 1 serves")
+        await expect(page.locator("#in-force + pre")).to_contain_text("word = ")
+        await page.evaluate("""() => {
+            window.arrived = new Promise((done) => document.addEventListener("htmx:afterOnLoad", done));
+            refresh();
+            document.querySelector("details.confirm").open = true;
+        }""")
+        await page.evaluate("async () => { await window.arrived; }")
+        await expect(page.locator("details.confirm[open]")).to_have_count(1)

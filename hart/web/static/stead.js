@@ -37,11 +37,19 @@ prepare(document);
 // A page with data-live="ADDRESS" is loaded again when the server says that it has changed, and a text with data-log="ADDRESS" goes on.
 // Not while the reader types, answers a question or looks elsewhere: then afterwards. #lost is shown while the server does not answer.
 let outdated = false;
+function inUse(page) {
+  const active = document.activeElement;
+  return (page.contains(active) && active.matches("input, select, textarea")) || Boolean(page.querySelector("details.confirm[open]"));
+}
+document.addEventListener("htmx:beforeSwap", (event) => { // the reader may have begun while the page was on its way
+  const page = event.detail.target;
+  if (!page.matches("[data-live]") || !inUse(page)) return;
+  event.detail.shouldSwap = false;
+  outdated = true;
+});
 function refresh() {
   const page = document.querySelector("[data-live]");
-  const active = document.activeElement;
-  const typing = page.contains(active) && active.matches("input, select, textarea");
-  outdated = document.hidden || typing || Boolean(page.querySelector("details.confirm[open]"));
+  outdated = document.hidden || inUse(page);
   if (outdated) return;
   const log = document.querySelector("[data-log]");
   const seen = log && [log.textContent, log.scrollTop];

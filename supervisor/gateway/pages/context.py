@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from supervisor.host import Host
 
 COOKIE: Final = "stead_operator"  # not the depot's: a browser sends a cookie to all ports of a host
+PAGE: Final = 100  # rows on one page
+ASKED: Final = 3  # hosts, one after the other, until one answers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,3 +59,8 @@ def operator_of(host: Host, request: web.BaseRequest) -> tuple[str, OperatorToke
         return token, host.remote.operator(token)
     except DeniedError:
         return None
+
+
+def number(text: str) -> int:
+    """Of an address; 0 if it is none."""
+    return int(text[:9]) if text.isascii() and text.isdecimal() else 0

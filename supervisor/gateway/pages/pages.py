@@ -1,7 +1,7 @@
 """The pages: what each address shows.
 
-    /                                  hosts, rollouts, and what needs attention
-    /groups, /groups/GROUP             services of all hosts; rollout and configuration of one group
+    /                                  incidents, rollouts, the last changes, and all hosts
+    /groups, /groups/GROUP             services of all hosts; state, rollout and configuration of one group (group.py)
     /pipelines/ORIGIN/NAME             the way of a package's releases from build to hosts (pipeline.py)
     /hosts/MEMBER                      the services of one host, from its supervisor
     /hosts/MEMBER/services/NAME        one service: decisions, log, runs, checks
@@ -24,19 +24,20 @@ from aiohttp import web
 
 from hart.cli.text_layout import Readable
 from hart.dataclass import dataclass
-from hart.errors import DeniedError, InputError, LimitError, NotFoundError, SteadError, UnavailableError
+from hart.errors import DeniedError, InputError, LimitError, NotFoundError, SteadError
 from hart.http.loopback import is_loopback
 from hart.web.same_site import check_same_site
 from supervisor import clock
 from supervisor.fleet import overview
-from supervisor.fleet.groups import GroupLine, group_line, release_offer
+from supervisor.fleet.groups import ChangeLine, GroupLine, change_lines, group_line
 from supervisor.fleet.overview import Filter, HostLine
 from supervisor.fleet.service_level import FAILING
 from supervisor.gateway.control import check_private
-from supervisor.gateway.pages import live, pipeline, session
+from supervisor.gateway.pages import group, live, pipeline, session
 from supervisor.gateway.pages.actions import request_of
-from supervisor.gateway.pages.context import PageContext, operator_of
-from supervisor.gateway.pages.rendering import names, see_other, show, static
+from supervisor.gateway.pages.context import ASKED, PAGE, PageContext, number, operator_of
+from supervisor.gateway.pages.incidents import incident_lines
+from supervisor.gateway.pages.rendering import see_other, show, static
 from supervisor.gateway.pages.session import set_cookie
 from supervisor.gateway.paths import INDEX
 from supervisor.gateway.request_body import read_body
@@ -46,6 +47,7 @@ from supervisor.groups import facts
 from supervisor.groups.jobs import all_jobs, jobs_of
 from supervisor.journal import history
 from supervisor.logs.query import LogQuery, to_wire
+from supervisor.monitoring.incidents import signs_of
 from supervisor.ring.status import member_rows
 from supervisor.settings import show_address
 from supervisor.spec.spec import ServiceGroup
@@ -53,10 +55,10 @@ from supervisor.spec.spec import ServiceGroup
 if TYPE_CHECKING:
     from supervisor.host import Host
 
-PAGE: Final = 100  # hosts on one page
 DECISIONS: Final = 30
 ACTION_S: Final = 5.0  # until the next page is shown, also while a command is in progress, such as the run of a job
-ASKED: Final = 3  # hosts, one after the other, until one answers
+LATELY_S: Final = 6 * 3600.0
+LINES: Final = 10  # of incidents, and of changes, on the first page
 OUTCOME: Final = ("did", "on", "what")  # of an action, in the address of the page after it
 Shown = tuple[str, dict[str, Any]]  # a template and its values
 
@@ -118,7 +120,7 @@ def _page(path: list[str]) -> Callable[[PageContext], Awaitable[Shown]] | None:
         case ["groups"]:
             return groups
         case ["groups", name]:
-            return lambda context: group(context, name)
+            return lambda context: group.show(context, name)
         case ["pipelines", origin, name]:
             return lambda context: pipeline.show(context, origin, name)
         case ["hosts", member]:
@@ -160,10 +162,16 @@ async def home(context: PageContext) -> Shown:
     host, found = context.host, lines_of(context.host)
     chosen = Filter(text=context.query("q"), zone=context.query("zone"), attention=bool(context.query("attention")))
     fitting = [line for line in found if chosen.fits(line)]
-    start = _number(context.query("from"))
+    start = number(context.query("from"))
     shown = await _groups(context)
     attention = [line for line in shown.groups if line.under_way or line.offer is not None]
+    jobs = ((member.announcement.name, job) for member, job in all_jobs(host.records, host.ring.members))
+    signs, _ = signs_of(host.census, jobs, {line.name: line.status["result"] for line in shown.groups}, clock.wall())
+    incidents = incident_lines(signs)
     return "home.html", {
+        "incidents": incidents[:LINES],
+        "more_incidents": len(incidents[LINES:]),
+        "lately": changed_lately(host)[:LINES],
         "ring": host.ring.name,
         "totals": overview.totals(found, host.census),
         "zones": sorted({line.zone for line in found if line.zone}),
@@ -176,6 +184,13 @@ async def home(context: PageContext) -> Shown:
         "chosen": chosen,
         "more": "/?" + urlencode({"q": chosen.text, "zone": chosen.zone, "attention": "1" if chosen.attention else "", "from": ""}),
     }
+
+
+def changed_lately(host: Host) -> list[ChangeLine]:
+    """The last rollout and the last configuration of each group."""
+    groups = [*map(ServiceGroup.parse, dict.fromkeys([*host.rollouts.groups(), *host.groups.names()]))]
+    found = [line for each in groups for line in change_lines(str(each), host.rollouts.change(each), host.groups.current(each))]
+    return sorted((line for line in found if clock.wall() - line.at < LATELY_S), key=lambda line: -line.at)
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,7 +211,7 @@ async def _groups(context: PageContext) -> ShownGroups:
 
 
 async def groups(context: PageContext) -> Shown:
-    found, start = await _groups(context), _number(context.query("from"))
+    found, start = await _groups(context), number(context.query("from"))
     text = context.query("q")
     jobs = sorted(all_jobs(context.host.records, context.host.ring.members), key=lambda row: (row[1].trouble is None, str(row[1].group)))
     names = {str(job.group) for _, job in jobs if not job.process}  # one that runs is a member of its group, too
@@ -211,49 +226,6 @@ async def groups(context: PageContext) -> Shown:
         "more": "/groups?" + urlencode({"q": text, "from": ""}),
         "frozen": found.frozen,
     }
-
-
-async def group(context: PageContext, name: str) -> Shown:
-    host = context.host
-    status = await context.ask("deploy status", group=name)
-    name = status["group"]
-    members = host.census.present(name)
-    past, versions, changes = list[Any](), list[Any](), None
-    with suppress(NotFoundError):
-        past = (await context.ask("deploy history", group=name))["rows"]
-    with suppress(NotFoundError):
-        versions = (await context.ask("config history", group=name))["rows"]
-        changes = await _differences(context, name, [each.sys.member_id for each in members])
-    start = _number(context.query("from"))
-    rows = sorted(status["rows"], key=_is_well) if len(status["rows"]) > PAGE else status["rows"]
-    return "group.html", {
-        "group": name,
-        "packages": sorted({str(member.pkg.family) for member in host.census.members(name)}),
-        "status": status,
-        "hosts": names([row["host"] for row in rows]),
-        "rows": rows[start : start + PAGE],
-        "total": len(rows),
-        "start": start,
-        "count": PAGE,
-        "more": f"/groups/{quote(name)}?from=",
-        "offer": release_offer(members, host.rollouts.change(ServiceGroup.parse(name))),
-        "past": [row for row in past if row["result"] != "open"],
-        "versions": versions,
-        "changes": changes,
-    }
-
-
-def _is_well(row: Mapping[str, Any]) -> bool:
-    return bool(row["heard"] == "yes" and row["serves"] and row["step"] != "failed")
-
-
-async def _differences(context: PageContext, group: str, members: Sequence[str]) -> Any:
-    """The difference of two versions. A host that runs the group is asked: it knows which values are secret, and others show them."""
-    asked = [_number(each) for each in context.query("diff").split("-") if each]
-    for member in members[:ASKED]:
-        with suppress(UnavailableError):
-            return await context.ask("config diff", on=member, group=group, versions=asked)
-    return None
 
 
 # --- one host
@@ -286,7 +258,16 @@ async def service(context: PageContext, member: str, name: str) -> Shown:
         log = "".join([readable.feed(raw) async for part in context.parts("logs", on=member, name=name, query=query) for _, _, raw in part])
     checks = (await context.ask("verify checks", on=member, name=name))["checks"] if context.query("checks") else None
     failure = next((each.entry for each in decisions[::-1] if each.entry.state in FAILING), None) if row["failures"] else None
-    return "service.html", {"failure": failure, "host": line, "row": row, "decisions": decisions[::-1], "log": log, "checks": checks}
+    trouble = next((each.member.trouble for each in line.services if each.name == name), None)
+    return "service.html", {
+        "trouble": trouble,
+        "failure": failure,
+        "host": line,
+        "row": row,
+        "decisions": decisions[::-1],
+        "log": log,
+        "checks": checks,
+    }
 
 
 def _elsewhere(context: PageContext) -> list[tuple[str, str]]:
@@ -375,7 +356,3 @@ async def _sign_in(host: Host, request: web.BaseRequest, form: Mapping[str, str]
 
 def _sign_in_page(*, target: str, error: str = "", status: int = 200) -> web.Response:
     return show("sign_in.html", {"next": target, "error": error, "operator": "", "paths": INDEX["paths"]}, status)
-
-
-def _number(text: str) -> int:
-    return int(text[:9]) if text.isascii() and text.isdecimal() else 0

@@ -1,0 +1,77 @@
+"""The page of a group: its present state first, then its rollouts and its configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+from urllib.parse import quote
+
+from hart.errors import NotFoundError, SteadError, UnavailableError
+from hart.toml import dumps
+from supervisor import clock
+from supervisor.fleet.groups import member_row, release_offer
+from supervisor.gateway.pages.context import ASKED, PAGE, PageContext, number
+from supervisor.gateway.pages.incidents import IncidentLine, incident_lines
+from supervisor.gateway.pages.rendering import names
+from supervisor.gossip.messages import MemberHealth
+from supervisor.groups.census import Census, GroupMember
+from supervisor.monitoring.incidents import signs_of
+from supervisor.spec.spec import ServiceGroup
+
+
+async def show(context: PageContext, name: str) -> tuple[str, dict[str, Any]]:
+    host = context.host
+    status = await context.ask("deploy status", group=name)
+    name, census = status["group"], host.census
+    members = census.present(name)
+    past, versions, changes = list[Any](), list[Any](), None
+    with suppress(NotFoundError):
+        past = (await context.ask("deploy history", group=name))["rows"]
+    with suppress(NotFoundError):
+        versions = (await context.ask("config history", group=name))["rows"]
+        compared = [number(each) for each in context.query("diff").split("-") if each]
+        _, changes = await _of_a_member(context, members, "config diff", group=name, versions=compared)
+    asked, in_force = "", None
+    with suppress(SteadError):  # the page is needed most when a configuration cannot be rendered
+        asked, in_force = await _of_a_member(context, members, "config show", target=name)
+    start = number(context.query("from"))
+    staying = [each for each in census.members(name) if each.presence is not MemberHealth.DEPARTED]
+    rows = status["rows"] if status["open"] else [*map(member_row, sorted(staying, key=lambda each: each.sys.hostname))]
+    rows = sorted(rows, key=_is_well) if len(rows) > PAGE or not status["open"] else rows
+    return "group.html", {
+        "group": name,
+        "packages": sorted({str(member.pkg.family) for member in census.members(name)}),
+        "status": status,
+        "serving": len(census.serving(name)),
+        "incident": incident_of(census, name, status["result"]),
+        "failed": next((bad for bad in status["quarantine"] if bad["release"] == status["available"]), None),
+        "hosts": names([row["host"] for row in rows]),
+        "rows": rows[start : start + PAGE],
+        "total": len(rows),
+        "start": start,
+        "count": PAGE,
+        "more": f"/groups/{quote(name)}?from=",
+        "offer": release_offer(members, host.rollouts.change(ServiceGroup.parse(name))),
+        "past": [row for row in past if row["result"] != "open"],
+        "versions": versions,
+        "changes": changes,
+        "in_force": in_force and {**in_force, "host": asked, "text": dumps(in_force["config"])},
+    }
+
+
+def incident_of(census: Census, name: str, rollout: str) -> IncidentLine | None:
+    signs, _ = signs_of(Census({name: census.members(name)}), (), {name: rollout}, clock.wall())
+    return next(iter(incident_lines(signs)), None)
+
+
+def _is_well(row: Mapping[str, Any]) -> bool:
+    return bool(row["heard"] == "yes" and row["serves"] and row["step"] != "failed")
+
+
+async def _of_a_member(context: PageContext, members: Sequence[GroupMember], command: str, **fields: Any) -> tuple[str, Any]:
+    """The name and the answer of a host that runs the group: it knows which values are secret, and others show them."""
+    for member in members[:ASKED]:
+        with suppress(UnavailableError):
+            return member.sys.hostname, await context.ask(command, on=member.sys.member_id, **fields)
+    return "", None
