@@ -14,7 +14,6 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
@@ -36,15 +35,16 @@ def run_on_all(args: list[str], run: Run, verbs: Collection[str]) -> int:
         raise UsageError(f"--on all {words[:60]}", "is not a command for each host", next=f"stead {words[:60]} concerns the whole ring")
     if args[0] in ONE_EACH:
         raise UsageError(f"--on all {words[:60]}", "reads or writes the file of one host", next=f"stead --on HOST {words[:60]}, for each")
+    if {"-h", "--help"} & {*args}:
+        return run(["", *args])
     as_json = "--json" in args
     found = members(root_of(args))
-    if args[:2] == ["svc", "status"] and not as_json and not any(arg.startswith(("--format", "-h", "--help")) for arg in args):
+    if args[:2] == ["svc", "status"] and not as_json and not any(arg.startswith("--format") for arg in args):
         return table_of_all(found, args, run)
     results, worst = dict[str, dict[str, Any]](), 0
-    with (at_once if is_among(args, READS) else in_turn)(found, args, run) as commands:
-        for member, command in commands:
-            results[member["member"]], code = on_member(member, command, as_json=as_json)
-            worst = max(worst, code)
+    for member, command in (at_once if is_among(args, READS) else in_turn)(found, args, run):
+        results[member["member"]], code = on_member(member, command, as_json=as_json)
+        worst = max(worst, code)
     if as_json:
         from hart.cli.console import show_json
 
@@ -61,17 +61,15 @@ def ask(member: dict[str, Any], args: list[str], run: Run) -> int:
     return run([member["member"], *args])
 
 
-@contextmanager
-def in_turn(found: list[dict[str, Any]], args: list[str], run: Run) -> Iterator[Commands]:
-    yield ((member, partial(ask, member, args, run)) for member in found)
+def in_turn(found: list[dict[str, Any]], args: list[str], run: Run) -> Commands:
+    return ((member, partial(ask, member, args, run)) for member in found)
 
 
-@contextmanager
-def at_once(found: list[dict[str, Any]], args: list[str], run: Run) -> Iterator[Commands]:
+def at_once(found: list[dict[str, Any]], args: list[str], run: Run) -> Commands:
     """In the order of their answers."""
     patience_s = PATIENCE_S if is_among(args, QUICK) and not any(arg.startswith("--wait") for arg in args) else None
-    with side_by_side([partial(ask, member, args, run) for member in found], patience_s) as ends:
-        yield ((found[place], partial(replay, found[place], ended)) for place, ended in ends)
+    for place, ended in side_by_side([partial(ask, member, args, run) for member in found], patience_s):
+        yield found[place], partial(replay, found[place], ended)
 
 
 def replay(member: dict[str, Any], ended: Ended) -> int:
@@ -90,8 +88,7 @@ def table_of_all(found: list[dict[str, Any]], args: list[str], run: Run) -> int:
 
     names = Counter(each["name"] for each in found)
     shown = {each["member"]: each["name"] if names[each["name"]] == 1 else f"{each['name']} ({each['member'][:8]})" for each in found}
-    with at_once(found, [*args, "--json"], run) as commands:
-        answers = [answer_of(shown[member["member"]], command) for member, command in commands]
+    answers = [answer_of(shown[member["member"]], command) for member, command in at_once(found, [*args, "--json"], run)]
     return show(sorted(answers, key=lambda each: each.host), check="--check" in args)
 
 

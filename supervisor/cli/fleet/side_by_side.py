@@ -8,7 +8,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
+from contextlib import contextmanager, redirect_stdout, suppress
 from dataclasses import field
 from queue import Empty, SimpleQueue
 from typing import Any, Final, TextIO, cast
@@ -16,7 +16,7 @@ from typing import Any, Final, TextIO, cast
 from hart.cli.console import standard_output, to_stderr
 from hart.dataclass import dataclass
 
-AT_ONCE: Final = 32  # half of the connections that a supervisor and its gateway accept
+AT_ONCE: Final = 16  # a gateway has 40 lasting connections: also for open pages, and for commands that were given up
 
 
 @dataclass(slots=True)
@@ -25,7 +25,7 @@ class Ended:
 
     printed: list[tuple[bool, str]] = field(default_factory=list)
     code: int | None = None
-    error: Exception | None = None
+    error: BaseException | None = None
 
     def show(self) -> None:
         for is_data, text in self.printed:
@@ -52,9 +52,15 @@ class Divided:
     def write(self, text: str) -> int:
         if OWN.ended is None:
             return self._stream.write(text)
+        if not isinstance(text, str):  # click tries that, to tell text from bytes
+            raise TypeError("a stream of text")
         if text:
             OWN.ended.printed.append((self._is_data, text))
         return len(text)
+
+    def flush(self) -> None:
+        if OWN.ended is None:
+            self._stream.flush()
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._stream, name)
@@ -68,22 +74,20 @@ def captured() -> Iterator[io.TextIOWrapper[io.BytesIO]]:
         yield stream
 
 
-@contextmanager
-def side_by_side(commands: Sequence[Callable[[], int]], patience_s: float | None) -> Iterator[Iterator[tuple[int, Ended]]]:
-    """Gives each command's place and end, as they come. One that takes longer than `patience_s` is given up."""
-    out, err = (stream and cast(TextIO, Divided(stream, is_data=stream is sys.stdout)) for stream in (sys.stdout, sys.stderr))
-    with redirect_stdout(out), redirect_stderr(err):
-        yield as_they_end(commands, patience_s)
-
-
-def as_they_end(commands: Sequence[Callable[[], int]], patience_s: float | None) -> Iterator[tuple[int, Ended]]:
+def side_by_side(commands: Sequence[Callable[[], int]], patience_s: float | None) -> Iterator[tuple[int, Ended]]:
+    """Each command's place and end, as they come. One that takes longer than `patience_s` is given up. It may still print, so the streams
+    stay divided."""
+    sys.stdout, sys.stderr = (
+        stream if stream is None or isinstance(stream, Divided) else cast(TextIO, Divided(stream, is_data=stream is sys.stdout))
+        for stream in (sys.stdout, sys.stderr)
+    )
     waiting, began, ends = deque(range(len(commands))), dict[int, float](), SimpleQueue[tuple[int, Ended]]()
 
     def run(place: int) -> None:
         OWN.ended = ended = Ended()
         try:
             ended.code = commands[place]()
-        except Exception as error:  # noqa: BLE001  it is raised again in the main thread
+        except BaseException as error:  # noqa: BLE001  it is raised again in the main thread
             ended.error = error
         ends.put((place, ended))
 

@@ -7,6 +7,7 @@ import threading
 
 import pytest
 
+import stead
 from hart.cli.console import say, show_json, show_lines
 from hart.errors import DeniedError
 from supervisor.cli.fleet import all_hosts
@@ -17,7 +18,7 @@ VERBS = ("sup status", "svc restart")
 
 
 @pytest.fixture(autouse=True)
-def _ring(monkeypatch: pytest.MonkeyPatch) -> None:
+def _ring(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     monkeypatch.setattr(all_hosts, "members", lambda _: [{"name": name, "member": name, "health": "alive"} for name in NAMES])
 
 
@@ -73,3 +74,8 @@ def test_a_change_goes_to_one_host_after_the_other() -> None:
 
     all_hosts.run_on_all(["svc", "restart", "web"], run, VERBS)
     assert asked == [(name, threading.current_thread()) for name in NAMES]
+
+
+def test_the_help_is_shown_once_without_a_ring(capsys: pytest.CaptureFixture[str]) -> None:
+    assert stead.run(["--on", "all", "sup", "status", "--help"]) == 0
+    assert capsys.readouterr().out.count("Usage:") == 1
