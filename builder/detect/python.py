@@ -49,7 +49,7 @@ INSTALL = (
     COPY,
     # scripts name the interpreter of the build: in three lines if its path is long, or has spaces
     (
-        r"""grep -rlIZ python "$out/lib/bin" | xargs -0r sed -zEi """
+        r"""{ grep -rlIZ python "$out/lib/bin" || true; } | xargs -0r sed -zEi """
         r"""'1s@^#!(/bin/sh\n.{3}exec[^\n]*\n. .{3}|[^\n]*python[^\n]*)@#!/usr/bin/env python3@'"""
     ),
 )

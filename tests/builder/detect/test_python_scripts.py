@@ -12,6 +12,15 @@ from builder.detect.python import INSTALL
 from builder.source.lock.python import STARTS_PYTHON
 
 
+def step(out: Path) -> int:
+    return subprocess.call(["bash", "-euo", "pipefail", "-c", INSTALL[-1]], env={"out": str(out), "PATH": "/usr/bin:/bin"})
+
+
+def test_packages_need_not_have_scripts(tmp_path: Path) -> None:
+    (tmp_path / "lib/bin").mkdir(parents=True)
+    assert step(tmp_path) == 0
+
+
 @pytest.mark.parametrize("folder", ["/home/ann", "/home/Ann Lee", "/home/" + "long" * 40])
 def test_the_path_of_the_build_is_removed(tmp_path: Path, folder: str) -> None:
     (scripts := tmp_path / "lib/bin").mkdir(parents=True)
@@ -20,7 +29,7 @@ def test_the_path_of_the_build_is_removed(tmp_path: Path, folder: str) -> None:
     maker.make("tool = tool:main")
     (scripts / "other").write_text(other := "#!/bin/sh\nexec python3 -m tool\n")
     written = (scripts / "tool").read_bytes()
-    subprocess.run(["sh", "-ec", INSTALL[-1]], env={"out": str(tmp_path), "PATH": "/usr/bin:/bin"}, check=True)
+    assert step(tmp_path) == 0
 
     start = STARTS_PYTHON.match(written)
     assert start is not None
