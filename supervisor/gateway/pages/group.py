@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from hart.errors import NotFoundError, SteadError, UnavailableError
+from hart.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from hart.toml import dumps
 from supervisor import clock
 from supervisor.fleet.groups import member_row, release_offer
@@ -16,8 +16,11 @@ from supervisor.gateway.pages.incidents import IncidentLine, incident_lines
 from supervisor.gateway.pages.rendering import names
 from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.census import Census, GroupMember
-from supervisor.monitoring.incidents import signs_of
+from supervisor.groups.jobs import all_jobs
 from supervisor.spec.spec import ServiceGroup
+
+if TYPE_CHECKING:
+    from supervisor.host import Host
 
 
 async def show(context: PageContext, name: str) -> tuple[str, dict[str, Any]]:
@@ -44,7 +47,7 @@ async def show(context: PageContext, name: str) -> tuple[str, dict[str, Any]]:
         "packages": sorted({str(member.pkg.family) for member in census.members(name)}),
         "status": status,
         "serving": len(census.serving(name)),
-        "incident": incident_of(census, name, status["result"]),
+        "incident": incident_of(host, name, status["result"]),
         "failed": next((bad for bad in status["quarantine"] if bad["release"] == status["available"]), None),
         "hosts": names([row["host"] for row in rows]),
         "rows": rows[start : start + PAGE],
@@ -60,9 +63,9 @@ async def show(context: PageContext, name: str) -> tuple[str, dict[str, Any]]:
     }
 
 
-def incident_of(census: Census, name: str, rollout: str) -> IncidentLine | None:
-    signs, _ = signs_of(Census({name: census.members(name)}), (), {name: rollout}, clock.wall())
-    return next(iter(incident_lines(signs)), None)
+def incident_of(host: Host, name: str, rollout: str) -> IncidentLine | None:
+    jobs = ((member, job) for member, job in all_jobs(host.records, host.ring.members) if str(job.group) == name)
+    return next(iter(incident_lines(Census({name: host.census.members(name)}), jobs, {name: rollout}, clock.wall())), None)
 
 
 def _is_well(row: Mapping[str, Any]) -> bool:
@@ -71,7 +74,8 @@ def _is_well(row: Mapping[str, Any]) -> bool:
 
 async def _of_a_member(context: PageContext, members: Sequence[GroupMember], command: str, **fields: Any) -> tuple[str, Any]:
     """The name and the answer of a host that runs the group: it knows which values are secret, and others show them."""
-    for member in members[:ASKED]:
-        with suppress(UnavailableError):
+    nearest = sorted(members, key=lambda each: (each.sys.member_id != context.host.sys.member_id, each.presence))
+    for member in nearest[:ASKED]:
+        with suppress(UnavailableError, ConflictError):  # in a ring without a key, no other host is asked
             return member.sys.hostname, await context.ask(command, on=member.sys.member_id, **fields)
     return "", None

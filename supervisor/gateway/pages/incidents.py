@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
+from urllib.parse import quote
 
 from hart.dataclass import dataclass
-from supervisor.groups.census import Trouble
-from supervisor.monitoring.incidents import IncidentKind, Sign
+from supervisor.gossip.membership.members import RingMember
+from supervisor.groups.census import Census, Trouble
+from supervisor.groups.jobs import JobReport
+from supervisor.monitoring.incidents import IncidentKind, Sign, signs_of
 
 WORDS: Final = {  # the worst first
     IncidentKind.GROUP_DOWN: "no member serves",
@@ -19,17 +23,22 @@ WORDS: Final = {  # the worst first
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IncidentLine:
-    """`hosts`: those with any sign. `trouble`, `next`: of the worst sign that began first."""
+    """`hosts`: those with any sign. `trouble`: of the worst sign that began first; without a time if all hosts are lost."""
 
     group: str
     what: str
     hosts: Sequence[str]
     trouble: Trouble
-    next: str
+    page: str
 
 
-def incident_lines(signs: Iterable[Sign]) -> list[IncidentLine]:
-    """The worst first."""
+def incident_lines(
+    census: Census, jobs: Iterable[tuple[RingMember, JobReport]], rollouts: Mapping[str, str], now: float
+) -> list[IncidentLine]:
+    """The worst first. `rollouts`: by group, how the last one stands."""
+    failed = [(member, job) for member, job in jobs if job.trouble is not None]
+    pages = {str(job.group): f"/hosts/{member.id.hex()}/services/{quote(job.group.service)}" for member, job in failed}
+    signs, _ = signs_of(census, [(member.announcement.name, job) for member, job in failed], rollouts, now)
     by_group: dict[str, list[Sign]] = {}
     for sign in sorted(signs, key=lambda sign: ([*WORDS].index(sign.kind), sign.trouble.since)):
         by_group.setdefault(sign.group, []).append(sign)
@@ -38,8 +47,8 @@ def incident_lines(signs: Iterable[Sign]) -> list[IncidentLine]:
             group=group,
             what=WORDS[found[0].kind],
             hosts=sorted({sign.host for sign in found if sign.host}),
-            trouble=found[0].trouble,
-            next=found[0].next,
+            trouble=found[0].trouble if census.present(group) or group in pages else replace(found[0].trouble, since=0),
+            page=pages[group] if found[0].kind is IncidentKind.JOB_FAILED else f"/groups/{quote(group)}",
         )
         for group, found in by_group.items()
     ]

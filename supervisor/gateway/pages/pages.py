@@ -47,7 +47,6 @@ from supervisor.groups import facts
 from supervisor.groups.jobs import all_jobs, jobs_of
 from supervisor.journal import history
 from supervisor.logs.query import LogQuery, to_wire
-from supervisor.monitoring.incidents import signs_of
 from supervisor.ring.status import member_rows
 from supervisor.settings import show_address
 from supervisor.spec.spec import ServiceGroup
@@ -165,13 +164,12 @@ async def home(context: PageContext) -> Shown:
     start = number(context.query("from"))
     shown = await _groups(context)
     attention = [line for line in shown.groups if line.under_way or line.offer is not None]
-    jobs = ((member.announcement.name, job) for member, job in all_jobs(host.records, host.ring.members))
-    signs, _ = signs_of(host.census, jobs, {line.name: line.status["result"] for line in shown.groups}, clock.wall())
-    incidents = incident_lines(signs)
+    rollouts = {line.name: line.status["result"] for line in shown.groups}
+    incidents = incident_lines(host.census, all_jobs(host.records, host.ring.members), rollouts, clock.wall())
     return "home.html", {
         "incidents": incidents[:LINES],
         "more_incidents": len(incidents[LINES:]),
-        "lately": changed_lately(host)[:LINES],
+        "lately": [line for line in changed_lately(host) if line.group in rollouts][:LINES],
         "ring": host.ring.name,
         "totals": overview.totals(found, host.census),
         "zones": sorted({line.zone for line in found if line.zone}),
