@@ -137,9 +137,12 @@ async def test_releases_are_followed_to_their_hosts_without_the_depot(fleet: Fle
 
 async def test_a_question_stays_open_when_a_page_arrives_that_was_asked_for_before(fleet: Fleet) -> None:
     async with signed_in(fleet) as page:
-        await page.goto("/groups/web.default")
+        for _ in range(10):  # the page does not wait long for a busy host
+            await page.goto("/groups/web.default")
+            if await page.locator("#in-force").count():
+                break
+        assert "word = " in await page.locator("#in-force + pre").inner_text()
         await expect(page.locator("#now")).to_have_text("1 of 1 serves")
-        await expect(page.locator("#in-force + pre")).to_contain_text("word = ")
         await page.evaluate("""() => {
             window.arrived = new Promise((done) => document.addEventListener("htmx:afterOnLoad", done));
             refresh();

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from hart.errors import ConflictError, NotFoundError, SteadError, UnavailableError
@@ -22,6 +23,8 @@ from supervisor.spec.spec import ServiceGroup
 if TYPE_CHECKING:
     from supervisor.host import Host
 
+IN_FORCE_S: Final = 2.0
+
 
 async def show(context: PageContext, name: str) -> tuple[str, dict[str, Any]]:
     host = context.host
@@ -36,8 +39,9 @@ async def show(context: PageContext, name: str) -> tuple[str, dict[str, Any]]:
         compared = [number(each) for each in context.query("diff").split("-") if each]
         _, changes = await _of_a_member(context, members, "config diff", group=name, versions=compared)
     asked, in_force = "", None
-    with suppress(SteadError):  # the page is needed most when a configuration cannot be rendered
-        asked, in_force = await _of_a_member(context, members, "config show", target=name)
+    with suppress(SteadError, TimeoutError):  # the page is needed most when hosts hang, or a configuration cannot be rendered
+        async with asyncio.timeout(IN_FORCE_S):
+            asked, in_force = await _of_a_member(context, members, "config show", target=name)
     start = number(context.query("from"))
     staying = [each for each in census.members(name) if each.presence is not MemberHealth.DEPARTED]
     rows = status["rows"] if status["open"] else [*map(member_row, sorted(staying, key=lambda each: each.sys.hostname))]

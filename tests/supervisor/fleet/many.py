@@ -12,6 +12,7 @@ from supervisor.groups.facts import publishable_facts
 from supervisor.spec.spec import ServiceGroup
 from tests.supervisor.fake_host import FakeHost
 
+CLOSED = 1  # a page may ask a member: that stays on this machine, and is refused
 RELEASE = Ident.parse_full("t/web/1.0/20260101000000")
 
 
@@ -23,7 +24,14 @@ def many_members(host: FakeHost, count: int, services: int, group_max: int = 1 <
         key = MemberKey(number.to_bytes(32, "big"))
         name = f"web-{number}"
         said = announce(
-            key, ring=ring, generation=1, incarnation=0, session=bytes(8), host=f"10.0.{number >> 8}.{number & 255}", port=9638, name=name
+            key,
+            ring=ring,
+            generation=1,
+            incarnation=0,
+            session=bytes(8),
+            host=f"127.1.{number >> 8}.{number & 255}",
+            port=CLOSED,
+            name=name,
         )
         member = host.ring.members.admit(key.id, said, MemberHealth.ALIVE, now)
         assert member is not None
