@@ -59,7 +59,7 @@ def inputs(file: Path, around: FetchContext) -> list[bytes]:
     except NotFoundError:
         python = {}
     target = [] if around.target == host_target() else [str(around.target)]
-    return [text.encode() for text in (*texts, *target)] + [
+    return [text.encode() for text in (*texts, *target, "with bytecode")] + [
         json.dumps([python, build_tools.of_application(file.parent)], sort_keys=True).encode()
     ]
 
@@ -248,6 +248,15 @@ def install(files: Sequence[Path], python: Interpreter, lock: LockFetch) -> None
                 script.write_bytes(b"#!/usr/bin/env python3" + text[start.end() :])
         for record in lock.installed.glob("*.dist-info/RECORD"):  # it has the hashes of the scripts, and so of this host's paths
             record.write_text(re.sub(r"(?m)^([^,\n]*/bin/[^,\n]*),.*$", r"\1,,", record.read_text()))
+    if python.program:
+        compile_bytecode(python.program, lock)
+
+
+def compile_bytecode(program: str, lock: LockFetch) -> None:
+    """A service cannot write into its package, so each start would compile all that it imports. Hashes stay valid in a package, times do
+    not; one process gives the same bytes on all machines. Files that are no valid code, such as templates, are left out."""
+    argv = [program, "-I", "-S", "-m", "compileall", "-qq", "--invalidation-mode", "checked-hash", "-d", ".", str(lock.installed)]
+    run_tool(argv, cwd=lock.work, environ=dict(lock.around.environ), install=pypi.INSTALL)
 
 
 def download_tools(

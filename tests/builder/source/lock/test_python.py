@@ -70,6 +70,8 @@ def test_packages_are_installed_into_the_sources(tmp_path: Path) -> None:
     lock.write_bytes(codecs.BOM_UTF8 + text.replace("\n", "\r\n").encode())  # as editors on Windows save it
     installed = workshop.install(workshop.build(folder, environ=pip(index))).path / "lib"
     assert {"alpha.py", "beta.py"} <= {path.name for path in installed.iterdir()}
+    (bytecode,) = installed.glob("__pycache__/alpha.*.pyc")
+    assert str(tmp_path).encode() not in bytecode.read_bytes()
     assert (installed / "bin/beta").read_text().startswith("#!/usr/bin/env python3\n")
     workshop.build(folder, environ=pip(tmp_path / "gone"), release=str(int(RELEASE) + 1))
     lock.write_text(f"alpha==1.0 --hash=sha256:{'0' * 64}\n")
