@@ -48,7 +48,7 @@ from hart.target import host_target
 from hart.toml import loads
 
 LISTENS_S: Final = 45.0  # a server on a busy machine
-FORMAT: Final = 4  # raise it when a start shows more than before
+FORMAT: Final = 5  # raise it when a start shows more than before
 DEFAULTS: Final = "default.toml"
 EXAMPLE: Final = "0123456789abcdef" * 4  # of a variable: long enough for a key
 NEEDS_MAX: Final = 4  # variables, each found by another start

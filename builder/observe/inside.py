@@ -169,12 +169,23 @@ def data_files(task: dict[str, Any], since: float) -> dict[str, tuple[int, bytes
 def rewritten(before: dict[str, tuple[int, bytes, bool]], after: dict[str, tuple[int, bytes, bool]]) -> list[str]:
     """The files of which the second copy has changed what the first one wrote. To append is no change."""
     changed = []
-    for path, (size, digest, is_shared) in before.items():
-        if path in after and after[path][1] != digest and not is_shared:
+    for path, (size, digest, is_database) in before.items():
+        if path in after and after[path][1] != digest and not is_database:
             with suppress(OSError), Path(path).open("rb") as stream:
                 if blake2b(stream.read(size)).digest() != digest:
                     changed.append(path)
     return changed
+
+
+def is_shared(before: dict[str, tuple[int, bytes, bool]], after: dict[str, tuple[int, bytes, bool]], task: dict[str, Any]) -> bool:
+    """Whether both copies have used the same data: the second one has written too, or all of it is in databases. Caches are no data."""
+
+    def is_data(path: str) -> bool:
+        inner = next(path.removeprefix(place) for place in task["data"] if path.startswith(place))
+        return not LOG.search(path) and not re.search(task["caches"], inner)
+
+    first, both = ({path: each for path, each in files.items() if is_data(path)} for files in (before, after))
+    return bool(first) and (both != first or all(is_database for _, _, is_database in first.values()))
 
 
 def second_copy(child: subprocess.Popen[bytes], task: dict[str, Any], since: float) -> dict[str, Any]:
@@ -200,9 +211,8 @@ def second_copy(child: subprocess.Popen[bytes], task: dict[str, Any], since: flo
             if status(wanted["port"], "/"):
                 visit(wanted["port"], task["visits_s"])
         after = data_files(task, since)
-        first, both = ({path: each for path, each in files.items() if not LOG.search(path)} for files in (before, after))
         found = {
-            "shared": bool(first) and (both != first or all(is_shared for _, _, is_shared in first.values())),
+            "shared": is_shared(before, after, task),
             "listens": listens,
             "code": second.poll(),
             "first_code": child.poll(),

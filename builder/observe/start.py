@@ -15,7 +15,7 @@ from builder.build_state import Session
 from builder.builddir import remove
 from builder.environment import HOST_PATH, SERVICE_DIRECTORIES
 from builder.metadata import metadata
-from builder.observe.conclusions import INVENTED, USUAL_PATHS, Facts
+from builder.observe.conclusions import CACHES, INVENTED, USUAL_PATHS, Facts
 from builder.observe.layer import Layer, layer
 from builder.render import example
 from builder.sandbox.bubblewrap import Identity, arguments
@@ -78,7 +78,7 @@ def start(
     paths = list(dict.fromkeys(("/", INVENTED, *asked, *USUAL_PATHS)))
     times = {"prepares_s": PREPARES_S, "listens_s": listens_s, "settles_s": SETTLES_S, "visits_s": VISITS_S}
     beside = second and second_task(session, tree, second, place / "task")
-    task = {"commands": commands, "cwd": str(service), "paths": paths, "data": data, "second": beside, **times}
+    task = {"commands": commands, "cwd": str(service), "paths": paths, "data": data, "caches": CACHES.pattern, "second": beside, **times}
     with storage(place):
         (place / "task/task.json").write_text(json.dumps(task), "utf-8")
         for program in (INSIDE, VISITOR):

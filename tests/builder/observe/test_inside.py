@@ -11,7 +11,8 @@ from types import SimpleNamespace
 import pytest
 
 from builder.observe import inside
-from builder.observe.inside import data_files, held_up, rewritten, waits
+from builder.observe.conclusions import CACHES
+from builder.observe.inside import data_files, held_up, is_shared, rewritten, waits
 
 
 @pytest.mark.parametrize(
@@ -52,6 +53,21 @@ def test_a_file_is_rewritten_if_what_it_had_is_different(tmp_path: Path) -> None
             (tmp_path / name).write_bytes(content[moment])
         found.append(data_files({"data": [str(tmp_path)]}, since=0.0))
     assert rewritten(*found) == [str(tmp_path / "state.json")]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "shared"),
+    [
+        (["shop.db", "app/__pycache__/urls.pyc"], [], True),
+        (["notes.json"], ["app/__pycache__/late.pyc"], False),
+        (["notes.json"], ["more.json"], True),
+        (["app/__pycache__/urls.pyc"], [], False),
+    ],
+)
+def test_caches_do_not_show_whether_two_copies_share_their_data(first: list[str], second: list[str], shared: bool) -> None:
+    """Python writes bytecode wherever it may."""
+    before, after = ({f"/tmp/data/{name}": (1, b"", name.endswith(".db")) for name in names} for names in (first, first + second))
+    assert is_shared(before, after, {"data": ["/tmp/data"], "caches": CACHES.pattern}) is shared
 
 
 def test_all_threads_of_a_program_count(monkeypatch: pytest.MonkeyPatch) -> None:
