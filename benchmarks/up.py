@@ -47,13 +47,8 @@ def measure(name: str, release: Path, system: Path, folder: Path, count: int) ->
         made.point(domain, *hosts)
         first = timed(laptop, "up", *naming(hosts), f"--domain={domain}", *options)
         assert all(made.get(host, domain).startswith(f"{name} 1") for host in hosts)
-        changes = [change(laptop, hosts, name, 2)]
-        if "\noverlap = true" not in (laptop.folder / "habitat/plan.toml").read_text():  # as the manual advises with PostgreSQL
-            laptop.commit("habitat/plan.toml", "[service]\n", "[service]\noverlap = true\n")
-            timed(laptop, "up")
-            changes.append(change(laptop, hosts, name, 3))
-    without = f"{changes[0][1]:.1f} s" if len(changes) > 1 else ""
-    return f"| {name} | {first[0]:.0f} s | {first[1]:.0f} s | {changes[-1][0]:.0f} s | {changes[-1][1]:.1f} s | {without} |"
+        changed = change(laptop, hosts, name, 2)
+    return f"| {name} | {first[0]:.0f} s | {first[1]:.0f} s | {changed[0]:.0f} s | {changed[1]:.1f} s |"
 
 
 def change(laptop: Laptop, hosts: list[str], name: str, number: int) -> tuple[float, float]:
@@ -75,11 +70,7 @@ def main() -> None:
         sys.exit(0 if given.quick else 1)
     with tempfile.TemporaryDirectory(prefix="stead-up-") as name:
         system = given.system or debian.minimal_system(Path(name), *PACKAGES)
-        print(
-            "| | First build | Set-up and start | Build of a change | Change, with 10 s of health checks | Without `overlap` |\n"
-            + "|---" * 6
-            + "|"
-        )
+        print("| | First build | Set-up and start | Build of a change | Change, with 10 s of health checks |\n" + "|---" * 5 + "|")
         for each in given.applications:
             print(measure(each, given.release.absolute(), system, Path(name, each), given.hosts), flush=True)
 

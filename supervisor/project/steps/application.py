@@ -167,13 +167,15 @@ def start(hosts: Hosts, host: Host, words: Sequence[str], release: str) -> None:
 
 
 def roll_out(hosts: Hosts, release: str, table: Mapping[str, Any], why: str) -> None:
-    host = hosts.first_running()
+    project, host = hosts.project, hosts.first_running()
     settings.await_documents(hosts.data_host, [host])
-    words = ["deploy", "start", hosts.project.group, f"--release={release}", "--despite-quarantine", f"--message={why}"]
+    words = ["deploy", "start", project.group, f"--release={release}", "--despite-quarantine", f"--message={why}"]
     in_force = host.services[hosts.project.service]["config"]  # the last rollout knows none that was applied while nothing was loaded
     words += [f"--wait={settings.WAIT_S}", *(["--apply=-"] if table else [f"--config={in_force}"] * bool(in_force))]
     say(f"rolling out {short(release)}")
     options = pace(hosts, release)
+    if wishes.migrates_at_start(project, host.call("package", ident=release)):
+        options.append("--canary=1")
     told = progress(hosts, options)
     request = partial(host.stead, *words, *options, given=dumps(table).encode(), told=told, env=settings.signed(hosts))
     settings.with_values(hosts, host, request)
@@ -214,7 +216,7 @@ def refuse_other_binds(hosts: Hosts, host: Host, release: str) -> None:
 def progress(hosts: Hosts, options: Collection[str]) -> Callable[[str], None]:
     """Shows a line for each host of a rollout with these options, or one for all that go together, and details of one that takes long.
     Not the reasons of a rollback: the error has them."""
-    together = len(hosts.running) > 1 and f"--max-unavailable={len(hosts.running)}" in options
+    together = len(hosts.running) > 1 and f"--max-unavailable={len(hosts.running)}" in options and "--canary=1" not in options
     began: dict[str, float] = {}
 
     def show(line: str) -> None:
