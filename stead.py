@@ -203,6 +203,11 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "export": ("supervisor.cli.host_file", "export", "Write the services and configuration of this host as a file"),
     "verify": ("supervisor.cli.verify", "verify", "Detect drift on this host, and repair it"),
     "why": ("supervisor.cli.why", "why", "Show the decisions about a service, and their reasons"),
+    "events": ("supervisor.cli.events", "events", "Show what has happened on all hosts, in the order of time"),
+    "incident list": ("supervisor.cli.incident", "list_", "Show what is wrong in the ring now, and the silences"),
+    "incident silence": ("supervisor.cli.incident", "silence", "Send no notifications about a group, host or event for a time"),
+    "incident unsilence": ("supervisor.cli.incident", "unsilence", "End a silence"),
+    "incident rules": ("supervisor.cli.incident", "rules", "Show or change how notifications are grouped and repeated"),
     "doctor": ("supervisor.cli.doctor", "doctor", "Check this host for problems, and show how to fix them"),
     "aws template": ("supervisor.clouds.aws.cli.template", "template", "Print a CloudFormation template for a fleet of hosts"),
     "aws image": ("supervisor.clouds.aws.cli.image", "image", "Print a CloudFormation template for an image with Stead"),
@@ -227,7 +232,8 @@ ON_ANY = frozenset(  # what concerns the whole ring: any host can be asked
             for verb in VERBS
             if verb.startswith(("deploy ", "lease ", "file ", "config ", "certificate ", "ring token ", "ring join-rules ", "sup token "))
         ),
-        *("rehearse", "pipeline show"),
+        *(verb for verb in VERBS if verb.startswith("incident ")),
+        *("rehearse", "pipeline show", "events"),
     }
 )
 
@@ -259,6 +265,7 @@ GROUPS = {
     "ring join-rules": "Rules for new hosts that prove an AWS identity",
     "ring token": "Tokens with which new hosts join a ring",
     "ring": "The ring: membership of this host and of the others",
+    "incident": "Incidents of all hosts, and their notifications",
     "lease": "Leader election: one member of a group leads, by a lease",
     "deploy": "Rollouts: health-checked batches that roll back; `stead up` deploys a folder",
     "config": "Configuration of service groups",

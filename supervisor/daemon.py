@@ -49,6 +49,7 @@ from supervisor.journal.writer import Journal
 from supervisor.lease.driver import Leases
 from supervisor.maintenance.drift_repair import DriftRepair
 from supervisor.maintenance.left_targets import LeftTargets
+from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.part import HostPart
 from supervisor.parts import parts_of
 from supervisor.remote.control import REPLIES_S, RemoteControl
@@ -279,6 +280,7 @@ def make_host(settings: Settings, holder: HolderClient, tasks: asyncio.TaskGroup
     host.left_targets = LeftTargets(host)
     host.sync = CensusSync(host, host.leases)
     host.rollouts = ObservedRollouts(host)
+    host.timeline = Recorder(host, host.rollouts)
     host.lifecycle = lifecycle_of(host)
     host.proposer = Proposer(host, host.rollouts)
     host.rollout_driver = RolloutDriver(host, host.rollouts, host.proposer, host.lifecycle.before_turn)

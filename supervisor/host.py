@@ -23,6 +23,7 @@ from supervisor.journal.writer import Journal
 from supervisor.lifecycle.traffic import Traffic
 from supervisor.settings import Settings
 from supervisor.storage.spec_store import SpecDir
+from supervisor.timeline.own_entries import OwnEntries
 
 if TYPE_CHECKING:
     from supervisor.census_sync import CensusSync
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from supervisor.lease.driver import Leases
     from supervisor.maintenance.drift_repair import DriftRepair
     from supervisor.maintenance.left_targets import LeftTargets
+    from supervisor.monitoring.timeline_recorder import Recorder
     from supervisor.remote.control import RemoteControl
     from supervisor.ring.member import Ring
     from supervisor.rollout.driver import RolloutDriver
@@ -64,6 +66,7 @@ class Host:
     doubted_targets: frozenset[tuple[str, str]] = frozenset()  # other hosts saw that these load balancers do not use these targets
     stopping: str = ""  # why all services are being stopped
     stop_requests: asyncio.Queue[str] = field(default_factory=asyncio.Queue)  # each with its reason
+    own_entries: OwnEntries = field(default_factory=OwnEntries)
     ring: Ring = field(init=False)
     secrets: Secrets = field(init=False)
     permits: SecretPermits = field(init=False)
@@ -71,6 +74,7 @@ class Host:
     left_targets: LeftTargets = field(init=False)
     lifecycle: InstanceLifecycle = field(init=False)
     rollouts: ObservedRollouts = field(init=False)
+    timeline: Recorder = field(init=False)
     proposer: Proposer = field(init=False)
     rollout_driver: RolloutDriver = field(init=False)
     leases: Leases = field(init=False)

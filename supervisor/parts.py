@@ -13,6 +13,7 @@ from supervisor.logs.journald import Journald
 from supervisor.maintenance.electors import Electors
 from supervisor.maintenance.target_health import TargetHealth
 from supervisor.monitoring.cloudwatch import CloudWatch
+from supervisor.monitoring.host_watch import HostWatch
 from supervisor.monitoring.notifier import Notifier
 from supervisor.monitoring.release_reporter import ReleaseReporter
 from supervisor.monitoring.stored_webhook import StoredWebhook
@@ -55,6 +56,8 @@ def parts_of(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     for target in dict.fromkeys(settings.notify):
         yield Notifier(host, host.rollouts, target, sender_to(target, ring=settings.ring.name, environ=host.environ, clouds=host.clouds))
     yield StoredWebhook(host, host.rollouts)
+    yield HostWatch(host)
+    yield host.timeline
     if settings.report_releases:
         yield ReleaseReporter(host)
     if settings.cloudwatch:

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from supervisor.settings import Settings
     from supervisor.spec.spec import ServiceGroup, ServiceSpec
     from supervisor.storage.spec_store import SpecDir
+    from supervisor.timeline.own_entries import OwnEntries
 
 
 class Leadership(Protocol):
@@ -124,6 +125,7 @@ class HostPort(Protocol):
     files: RingFiles
     records: Records
     journal: Journal
+    own_entries: OwnEntries
     sys: Sys
     switch: bool
     environ: Mapping[str, str]

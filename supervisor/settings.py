@@ -192,6 +192,10 @@ class Settings:
         return self.root.sup / "journal.jsonl"
 
     @property
+    def events(self) -> Path:
+        return self.root.sup / "events.jsonl"
+
+    @property
     def control(self) -> Path:
         return self.root.sup / "control.sock"
 

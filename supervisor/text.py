@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hart.limits import GIB, KIB, MIB
@@ -46,6 +46,12 @@ def flat(table: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
 def quoted_lines(lines: list[str]) -> list[str]:
     """The last lines of a log as a part of a sentence; nothing where there are none."""
     return [f"last lines: {' | '.join(lines)}"] if lines else []
+
+
+def some(names: Sequence[str], count: int = 0, *, most: int = 3) -> str:
+    """The first names, and how many others there are. `count`: of all, if not all are given."""
+    more = max(count, len(names)) - most
+    return ", ".join(names[:most]) + (f" and {more} more" if more > 0 else "")
 
 
 def sized(size: int) -> str:

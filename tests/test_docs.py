@@ -50,7 +50,7 @@ def commands_exist(text: str) -> None:
             assert group, f"stead {command}"
             assert len(words) == len(group.split()) or words[len(group.split())] in ("…", "--help"), f"stead {command}"
             continue
-        known = {option for parameter in stead.load(verb).params for option in parameter.opts} | {"--help"}
+        known = {option for parameter in stead.load(verb).params for option in (*parameter.opts, *parameter.secondary_opts)} | {"--help"}
         given = {word.split("=")[0] for word in words if re.match(r"--?[a-z]", word)}
         if verb not in ("pkg exec", "svc exec", "run"):
             assert given <= known, f"stead {command}"

@@ -46,7 +46,7 @@ def choose_root(option: str | None) -> Root:
 def login() -> str:
     """The user who gives a command, for the history and as the name of a token."""
     try:
-        found = getpass.getuser()
+        found = (os.environ.get("SUDO_USER") if os.geteuid() == 0 else "") or getpass.getuser()
     except (OSError, KeyError):  # in a container the user may have no name
         found = f"uid-{os.getuid()}"
     return re.sub(r"[^\w.@+-]+", "-", found)[:64]  # of a directory it may be CORP\\ann, which no token can be called
@@ -99,7 +99,7 @@ def ask(
 
     say = console.say if shown else lambda _: None
     chosen = choose_root(root)
-    request = {"command": command, **{key: value for key, value in fields.items() if value is not None}}
+    request = {"command": command, "by": login(), **{key: value for key, value in fields.items() if value is not None}}
     if isinstance(request.get("group"), str):
         request["group"] = group_named(request["group"])
     path = Settings(root=chosen).control

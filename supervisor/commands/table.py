@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -23,8 +24,10 @@ from supervisor.commands import (
     config_secret,
     config_view,
     deploy,
+    events,
     file,
     host_file,
+    incident,
     job,
     lease,
     name_suggestions,
@@ -41,6 +44,7 @@ from supervisor.control.request import Request
 from supervisor.host import Host
 from supervisor.lifecycle.events import ServiceState
 from supervisor.needs.unbound import needs
+from supervisor.remote.operators import OperatorRole
 from supervisor.service.manager import are_down
 
 CERTIFICATE: Final = "supervisor.commands.certificate"
@@ -112,6 +116,8 @@ COMMANDS: dict[str, Command] = {
     **{name: about_services(command) for name, command in svc.COMMANDS.items()},
     **host_file.COMMANDS,
     **deploy.COMMANDS,
+    **events.COMMANDS,
+    **incident.COMMANDS,
     **file.COMMANDS,
     **{name: about_services(command) for name, command in job.COMMANDS.items()},
     **lease.COMMANDS,
@@ -145,7 +151,8 @@ async def answer(host: Host, fields: Mapping[str, Any], say: Say) -> Any:
     if command is None:
         raise NotFoundError(f"command {fields.get('command')!r}", "is not known to this supervisor", next="is it older than the command?")
     try:
-        return await command.run(host, Request(fields), say)
+        with events.recorded(host, fields) if command.role is not OperatorRole.VIEW else nullcontext():
+            return await command.run(host, Request(fields), say)
     except NotFoundError as error:
         raise name_suggestions.hinted(host, fields, error) from None
     except BaseExceptionGroup as group:  # errors of several tasks of a command give one answer

@@ -2,21 +2,21 @@
 
 Rules
 - Each host that may send events compares the present state of the ring with the one before. So all find the same events.
-- An incident is one event when it begins, and one when it ends: incidents.py.
+- Incidents are events when they begin and when they end: incidents.py and alerts.py.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import field, replace
 from datetime import UTC, datetime
 from enum import StrEnum
 from hashlib import blake2b
 from typing import Final
+from urllib.parse import quote
 
 from hart.dataclass import dataclass
 from supervisor.monitoring.expiry import ending
-from supervisor.monitoring.incidents import Incident
 
 
 class EventKind(StrEnum):
@@ -32,7 +32,11 @@ class EventKind(StrEnum):
     GROUP_DOWN = "group down"
     JOB_FAILED = "job failed"
     TEST = "test"  # of a new webhook
-    RESOLVED = "resolved"  # the end of an incident, or a lost host is back
+    RESOLVED = "resolved"  # the end of an incident
+    DISK_FULL = "disk full"
+    OUT_OF_MEMORY = "out of memory"
+    CLOCK = "clock changed"
+    CONFIG_UNDONE = "configuration rolled back"  # in a group without rollouts
 
 
 ROLLOUT: Final = {
@@ -57,13 +61,11 @@ class RolloutNews:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RingState:
-    """`rollouts` by group; `lost`: names of unreachable hosts by id, `reachable`: ids of the others; `incidents` by key; `ends`: of
-    certificates and tokens. Times in seconds since the epoch."""
+    """`rollouts` by group; `undone`: by group, the version that rolled back its configuration, and why; `ends`: of certificates and
+    tokens. Times in seconds since the epoch."""
 
     rollouts: Mapping[str, RolloutNews] = field(default_factory=dict)
-    lost: Mapping[str, str] = field(default_factory=dict)
-    reachable: frozenset[str] = frozenset()
-    incidents: Mapping[str, Incident] = field(default_factory=dict)
+    undone: Mapping[str, tuple[int, str]] = field(default_factory=dict)
     ends: Mapping[str, float] = field(default_factory=dict)
     at: float = 0.0
 
@@ -106,20 +108,11 @@ def events_between(before: RingState, now: RingState, at: float) -> list[Event]:
             old = None
         if (kind := ROLLOUT.get(news.word)) is not None and (old is None or old.word != news.word):
             found.append((kind, news.change, {**detail, "because": news.because}))
-    found += [(EventKind.HOST_LOST, member, {"host": name}) for member, name in now.lost.items() if member not in before.lost]
     found += [
-        (EventKind.RESOLVED, f"{EventKind.HOST_LOST}: {member}", {"event": str(EventKind.HOST_LOST), "host": name})
-        for member, name in before.lost.items()
-        if member in now.reachable
+        (EventKind.CONFIG_UNDONE, f"{group} {version}", {"group": group, "because": because})
+        for group, (version, because) in now.undone.items()
+        if before.undone.get(group) != (version, because)
     ]
-    told = {key for key, incident in before.incidents.items() if incident.reported}
-    for key, incident in now.incidents.items():
-        if incident.reported and key not in told:
-            found.append((EventKind(str(incident.sign.kind)), incident.sign.subject, described(incident)))
-    for key in sorted(told - now.incidents.keys()):
-        incident = before.incidents[key]
-        since = {"since": stamp(incident.sign.trouble.since)}
-        found.append((EventKind.RESOLVED, key, {"event": str(incident.sign.kind), **place(incident), **since}))
     found += [
         (EventKind.EXPIRES, f"{what} {until:.0f}", {"what": what, "until": datetime.fromtimestamp(until, UTC).strftime("%Y-%m-%d")})
         for what, until in ending(before.ends, before.at, at)
@@ -128,15 +121,11 @@ def events_between(before: RingState, now: RingState, at: float) -> list[Event]:
     return [Event(kind=kind, subject=what, at=at, detail=detail) for kind, what, detail in found]
 
 
-def place(incident: Incident) -> dict[str, str]:
-    return {"group": incident.sign.group, **({"host": incident.sign.host} if incident.sign.host else {})}
-
-
-def described(incident: Incident) -> dict[str, str]:
-    """What a person needs to know at three in the morning."""
-    trouble = incident.sign.trouble
-    changed = {"changed": trouble.changed, "changed_at": stamp(trouble.changed_at)} if trouble.changed else {}
-    return {**place(incident), "because": trouble.because, "since": stamp(trouble.since), **changed, "next": incident.sign.next}
+def linked(event: Event, pages: str) -> Event:
+    """With the address of its page. `pages`: of a gateway; empty: there is none."""
+    detail = dict(event.detail)
+    path = detail.pop("page", f"/groups/{quote(detail['group'])}" if "group" in detail else "")
+    return replace(event, detail=detail | ({"page": f"{pages}{path}"} if pages and path and event.kind is not EventKind.RESOLVED else {}))
 
 
 def stamp(at: float) -> str:

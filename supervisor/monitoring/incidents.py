@@ -1,4 +1,4 @@
-"""Incidents of the ring: services, groups and jobs that do not work, from the first sign to the end. Pure.
+"""Incidents of the ring: services, groups, jobs and hosts that do not work, from the first sign to the end. Pure.
 
 Rules
 - An incident is told when it has lasted for `waits_s`, so that a service which recovers by itself wakes no person.
@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from typing import Final
+from urllib.parse import quote
 
 from hart.dataclass import dataclass
 from hart.limits import BACKOFF_COOLDOWN_S
@@ -23,9 +24,10 @@ from supervisor.groups.census import Census, GroupMember, Trouble
 from supervisor.groups.jobs import JobReport
 from supervisor.lifecycle.events import ServiceState
 
-UNHEALTHY_S: Final = 60.0
+UNHEALTHY_S: Final = 30.0
 DOWN_S: Final = 5.0  # longer than a crashed service needs to start again
 DOWN_IN_ROLLOUT_S: Final = 60.0
+HOST_S: Final = 20.0  # longer than between two looks of a host at itself
 RECENT_S: Final = 86_400.0  # within which a change may be the cause
 NAMED_MAX: Final = 3  # members in a reason
 
@@ -35,19 +37,24 @@ class IncidentKind(StrEnum):
     GROUP_DOWN = "group down"
     JOB_FAILED = "job failed"
     CRASH_LOOP = "crash loop"
+    HOST_LOST = "host lost"
+    DISK_FULL = "disk full"
+    OUT_OF_MEMORY = "out of memory"
+    CLOCK = "clock changed"
 
 
 CALM_S: Final = {
+    **dict.fromkeys(IncidentKind, 0.0),
     IncidentKind.UNHEALTHY: 30.0,
     IncidentKind.GROUP_DOWN: 30.0,
-    IncidentKind.JOB_FAILED: 0.0,
     IncidentKind.CRASH_LOOP: BACKOFF_COOLDOWN_S,  # it runs for a moment between two failures
 }  # for which an incident must show no sign until it has ended
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sign:
-    """Something that does not work now. `host`: empty for a group. `next`: the command that helps."""
+    """Something that does not work now. `host`: empty for a group. `next`: the command that helps. `down`: the groups that have
+    no member without this lost host."""
 
     kind: IncidentKind
     group: str
@@ -55,6 +62,15 @@ class Sign:
     trouble: Trouble
     next: str
     waits_s: float = 0.0
+    down: tuple[str, ...] = ()
+
+    @property
+    def page(self) -> str:
+        """The path of the page with cause and remedy."""
+        host = f"/hosts/{quote(self.host.partition(' (')[2].rstrip(')') or self.host, safe='')}"  # a lost one has its id beside its name
+        if self.kind is IncidentKind.JOB_FAILED:
+            return f"{host}/services/{quote(self.group.partition('.')[0])}"
+        return f"/groups/{quote(self.group)}" if self.group else host
 
     @property
     def subject(self) -> str:
@@ -88,7 +104,10 @@ def follow(before: Mapping[str, Incident] | None, signs: Iterable[Sign], unclear
         first = known.first if known is not None else float(sign.trouble.since) if before is None else now
         told = known is not None and known.reported
         found[sign.key] = Incident(
-            sign=known.sign if known is not None and told else sign, first=first, last=now, reported=told or now - first >= sign.waits_s
+            sign=replace(sign, trouble=known.sign.trouble) if known is not None and told else sign,
+            first=first,
+            last=now,
+            reported=told or now - first >= sign.waits_s,
         )
     for key, incident in (before or {}).items():
         if key not in found and incident.reported:
@@ -104,6 +123,8 @@ def signs_of(census: Census, jobs: Iterable[tuple[str, JobReport]], rollouts: Ma
     last one stands."""
     found, unclear = [failed_job(host, job) for host, job in jobs if job.trouble is not None], set[str]()
     for group, known in census.groups.items():
+        if all(member.serving and member.trouble is None and member.presence is MemberHealth.ALIVE for member in known):
+            continue
         members = [member for member in known if member.presence is not MemberHealth.DEPARTED]
         down = not any(member.serving and member.present for member in members)
         broken = down and bool(members) and all(map(is_broken, members))
@@ -142,6 +163,32 @@ def failed_job(host: str, job: JobReport) -> Sign:
     assert job.trouble is not None
     command = f"stead --on {host} svc logs {job.group.service}" + (f" --process {job.process}" if job.process else "")
     return Sign(kind=IncidentKind.JOB_FAILED, group=str(job.group), host=host, trouble=job.trouble, next=command)
+
+
+def of_host(kind: IncidentKind, group: str, host: str, trouble: Trouble) -> Sign:
+    """What a host says of itself."""
+    command = f"stead --on {host} " + (f"why {group.partition('.')[0]}" if group else "doctor")
+    command = f"on {host}: ps -eo rss,user,args --sort=-rss | head" if kind is IncidentKind.OUT_OF_MEMORY and not group else command
+    return Sign(kind=kind, group=group, host=host, trouble=trouble, next=command, waits_s=0.0 if group else HOST_S)
+
+
+def without_hosts(census: Census, rollouts: Mapping[str, str]) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
+    """By the id of a lost host: the groups without any reachable member, and those whose rollouts are under way."""
+    down, waiting = dict[str, list[str]](), dict[str, list[str]]()
+    for group, members in census.groups.items():
+        is_down = not any(member.present for member in members)
+        if is_down or rollouts.get(group) in UNDER_WAY:
+            for member in members:
+                if not member.present:
+                    (down if is_down else waiting).setdefault(member.sys.member_id, []).append(group)
+    return down, waiting
+
+
+def lost_host(host: str, *, since: int, down: Sequence[str], waiting: Sequence[str]) -> Sign:
+    because = f"the rollout of {', '.join(waiting)} may wait for it" if waiting else "no other host gets an answer from it"
+    command = f"stead deploy status {waiting[0]}" if waiting else "stead ring members"
+    trouble = Trouble(because=because, since=since)
+    return Sign(kind=IncidentKind.HOST_LOST, group="", host=host, trouble=trouble, next=command, down=tuple(down))
 
 
 def group_down(group: str, members: Sequence[GroupMember], rollout: str, now: float) -> Sign:

@@ -21,6 +21,7 @@ from urllib.parse import urlsplit
 from hart.cli.duration import lasted
 from hart.errors import FormatError
 from supervisor.monitoring.events import Event, EventKind
+from supervisor.text import some
 
 SECRET: Final = "STEAD_WEBHOOK_SECRET"  # noqa: S105  the name of the variable
 GROUP, ADDRESS, SIGNING = "stead.notifications", "webhook", "signing_secret"  # the secrets of a webhook that the ring stores
@@ -32,7 +33,11 @@ SENTENCES: Final = {
     EventKind.ROLLED_BACK: "The rollout of {group} to {to} was rolled back: {because}",
     EventKind.ABORTED: "The rollout of {group} to {to} was cancelled: {because}",
     EventKind.DONE: "The rollout of {group} to {to} is done.",
-    EventKind.HOST_LOST: "Host {host} is unreachable.",
+    EventKind.HOST_LOST: "{hosts_are} unreachable since {time}: {because}. {down}Next: {next}",
+    EventKind.DISK_FULL: "A disk is nearly full on {host} since {time}: {because}. Next: {next}",
+    EventKind.OUT_OF_MEMORY: "Memory has run out on {host}{for_group} at {time}: {because}. Next: {next}",
+    EventKind.CLOCK: "The clock has changed on {host}: {because}. Next: {next}",
+    EventKind.CONFIG_UNDONE: "The configuration of {group} was rolled back: {because}. Next: stead config history {group}",
     EventKind.CRASH_LOOP: "{group} keeps crashing on {host} since {time}: {because}. {change}Next: {next}",
     EventKind.EXPIRES: "{what} ends on {until}.",
     EventKind.UNHEALTHY: "{group} on {host} is unhealthy since {time}: {because}. {change}Next: {next}",
@@ -45,17 +50,20 @@ ENDS: Final = {
     EventKind.UNHEALTHY: "{group} on {host} is healthy again, or was stopped",
     EventKind.GROUP_DOWN: "{group} serves again, or was stopped",
     EventKind.JOB_FAILED: "Job {service} on {host} has succeeded again, or was stopped",
-    EventKind.HOST_LOST: "Host {host} is reachable again",
+    EventKind.HOST_LOST: "{hosts_are} reachable again, or no longer in the ring",
+    EventKind.DISK_FULL: "The disk of {host} is no longer reported as full",
+    EventKind.OUT_OF_MEMORY: "Memory on {host}{for_group} is no longer reported as short",
+    EventKind.CLOCK: "The clock of {host} is no longer reported as wrong",
 }  # of a resolved event
 
 
-def checked_address(text: str) -> str:
+def checked_address(text: str, thing: str = "the address of the webhook") -> str:
     """FormatError, which does not quote it."""
     with suppress(ValueError):
         parts = urlsplit(address := text.strip())
         if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and address.isprintable() and " " not in address:
             return address
-    raise FormatError("the address of the webhook", "is no web address", next="copy all of it, from https:// on")
+    raise FormatError(thing, "is no web address", next="copy all of it, from https:// on")
 
 
 def text(event: Event) -> str:
@@ -63,12 +71,19 @@ def text(event: Event) -> str:
     detail = event.detail
     since = datetime.fromisoformat(detail["since"]) if "since" in detail else None
     known = {"service": detail.get("group", "").partition(".")[0], "time": f"{since:%H:%M} UTC" if since is not None else "", **detail}
+    for label in ("host", "group"):
+        if f"{label}s" in detail:
+            known[label] = some(detail[f"{label}s"].split(", "), int(detail[f"{label}_count"]))
+    known["hosts_are"] = f"Hosts {known['host']} are" if "hosts" in detail else f"Host {known.get('host')} is"
+    known["for_group"] = f" for {known['group']}" if "group" in detail else ""
+    known["down"] = f"No member of {some(detail['down'].split(', '))} serves. " if "down" in detail else ""
     if event.kind is EventKind.RESOLVED:
         lasted_s = event.at - since.timestamp() if since is not None else 0.0
         return ENDS[EventKind(detail["event"])].format_map(known) + (f", after {lasted(lasted_s)}." if lasted_s > 0 else ".")
     earlier_s = (since - datetime.fromisoformat(detail["changed_at"])).total_seconds() if since is not None and "changed" in detail else 0.0
     known["change"] = f"Last change, {lasted(max(earlier_s, 0.0))} before: {detail['changed']}. " if "changed" in detail else ""
-    return SENTENCES[event.kind].format_map(known)
+    again, page = "Not resolved yet: " if "repeated" in detail else "", f"\n{detail['page']}" if "page" in detail else ""
+    return again + SENTENCES[event.kind].format_map(known) + page
 
 
 def body(event: Event, ring: str, *, chat: bool = False) -> bytes:

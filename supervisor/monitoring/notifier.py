@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from hart.cli.duration import typed
@@ -16,22 +15,31 @@ from hart.wire import decode_map
 from supervisor import clock
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.record_types import fact_prefix
-from supervisor.groups.jobs import all_jobs
+from supervisor.monitoring import incident_rules
+from supervisor.monitoring.alerts import Alert, advance
 from supervisor.monitoring.event_sender import Ability, SenderReport, fact_name, reports_in, share
-from supervisor.monitoring.events import Event, RingState, RolloutNews, events_between
+from supervisor.monitoring.events import Event, RingState, RolloutNews, events_between, linked
 from supervisor.monitoring.expiry import CERTIFICATE
-from supervisor.monitoring.incidents import follow, signs_of
+from supervisor.monitoring.incident_rules import IncidentRules
+from supervisor.monitoring.incidents import Incident, follow
+from supervisor.monitoring.ring_signs import all_signs, situations
 from supervisor.monitoring.targets import Send
 from supervisor.part import HostPart
 from supervisor.remote import operators
 from supervisor.rollout.observed import ObservedRollouts
-from supervisor.rollout.status import situation
 from supervisor.service.error_isolation import Borders
+from supervisor.settings import show_address
 from supervisor.spec.spec import ServiceGroup
 from supervisor.text import moment
 
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
+
+EVERYWHERE = ("0.0.0.0", "::")  # noqa: S104  compared only
+
+
+def is_silenced(event: Event, rules: IncidentRules) -> bool:
+    return rules.silence_of(event.kind, event.detail.get("group", ""), "", event.at) is not None
 
 
 class Notifier(HostPart):
@@ -44,6 +52,8 @@ class Notifier(HostPart):
         self._is_new = is_new
         self._host, self._observed, self._target, self._sink = host, observed, target, send
         self._before: RingState | None = None
+        self._incidents: Mapping[str, Incident] | None = None
+        self._alerts: Mapping[str, Alert] | None = None
         self._events: Sequence[Event] = ()
         self._report: SenderReport | None = None  # None: it does not watch yet
         self._retry_at = 0.0
@@ -63,13 +73,18 @@ class Notifier(HostPart):
 
     async def check(self) -> None:
         now, me = clock.wall(), bytes.fromhex(self._host.sys.member_id)
-        before, self._before = self._before, self._state(now, self._before)
+        rules = incident_rules.read(self._host.records.get(incident_rules.DOCUMENT))
+        before, self._before = self._before, self._state(now)
+        signs, unclear = all_signs(self._host, {name: news.word for name, news in self._before.rollouts.items()})
+        self._incidents = follow(self._incidents, signs, unclear, now)
+        self._alerts, alerts = advance(self._alerts, self._incidents, rules, now)
         if before is None or self._report is None:
             self._report = SenderReport(since=now)
-            self._before = replace(self._before, incidents={}) if self._is_new else self._before
+            self._alerts = {} if self._is_new else self._alerts
             self._host.sync.publish()
             return
-        noticed = [*self._events, *events_between(before, self._before, now)]
+        others = (each for each in events_between(before, self._before, now) if not is_silenced(each, rules))
+        noticed = [*self._events, *(linked(each, rules.pages or self._pages()) for each in (*others, *alerts))]
         lost = self._reports(reachable=False).values()
         part = share(noticed, me, self._reports(reachable=True) | {me: self._report}, now, lost)
         self._events = [*part.keep, *part.send]
@@ -99,25 +114,22 @@ class Notifier(HostPart):
     def _reports(self, *, reachable: bool) -> dict[MemberId, SenderReport]:
         return reports_in(self._host.records, self._host.ring.members, fact_name(self._target), reachable=reachable)
 
-    def _state(self, now: float, before: RingState | None) -> RingState:
-        rollouts = {}
-        for name in self._observed.groups():
+    def _state(self, now: float) -> RingState:
+        groups, rollouts = self._host.groups, {}
+        for name, stands in situations(self._observed).items():
             if (change := self._observed.change(ServiceGroup.parse(name))) is not None:
-                view = self._observed.view(change.group)
-                stands = situation(change, view, self._observed.quiet_s(change, view) if change.open else 0.0)
                 rollouts[name] = RolloutNews(
                     change=change.id, word=stands.word, because=stands.because, to=str(change.target), by=change.by
                 )
-        jobs = ((member.announcement.name, job) for member, job in all_jobs(self._host.records, self._host.ring.members))
-        signs, unclear = signs_of(self._host.census, jobs, {name: news.word for name, news in rollouts.items()}, now)
-        return RingState(
-            at=now,
-            ends=self._ends(),
-            rollouts=rollouts,
-            lost={each.id.hex(): each.text for each in self._host.ring.members if each.health is MemberHealth.DEAD},
-            reachable=frozenset(each.id.hex() for each in self._host.ring.members if each.health <= MemberHealth.SUSPECT),
-            incidents=follow(before.incidents if before is not None else None, signs, unclear, now),
-        )
+        documents = ((name, groups.current(ServiceGroup.parse(name))) for name in groups.names())
+        undone = {name: (each.version, each.why) for name, each in documents if each is not None and each.undoes}
+        return RingState(at=now, ends=self._ends(), rollouts=rollouts, undone=undone)
+
+    def _pages(self) -> str:
+        """The address of this host's gateway; empty without one."""
+        sys, scheme = self._host.sys, "https" if self._host.settings.http.key else "http"
+        address = sys.ip if sys.http_gateway_ip in EVERYWHERE else sys.http_gateway_ip
+        return f"{scheme}://{show_address((address, sys.http_gateway_port))}" if sys.http_gateway_port else ""
 
     def _ends(self) -> dict[str, float]:
         """When certificates of gateways and tokens of operators end."""

@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import assert_never
 
 from hart.errors import SteadError, UnavailableError
+from hart.limits import CRASH_LOOP_FAILURES
 from supervisor import clock
 from supervisor.lifecycle.events import (
     PAUSED,
@@ -50,6 +51,7 @@ from supervisor.service.processes.follow import follow
 from supervisor.service.run.process import KILL, TERM
 from supervisor.service.status import conflicts
 from supervisor.text import quoted_lines
+from supervisor.timeline.entry import EntryKind
 
 
 async def until_unloaded(service: Service) -> None:
@@ -199,6 +201,8 @@ class ServiceDriver:
         if starting or not service.machine.proved:  # also a start that was ready: its failure takes back what is on trial
             service.start_log.save(because)
         cause = with_last_words(because, service.conflict.because if starting else "", service.start_log.last_lines())
+        if service.machine.failures <= CRASH_LOOP_FAILURES and service.machine.state is not ServiceState.READY:  # else an event by itself
+            self._host.own_entries.note(clock.wall(), EntryKind.CRASH, service.secrets.hide(cause), group=str(service.spec.service_group))
         service.failed(cause, starting=starting)
 
     async def _start(self) -> None:

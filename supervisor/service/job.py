@@ -22,6 +22,7 @@ from supervisor.lifecycle.events import Event, ServiceState
 from supervisor.lifecycle.job_runs import Book, JobOutcome, Run
 from supervisor.service.job_scheduler import Scheduler
 from supervisor.service.run import hook_runner
+from supervisor.timeline.entry import EntryKind
 
 if TYPE_CHECKING:
     from supervisor.service.ports import ServicePort
@@ -201,6 +202,9 @@ class Job:
     def _judge(self, outcome: JobOutcome, because: str) -> None:
         """A release on trial passes with a successful run, and is given up after a failed one."""
         self._host.journal.write("job", self._service.name, f"{outcome}: {because}")
+        if outcome not in (JobOutcome.OK, JobOutcome.STOPPED):
+            text, group = self._service.secrets.hide(f"its run ended, {outcome}: {because}"), str(self._service.spec.service_group)
+            self._host.own_entries.note(clock.wall(), EntryKind.CRASH, text, group=group)
         if outcome is JobOutcome.OK:
             self._service.trial.proved()
         elif outcome in (JobOutcome.FAILED, JobOutcome.TIMED_OUT):

@@ -33,7 +33,7 @@ def service_row(service: Service, at: Callable[[float], float]) -> dict[str, Any
         "state": str(machine.state) if not between_runs(service) else "scheduled",
         "ready": machine.state is ServiceState.READY,
         "health": str(service.health),
-        "since": clock.stamp(at(machine.since)),
+        "since": clock.stamp(at(machine.trouble[0] if machine.trouble and machine.state is ServiceState.CRASH_LOOPING else machine.since)),
         "pid": service.run.process.pid,
         "restarts": machine.restarts,
         "restarts_after_failures": machine.restarts_after_failures,

@@ -41,6 +41,7 @@ from supervisor.journal.writer import Journal
 from supervisor.lease.driver import Leases
 from supervisor.lifecycle.events import Check, Event, Happened, ServiceState
 from supervisor.lifecycle.traffic import Traffic
+from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.remote.control import RemoteControl
 from supervisor.render.release import configure, prepare_release
 from supervisor.ring.member import Ring
@@ -52,6 +53,7 @@ from supervisor.service.instance import Service
 from supervisor.settings import Settings
 from supervisor.spec.spec import ServiceGroup, ServiceSpec
 from supervisor.storage.spec_store import SpecDir
+from supervisor.timeline.own_entries import OwnEntries
 from tests.supervisor.real_supervisor import lay_package
 
 SCHEMA = """{"type": "object", "additionalProperties": true, "properties": {
@@ -89,6 +91,7 @@ class FakeHost:
     others: list[GroupMember] = field(default_factory=list)
     changed: ChangeCondition = field(default_factory=ChangeCondition)
     census_cache: CensusCache = field(default_factory=CensusCache)
+    own_entries: OwnEntries = field(default_factory=OwnEntries)
     groups: Groups = field(init=False)
     files: RingFiles = field(init=False)
     leases: Leases = field(init=False)
@@ -105,6 +108,7 @@ class FakeHost:
         self.sync = SimpleNamespace(unpublished={}, notify_services_soon=self.announce)
         self.groups, self.files, self.leases = Groups(records), RingFiles(records), Leases(self.host)
         self.rollouts = ObservedRollouts(self.host)
+        self.timeline = Recorder(self.host, self.rollouts)
         self.proposer = Proposer(self.host, self.rollouts)
         self.remote = RemoteControl(
             cast(Ring, self.ring), self.journal, lambda request, say: table.answer(self.host, request, say), table.ROLES

@@ -114,7 +114,7 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
             h1.until("it is refused", lambda name=name: "is not in force" in str(h1.ask("config show", target=name)["refused"]))
         with suppress(SteadError):
             h1.ask("deploy start", group="plain.default", body=toml({"crash": True}), wait_s=60)
-        h1.until("h1 has told of it", lambda: told.exists() and "rolled back" in told.read_text() and "crash loop" in told.read_text())
+        h1.until("h1 has told of it", lambda: told.exists() and "rolled back" in told.read_text() and "group down" in told.read_text())
         h2.until("all tokens are there", lambda: len(h2.ask("sup token list")) == len(OperatorRole))
         yield made
 

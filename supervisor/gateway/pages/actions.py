@@ -38,9 +38,11 @@ ACTIONS: Final[Mapping[str, PageAction]] = {
     "skip": PageAction("deploy skip", (*GROUP, "host"), "the rollout of {group} goes on without {host}"),
     "freeze": PageAction("deploy hold", GROUP, "{group} is frozen"),
     "unfreeze": PageAction("deploy lift", GROUP, "{group} is no longer frozen"),
+    "silence": PageAction("incident silence", ("matchers", "for_s"), "its notifications are silenced"),
+    "unsilence": PageAction("incident unsilence", ("silence",), "the silence has ended"),
     "revert": PageAction("config revert", (*GROUP, "version"), "version {version} of the configuration of {group} is restored"),
 }
-NUMBERS: Final = frozenset({"version"})
+NUMBERS: Final = frozenset({"version", "for_s"})
 
 
 def request_of(form: Mapping[str, str]) -> tuple[PageAction, dict[str, Any]]:
@@ -58,5 +60,5 @@ def request_of(form: Mapping[str, str]) -> tuple[PageAction, dict[str, Any]]:
                 raise UsageError("this form", f"has no number as {name}", next="load the page again")
             fields[name] = int(value)
         elif value:
-            fields[name] = value
+            fields[name] = value.split(",") if name == "matchers" else value
     return action, fields

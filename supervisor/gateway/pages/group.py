@@ -13,11 +13,13 @@ from hart.toml import dumps
 from supervisor import clock
 from supervisor.fleet.groups import member_row, release_offer
 from supervisor.gateway.pages.context import ASKED, PAGE, PageContext, number
+from supervisor.gateway.pages.events import last_events
 from supervisor.gateway.pages.incidents import IncidentLine, incident_lines
 from supervisor.gateway.pages.rendering import names
 from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.census import Census, GroupMember
 from supervisor.groups.jobs import all_jobs
+from supervisor.monitoring.ring_signs import signs_of_hosts
 from supervisor.spec.spec import ServiceGroup
 
 if TYPE_CHECKING:
@@ -63,13 +65,15 @@ async def show(context: PageContext, name: str) -> tuple[str, dict[str, Any]]:
         "past": [row for row in past if row["result"] != "open"],
         "versions": versions,
         "changes": changes,
+        "events": await last_events(context, groups=[name]),
         "in_force": in_force and {**in_force, "host": asked, "text": dumps(in_force["config"])},
     }
 
 
 def incident_of(host: Host, name: str, rollout: str) -> IncidentLine | None:
     jobs = ((member, job) for member, job in all_jobs(host.records, host.ring.members) if str(job.group) == name)
-    return next(iter(incident_lines(Census({name: host.census.members(name)}), jobs, {name: rollout}, clock.wall())), None)
+    told = (sign for sign in signs_of_hosts(host) if sign.group == name)
+    return next(iter(incident_lines(Census({name: host.census.members(name)}), jobs, {name: rollout}, clock.wall(), told)), None)
 
 
 def _is_well(row: Mapping[str, Any]) -> bool:

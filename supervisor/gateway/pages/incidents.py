@@ -18,12 +18,16 @@ WORDS: Final = {  # the worst first
     IncidentKind.CRASH_LOOP: "crash-looping",
     IncidentKind.UNHEALTHY: "unhealthy",
     IncidentKind.JOB_FAILED: "job failed",
+    IncidentKind.OUT_OF_MEMORY: "out of memory",
+    IncidentKind.DISK_FULL: "disk full",
+    IncidentKind.CLOCK: "clock changed",
 }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IncidentLine:
-    """`hosts`: those with any sign. `trouble`: of the worst sign that began first; without a time if all hosts are lost."""
+    """`group`: empty for a trouble of hosts. `hosts`: those with any sign. `trouble`: of the worst sign that began first; without a
+    time if all hosts are lost."""
 
     group: str
     what: str
@@ -33,22 +37,22 @@ class IncidentLine:
 
 
 def incident_lines(
-    census: Census, jobs: Iterable[tuple[RingMember, JobReport]], rollouts: Mapping[str, str], now: float
+    census: Census, jobs: Iterable[tuple[RingMember, JobReport]], rollouts: Mapping[str, str], now: float, of_hosts: Iterable[Sign] = ()
 ) -> list[IncidentLine]:
-    """The worst first. `rollouts`: by group, how the last one stands."""
+    """The worst first. `rollouts`: by group, how the last one stands. `of_hosts`: what hosts say of themselves."""
     failed = [(member, job) for member, job in jobs if job.trouble is not None]
     pages = {str(job.group): f"/hosts/{member.id.hex()}/services/{quote(job.group.service)}" for member, job in failed}
     signs, _ = signs_of(census, [(member.announcement.name, job) for member, job in failed], rollouts, now)
     by_group: dict[str, list[Sign]] = {}
-    for sign in sorted(signs, key=lambda sign: ([*WORDS].index(sign.kind), sign.trouble.since)):
-        by_group.setdefault(sign.group, []).append(sign)
+    for sign in sorted([*signs, *of_hosts], key=lambda sign: ([*WORDS].index(sign.kind), sign.trouble.since)):
+        by_group.setdefault(sign.group or sign.kind, []).append(sign)
     return [
         IncidentLine(
-            group=group,
+            group=found[0].group,
             what=WORDS[found[0].kind],
             hosts=sorted({sign.host for sign in found if sign.host}),
-            trouble=found[0].trouble if census.present(group) or group in pages else replace(found[0].trouble, since=0),
-            page=pages[group] if found[0].kind is IncidentKind.JOB_FAILED else f"/groups/{quote(group)}",
+            trouble=found[0].trouble if census.present(group) or found[0].host else replace(found[0].trouble, since=0),
+            page=pages[group] if found[0].kind is IncidentKind.JOB_FAILED else found[0].page,
         )
         for group, found in by_group.items()
     ]

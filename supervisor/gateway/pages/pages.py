@@ -5,6 +5,7 @@
     /pipelines/ORIGIN/NAME             the way of a package's releases from build to hosts (pipeline.py)
     /hosts/MEMBER                      the services of one host, from its supervisor
     /hosts/MEMBER/services/NAME        one service: decisions, log, runs, checks
+    /incidents, /events                what is wrong now, with silences; what has happened (events.py)
     /sign-in, /sign-out, /actions      forms
     /live, /hosts/MEMBER/services/NAME/log   server-sent events (live.py)
 
@@ -33,7 +34,7 @@ from supervisor.fleet.groups import ChangeLine, GroupLine, change_lines, group_l
 from supervisor.fleet.overview import Filter, HostLine
 from supervisor.fleet.service_level import FAILING
 from supervisor.gateway.control import check_private
-from supervisor.gateway.pages import group, live, pipeline, session
+from supervisor.gateway.pages import events, group, live, pipeline, session
 from supervisor.gateway.pages.actions import request_of
 from supervisor.gateway.pages.context import ASKED, PAGE, PageContext, number, operator_of
 from supervisor.gateway.pages.incidents import incident_lines
@@ -47,6 +48,8 @@ from supervisor.groups import facts
 from supervisor.groups.jobs import all_jobs, jobs_of
 from supervisor.journal import history
 from supervisor.logs.query import LogQuery, to_wire
+from supervisor.monitoring.ring_signs import signs_of_hosts
+from supervisor.ring.lookup import find_member
 from supervisor.ring.status import member_rows
 from supervisor.settings import show_address
 from supervisor.spec.spec import ServiceGroup
@@ -93,6 +96,9 @@ async def _route(context: PageContext) -> web.StreamResponse:
             response = see_other("/")
             session.forget(response)
             return response
+        case "GET", ["hosts", member, *_] if not re.fullmatch(r"[0-9a-f]{32}", member):  # notifications and events have names
+            rest = context.request.raw_path.removeprefix("/hosts/").partition("/")
+            return see_other(f"/hosts/{find_member(context.host.ring, member).id.hex()}{rest[1]}{rest[2]}")
         case "GET", ["live"]:
             return await live.changes(context)
         case "GET", ["hosts", member, "services", name, "log"]:
@@ -118,6 +124,10 @@ def _page(path: list[str]) -> Callable[[PageContext], Awaitable[Shown]] | None:
             return home
         case ["groups"]:
             return groups
+        case ["events"]:
+            return events.show
+        case ["incidents"]:
+            return events.incidents
         case ["groups", name]:
             return lambda context: group.show(context, name)
         case ["pipelines", origin, name]:
@@ -165,7 +175,7 @@ async def home(context: PageContext) -> Shown:
     shown = await _groups(context)
     attention = [line for line in shown.groups if line.under_way or line.offer is not None]
     rollouts = {line.name: line.status["result"] for line in shown.groups}
-    incidents = incident_lines(host.census, all_jobs(host.records, host.ring.members), rollouts, clock.wall())
+    incidents = incident_lines(host.census, all_jobs(host.records, host.ring.members), rollouts, clock.wall(), signs_of_hosts(host))
     return "home.html", {
         "incidents": incidents[:LINES],
         "more_incidents": len(incidents[LINES:]),
@@ -242,7 +252,11 @@ async def host_page(context: PageContext, member: str) -> Shown:
         rows = await context.ask("status", on=member)
     except SteadError as error:
         silent = f"{error.thing}: {error.cause}"
-    return "host.html", {"host": line, "rows": rows, "silent": silent}
+    own = {
+        "events": await events.last_events(context, hosts=[line.name]),
+        "troubles": [sign for sign in signs_of_hosts(context.host) if sign.host == line.name],
+    }
+    return "host.html", {"host": line, "rows": rows, "silent": silent, **own}
 
 
 async def service(context: PageContext, member: str, name: str) -> Shown:

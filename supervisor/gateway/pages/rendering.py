@@ -22,6 +22,7 @@ from hart.web.pages import HEADERS, STATIC, Pages, ago, shortened, static_file
 from supervisor import clock
 from supervisor.fleet import groups
 from supervisor.fleet.service_level import NOTEWORTHY, level, state_word
+from supervisor.text import some
 
 NAMED: Final = 5  # hosts in a question
 TEXT: Final = 2000  # characters of a value: a hook can have written a megabyte
@@ -60,7 +61,7 @@ def log_text(text: str) -> Markup:
 
 def names(found: Sequence[str]) -> str:
     """Hosts by name; of many the first ones."""
-    return ", ".join(found[:NAMED]) + (f" and {len(found) - NAMED} more" if len(found) > NAMED else "")
+    return some(found, most=NAMED)
 
 
 def as_json(value: object) -> str:

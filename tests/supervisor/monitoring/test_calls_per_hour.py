@@ -103,13 +103,15 @@ class Watched:
 
     def __init__(self, trouble: SteadError | None = None) -> None:
         self.calls, self.said, self.trouble = 0, list[str](), trouble
-        self.other = SimpleNamespace(id=b"2" * 16, text="h2", health=MemberHealth.ALIVE)
+        self.other = SimpleNamespace(id=b"2" * 16, text="h2", since=0.0, health=MemberHealth.ALIVE)
 
         async def complete(_: float) -> None: ...
 
         host: Any = SimpleNamespace(
             sync=SimpleNamespace(until_complete=complete, publish=lambda: None),
-            sys=SimpleNamespace(member_id=(b"1" * 16).hex()),
+            sys=SimpleNamespace(member_id=(b"1" * 16).hex(), http_gateway_ip="", http_gateway_port=0),
+            settings=SimpleNamespace(http=SimpleNamespace(key="")),
+            groups=SimpleNamespace(names=list),
             ring=SimpleNamespace(members=[self.other]),
             records=SimpleNamespace(get=lambda _: None),
             census=SimpleNamespace(groups={}),

@@ -49,12 +49,12 @@ def seen(*members: Mapping[str, Any], rollout: str = "") -> dict[str, float]:
         ([STARTS], {}),
         ([DRAINS, STARTS], {}),
         ([LEFT], {}),
-        ([SICK, WELL], {"unhealthy: web.default@h1": 60}),
-        ([SICK], {"group down: web.default@": 5, "unhealthy: web.default@h1": 60}),
+        ([SICK, WELL], {"unhealthy: web.default@h1": 30}),
+        ([SICK], {"group down: web.default@": 5, "unhealthy: web.default@h1": 30}),
         ([SICK, SICK], {"group down: web.default@": 5}),
         ([SICK, CRASHES, LOST, LEFT], {"group down: web.default@": 5}),
-        ([SICK, STARTS], {"unhealthy: web.default@h1": 60}),
-        ([CRASHES, WELL], {"unhealthy: web.default@h1": 60}),
+        ([SICK, STARTS], {"unhealthy: web.default@h1": 30}),
+        ([CRASHES, WELL], {"unhealthy: web.default@h1": 30}),
         ([{**CRASHES, "state": "crash-looping"}, WELL], {"crash loop: web.default@h1": 0}),
     ],
 )
@@ -105,9 +105,9 @@ def story(*steps: tuple[float, Mapping[str, Any]], others: tuple[Mapping[str, An
     return told
 
 
-def test_an_unhealthy_service_is_told_after_a_minute_and_has_recovered_when_it_has_served_for_a_while() -> None:
+def test_an_unhealthy_service_is_told_after_half_a_minute_and_has_recovered_when_it_has_served_for_a_while() -> None:
     """A service that starts again has not recovered, and one that fails for a moment was no incident."""
-    assert story((1000, SICK), (1030, SICK), (1040, WELL), (1050, SICK), (1105, SICK)) == [[]] * 5
+    assert story((1000, SICK), (1020, SICK), (1040, WELL), (1050, SICK), (1075, SICK)) == [[]] * 5
     steps = ((1000, SICK), (1060, SICK), (1100, STARTS), (1400, STARTS), (1402, WELL), (1420, WELL), (1431, WELL))
     assert story(*steps) == [[], ["unhealthy"], ["unhealthy"], ["unhealthy"], ["unhealthy"], ["unhealthy"], []]
 

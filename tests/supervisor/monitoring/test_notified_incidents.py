@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from supervisor.monitoring import incidents
+from supervisor.monitoring import incidents, notifier
 from supervisor.monitoring.incidents import IncidentKind
 from tests import forked
 from tests.ports import free_port
@@ -35,6 +35,8 @@ JOB = {
 def test_incidents_are_told_once_with_reason_change_and_remedy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A start, a rollout, a restart and a stop are none."""
     monkeypatch.setattr(incidents, "UNHEALTHY_S", 1.0)
+    monkeypatch.setattr(incidents, "DOWN_S", 1.0)
+    monkeypatch.setattr(notifier, "NOTIFY_LOOK_S", 0.3)
     monkeypatch.setattr(incidents, "CALM_S", dict.fromkeys(IncidentKind, 1.0))
     told, hook = tmp_path / "told", tmp_path / "hook"
     hook.write_text(f"#!/bin/sh\n(cat; echo) >>{told}\n")
@@ -58,6 +60,7 @@ def test_incidents_are_told_once_with_reason_change_and_remedy(tmp_path: Path, m
             options = ("--own-user", "--no-mdns", "--http-disable", f"--hostname=h{number}", f"--notify=exec:{hook}")
             hosts.append(stack.enter_context(supervised(root, *beside, *options)))
         last = hosts[-1]
+        hosts[0].ask("incident rules", group_wait_s=0)
         reports = "/notifications/"
         last.until("all watch", lambda: sum(reports in row["key"] for row in last.ask("ring records", prefix="member/")["rows"]) == 3)
 

@@ -48,9 +48,9 @@ def test_a_new_address_gets_the_incidents_that_go_on_and_a_removed_one_nothing(t
         crash("second")
         host.stead("config", "secret-readers", GROUP, f"--forget={ADDRESS}")
         crash("third")
-        assert [each for each in sent if each[1].startswith("crash loop")] == [
-            ("https://a.example/T0K3N", "crash loop first.default"),
-            ("https://b.example/T0K3N", "crash loop second.default"),
+        assert sent == [
+            ("https://a.example/T0K3N", "group down first.default"),
+            ("https://b.example/T0K3N", "group down second.default"),
         ]
         assert "T0K3N" not in host.log()
 

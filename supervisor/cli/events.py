@@ -1,0 +1,52 @@
+"""`stead events`: what has happened in the ring, in the order of time."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from hart.cli.options import json_option, root_option
+from hart.limits import EVENTS_SHOWN
+from supervisor.cli.options import ask
+from supervisor.timeline.entry import EntryKind
+
+COLUMNS = ("at", "kind", "group", "hosts", "what", "by")
+
+
+@click.command("events")
+@click.argument("groups", nargs=-1, metavar="[GROUP]...")
+@root_option
+@click.option("--host", "hosts", multiple=True, metavar="NAME", help="Only those of this host and of its groups; may be repeated.")
+@click.option("--kind", "kinds", multiple=True, type=click.Choice([*map(str, EntryKind)]), help="Only this kind; may be repeated.")
+@click.option("--since", metavar="SPAN|TIME", help="Only what is newer: 10m, 2h, 3d, or 2026-01-31T03:00 (UTC).")
+@click.option("--until", metavar="SPAN|TIME", help="Only what is older.")
+@click.option("-n", "--lines", type=click.IntRange(1, EVENTS_SHOWN), default=50, metavar="N", help="How many of the last ones [50].")
+@json_option
+def events(
+    groups: tuple[str, ...], root: str | None, hosts: tuple[str, ...], kinds: tuple[str, ...], since: str | None, until: str | None,
+    lines: int, as_json: bool,
+) -> None:  # fmt: skip
+    """Show rollouts, configurations, starts, crashes, health, membership and commands of all hosts, the oldest first.
+
+    The same event on several hosts is one line. Times are UTC. `stead why` has the decisions of one host in detail.
+
+    \b
+    Examples:
+      stead events
+      stead events web.default --since 2h
+      stead events --host web-1 --kind crash --kind command
+    """
+    from datetime import UTC, datetime
+
+    from hart.cli.console import show_rows
+    from supervisor import clock
+    from supervisor.control.request import group_named
+    from supervisor.duration import period
+    from supervisor.text import some
+
+    begin, end = (each and each.timestamp() for each in period(since, until, datetime.fromtimestamp(clock.wall(), UTC)))
+    wanted: dict[str, Any] = {"groups": [*map(group_named, groups)], "hosts": [*hosts], "kinds": [*kinds], "since": begin, "until": end}
+    rows: list[dict[str, Any]] = ask(root, "events", most=lines, **wanted)
+    shown = rows if as_json else [{**row, "hosts": some(row["hosts"])} for row in rows]
+    show_rows(shown, COLUMNS, as_json=as_json, empty="no events fit; all: stead events" if any(wanted.values()) else "no events yet")

@@ -1,0 +1,110 @@
+"""`stead incident …`: what is wrong in the ring now, silences, and the rules of notifications."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from hart.cli.options import json_option, root_option
+from hart.cli.seconds import Seconds
+from supervisor.cli.options import ask
+
+COLUMNS = ("since", "event", "group", "hosts", "because", "next")
+
+
+@click.command("list")
+@root_option
+@json_option
+def list_(root: str | None, as_json: bool) -> None:
+    """Show what is wrong in the ring now, since when, why, and the command that helps; then the silences.
+
+    Example:  stead incident list
+    """
+    from hart.cli.console import say, show_json, show_rows
+    from supervisor.text import some
+
+    found = ask(root, "incident list")
+    if as_json:
+        show_json(found)
+        return
+    rows = [
+        {**row, "hosts": some(row["hosts"]), "because": reason(row), "event": row["event"] + ", silenced" * bool(row["silence"])}
+        for row in found["incidents"]
+    ]
+    show_rows(rows, COLUMNS, as_json=False, empty="no incidents")
+    for each in found["silences"]:
+        say(in_words(each))
+
+
+def reason(row: dict[str, Any]) -> str:
+    return str(row["because"]) + (f"; last change, at {row['changed_at']}: {row['changed']}" if "changed" in row else "")
+
+
+def in_words(silence: dict[str, Any]) -> str:
+    why = f": {silence['why']}" if silence["why"] else ""
+    return f"silence {silence['id']} for {' and '.join(silence['matchers'])} until {silence['until']}, by {silence['by']}{why}"
+
+
+@click.command("silence")
+@click.argument("matchers", nargs=-1, required=True, metavar="MATCHER...")
+@root_option
+@click.option("--for", "for_s", type=Seconds(min=1, max=90 * 86_400), default=7200, metavar="SPAN", help="For so long, as 30m or 3d [2h].")
+@click.option("-m", "--message", metavar="TEXT", help="The reason, for other operators.")
+@json_option
+def silence(matchers: tuple[str, ...], root: str | None, for_s: float, message: str | None, as_json: bool) -> None:
+    """Send no notifications for what fits all matchers, for a time.
+
+    A matcher is group, host or event, then = or !=, then a name with the wildcards * and ?. A name alone is a group. What is still wrong
+    when the silence ends is sent then.
+
+    \b
+    Examples:
+      stead incident silence web.default --for 30m -m "moving the database"
+      stead incident silence 'host=batch-*' 'event=disk full' --for 1d
+    """
+    from hart.cli.console import show_answer
+
+    made = ask(root, "incident silence", matchers=[*matchers], for_s=for_s, why=message)
+    show_answer(made, f"{in_words(made)}\nto end it: stead incident unsilence {made['id']}", as_json=as_json)
+
+
+@click.command("unsilence")
+@click.argument("name", metavar="ID")
+@root_option
+@json_option
+def unsilence(name: str, root: str | None, as_json: bool) -> None:
+    """End a silence; `stead incident list` has the ids.
+
+    Example:  stead incident unsilence 5f3a09c1
+    """
+    from hart.cli.console import show_answer
+
+    show_answer(ask(root, "incident unsilence", silence=name), f"silence {name} has ended", as_json=as_json)
+
+
+@click.command("rules")
+@root_option
+@click.option(
+    "--group-by", type=click.Choice(["event", "group", "host"]), help="One message for each event, also group, also host [group]."
+)
+@click.option("--group-wait", "group_wait_s", type=Seconds(min=0), metavar="SPAN", help="Wait so long for further hosts [10s].")
+@click.option("--group-interval", "group_interval_s", type=Seconds(min=0), metavar="SPAN", help="Between messages of further hosts [5m].")
+@click.option("--repeat-interval", "repeat_interval_s", type=Seconds(min=0), metavar="SPAN", help="Repeat what lasts; 0: never [4h].")
+@click.option("--inhibit/--no-inhibit", default=None, help="Leave out incidents that another one explains [inhibit].")
+@click.option("--pages", metavar="URL", help="The address of a gateway, for the links in messages [that of the sending host].")
+@json_option
+def rules(root: str | None, as_json: bool, **given: Any) -> None:
+    """Show or change how notifications are grouped and repeated, on all hosts.
+
+    \b
+    Examples:
+      stead incident rules
+      stead incident rules --repeat-interval 1h --pages https://ops.example.org:9631
+    """
+    from hart.cli.console import show_facts
+    from hart.cli.duration import typed
+
+    found = ask(root, "incident rules" if any(value is not None for value in given.values()) else "incident rules show", **given)
+    words = {key.removesuffix("_s"): (typed(value) if value else "0") if key.endswith("_s") else value for key, value in found.items()}
+    show_facts(found if as_json else words, as_json=as_json)

@@ -1,0 +1,63 @@
+"""`stead events`: the list of this host, and the commands in it. Any member can answer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+from hart.errors import InputError, ServiceError, SteadError, StorageError
+from hart.limits import EVENTS_SHOWN
+from supervisor import clock
+from supervisor.commands.command import Command, view
+from supervisor.commands.config import signed
+from supervisor.control.client import Say
+from supervisor.control.request import Request, service_named
+from supervisor.host import Host
+from supervisor.text import moment
+from supervisor.timeline.entry import EntryFilter, EntryKind, folded
+from supervisor.timeline.typed_commands import OF_SERVICES, typed_command
+
+FOLDED: Final = 50  # entries that are read for each row: a rollout has one for each host
+
+
+async def events(host: Host, request: Request, _: Say) -> list[dict[str, Any]]:
+    groups, hosts, most = {*request.texts("groups")}, {*request.texts("hosts")}, min(int(request.number("most", 50)), EVENTS_SHOWN)
+    around = set[str]()
+    for name, members in host.census.groups.items():
+        if groups & {name, name.partition(".")[0]}:
+            around |= {each.sys.hostname for each in members}
+            groups |= {name}
+        if hosts and any(each.sys.hostname in hosts for each in members):
+            around |= {name}
+    since, until = (moment(request.fields.get(key)) for key in ("since", "until"))
+    wanted = EntryFilter(groups=groups, hosts=hosts, around=around, kinds=request.texts("kinds"), since=since, until=until or float("inf"))
+    rows = folded(await host.timeline.entries(wanted, max(most * FOLDED, EVENTS_SHOWN)))[-most:]
+    return [{**row, "at": clock.stamp(row["at"]), "until": clock.stamp(row["until"])} for row in rows]
+
+
+@contextmanager
+def recorded(host: Host, fields: Mapping[str, Any]) -> Iterator[None]:
+    """The command in this context is an event at its beginning, unless it is refused."""
+    at, text, group, is_refused = clock.wall(), typed_command(fields), group_of(host, fields), False
+    try:
+        yield
+    except SteadError as error:
+        is_refused, text = not isinstance(error, ServiceError | StorageError), text and f"{text}: failed"
+        raise
+    finally:
+        if text and not is_refused:
+            host.own_entries.note(at, EntryKind.COMMAND, text, group=group or group_of(host, fields), by=signed(host, Request(fields)))
+            host.changed.notify_all()
+
+
+def group_of(host: Host, fields: Mapping[str, Any]) -> str:
+    if fields.get("command") not in OF_SERVICES:
+        return str(fields.get("group") or "")[:257]
+    with suppress(InputError):
+        if (service := host.services.get(service_named(str(fields.get("name") or fields.get("ident")))[0])) is not None:
+            return str(service.spec.service_group)
+    return ""
+
+
+COMMANDS: Final[dict[str, Command]] = {"events": view(events)}

@@ -1,0 +1,36 @@
+"""Rollouts and configurations as events. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from hart.limits import FACT_BECAUSE
+from supervisor.fleet.groups import short
+from supervisor.groups.config import ConfigDocument
+from supervisor.rollout.document import Rollout
+from supervisor.rollout.progress import View
+from supervisor.rollout.status import situation
+from supervisor.text import one_line
+from supervisor.timeline.entry import Entry, EntryKind
+
+
+def of_rollout(change: Rollout) -> Iterator[Entry]:
+    group, kind = str(change.group), str(EntryKind.ROLLOUT)
+    target, name = short(str(change.target), group), f"{group} {change.id}"
+    why = "" if change.why == "stead deploy start" else change.why  # of one without --message
+    yield Entry(at=change.at, kind=kind, group=group, text=with_reason(f"to {target} began", why), by=change.by, id=name)
+    if not change.open:
+        because = situation(change, View(), 0.0).because if str(change.result) != "done" else ""
+        text = with_reason(f"to {target}: {change.result}", because)
+        yield Entry(at=change.ended or change.at, kind=kind, group=group, text=text, id=f"{name} {change.attempt} {change.result}")
+
+
+def of_configurations(group: str, documents: Iterable[ConfigDocument]) -> Iterator[Entry]:
+    for each in documents:
+        what = f"version {each.version} " + ("rolls back" if each.undoes else "stored for a rollout" if each.rolled else "applied")
+        name = f"{group} {each.version} {each.at}"
+        yield Entry(at=each.at, kind=str(EntryKind.CONFIGURATION), group=group, text=with_reason(what, each.why), by=each.by, id=name)
+
+
+def with_reason(what: str, because: str) -> str:
+    return f"{what}: {one_line(because, 2 * FACT_BECAUSE)}" if because else what

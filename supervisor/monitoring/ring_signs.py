@@ -1,0 +1,52 @@
+"""All signs of incidents in this host's copy of the ring: for notifications, commands and pages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from supervisor import clock
+from supervisor.gossip.messages import MemberHealth
+from supervisor.gossip.record_types import fact_prefix
+from supervisor.groups.jobs import all_jobs
+from supervisor.monitoring import host_troubles
+from supervisor.monitoring.incidents import Sign, lost_host, of_host, signs_of, without_hosts
+from supervisor.rollout.observed import ObservedRollouts
+from supervisor.rollout.status import Situation, situation
+from supervisor.spec.spec import ServiceGroup
+
+if TYPE_CHECKING:
+    from supervisor.ports import HostPort
+
+
+def situations(observed: ObservedRollouts) -> dict[str, Situation]:
+    """How the last rollout of each group stands."""
+    found = {}
+    for name in observed.groups():
+        if (change := observed.change(ServiceGroup.parse(name))) is not None:
+            view = observed.view(change.group)
+            found[name] = situation(change, view, observed.quiet_s(change, view) if change.open else 0.0)
+    return found
+
+
+def all_signs(host: HostPort, rollouts: Mapping[str, str]) -> tuple[list[Sign], set[str]]:
+    """As `signs_of`."""
+    jobs = ((member.announcement.name, job) for member, job in all_jobs(host.records, host.ring.members))
+    signs, unclear = signs_of(host.census, jobs, rollouts, clock.wall())
+    return [*signs, *signs_of_hosts(host), *lost_hosts(host, rollouts)], unclear
+
+
+def signs_of_hosts(host: HostPort) -> Iterator[Sign]:
+    for member in host.ring.members:
+        record = host.records.get(f"{fact_prefix(member.id)}{host_troubles.FACT}")
+        if record is not None and record.body is not None and member.health <= MemberHealth.SUSPECT:
+            troubles = host_troubles.read(record.body).items()
+            yield from (of_host(kind, group, member.announcement.name, each) for (kind, group), each in troubles)
+
+
+def lost_hosts(host: HostPort, rollouts: Mapping[str, str]) -> Iterator[Sign]:
+    lost = [each for each in host.ring.members if each.health is MemberHealth.DEAD]
+    down, waiting = without_hosts(host.census, rollouts) if lost else ({}, {})
+    for each in lost:
+        name, since = each.id.hex(), round(clock.wall() - clock.now() + each.since)
+        yield lost_host(each.text, since=since, down=down.get(name, ()), waiting=waiting.get(name, ()))

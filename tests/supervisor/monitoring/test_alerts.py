@@ -1,0 +1,137 @@
+"""One message for one incident: grouping, inhibition, silences and repetition."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from hart.errors import UsageError
+from supervisor.groups.census import Trouble
+from supervisor.monitoring import incident_rules
+from supervisor.monitoring.alerts import advance
+from supervisor.monitoring.incident_rules import DEFAULT, GroupBy, Silence, checked_matcher
+from supervisor.monitoring.incidents import IncidentKind, Sign, follow, lost_host
+from supervisor.monitoring.message import text
+
+TROUBLE = Trouble(because="HTTP 500", since=90, changed="release me/web/2, before it me/web/1", changed_at=60)
+
+
+def sick(host="h2", kind=IncidentKind.UNHEALTHY, group="web.default"):
+    return Sign(kind=kind, group=group, host=host, trouble=TROUBLE, next=f"stead --on {host} why web", waits_s=30)
+
+
+def sent(signs_at, *, until=1000, rules=lambda _: DEFAULT, step=2):
+    """The messages of a host that looks every few seconds."""
+    incidents, alerts, found = {}, {}, []
+    for now in range(100, until, step):
+        incidents = follow(incidents, signs_at(now), (), now)
+        alerts, events = advance(alerts, incidents, rules(now), now)
+        found += events
+    return found
+
+
+def times(events):
+    return [(str(event.kind), event.at) for event in events]
+
+
+def test_an_incident_is_told_when_it_has_lasted_and_when_it_has_ended():
+    assert sent(lambda now: [sick()] * (now < 120)) == []
+    begun, ended = sent(lambda now: [sick()] * (now <= 370))
+    assert (begun.opposite, ended.opposite) == (ended.key, begun.key)
+    assert begun.detail == {
+        "group": "web.default",
+        "host": "h2",
+        "because": "HTTP 500",
+        "since": "1970-01-01T00:01:30Z",
+        "changed": "release me/web/2, before it me/web/1",
+        "changed_at": "1970-01-01T00:01:00Z",
+        "next": "stead --on h2 why web",
+        "page": "/groups/web.default",
+    }
+    assert text(begun).splitlines()[0] == (
+        "web.default on h2 is unhealthy since 00:01 UTC: HTTP 500. Last change, 30 s before: release me/web/2, before it me/web/1. "
+        "Next: stead --on h2 why web"
+    )
+    assert text(ended) == "web.default on h2 is healthy again, or was stopped, after 5 min 10 s."
+
+
+def test_two_hundred_hosts_are_one_message_and_one_end():
+    signs = [sick(f"h{number:03}") for number in range(200)]
+    begun, ended = sent(lambda now: signs[: (now - 99) * 10] if now < 200 else [], until=300, step=10)
+    assert (begun.at, begun.detail["host_count"], ended.detail["host_count"]) == (130, "200", "200")
+    assert text(begun).startswith("web.default on h000, h001, h002 and 197 more is unhealthy")
+
+
+def test_further_hosts_are_told_together_after_the_interval_and_what_lasts_is_repeated():
+    events = sent(lambda now: [sick(f"h{at}") for at in (100, 200, 300) if now >= at], until=15_000, step=10)
+    assert times(events) == [("unhealthy", 130), ("unhealthy", 430), ("unhealthy", 430 + 4 * 3600)]
+    assert text(events[1]).startswith("Not resolved yet: web.default on h100, h200, h300 is")
+    assert len(sent(lambda _: [sick()], until=15_000, step=100, rules=lambda _: replace(DEFAULT, repeat_interval_s=0))) == 1
+
+
+@pytest.mark.parametrize(("group_by", "count"), [(GroupBy.EVENT, 1), (GroupBy.GROUP, 2), (GroupBy.HOST, 3)])
+def test_the_rules_say_what_belongs_together(group_by, count):
+    signs = [sick("a"), sick("b"), sick("a", group="db.default")]
+    assert len(sent(lambda _: signs, until=200, rules=lambda _: replace(DEFAULT, group_by=group_by))) == count
+
+
+def test_another_grouping_resolves_nothing():
+    events = sent(lambda _: [sick()], until=300, rules=lambda now: replace(DEFAULT, group_by=GroupBy.HOST) if now > 200 else DEFAULT)
+    assert "resolved" not in dict(times(events))
+
+
+def test_what_another_incident_explains_is_not_told_also_not_after_their_end():
+    signs = [sick(kind=IncidentKind.CRASH_LOOP), sick("", kind=IncidentKind.GROUP_DOWN)]
+    assert [kind for kind, _ in times(sent(lambda now: signs * (now < 200)))] == ["group down", "resolved"]
+    assert len(sent(lambda _: signs, rules=lambda _: replace(DEFAULT, inhibit=False))) == 2
+
+
+def test_a_lost_host_names_the_groups_that_are_down_without_it():
+    signs = [lost_host("db-1 (0badcafe)", since=90, down=["db.default"], waiting=["web.default"])]
+    begun, ended = sent(lambda now: [*signs, sick("", IncidentKind.GROUP_DOWN, "db.default")] * (now < 200))
+    assert text(begun).splitlines() == [
+        (
+            "Host db-1 (0badcafe) is unreachable since 00:01 UTC: the rollout of web.default may wait for it. No member of db.default "
+            "serves. Next: stead deploy status web.default"
+        ),
+        "/hosts/0badcafe",
+    ]
+    assert ended.detail["event"] == "host lost"
+
+
+def test_what_outlasts_its_silence_is_told_then_and_nothing_of_the_rest():
+    rules = replace(DEFAULT, silences=(Silence(id="1", matchers=["group=web", "host=h?"], until=500),))
+    assert times(sent(lambda _: [sick()], rules=lambda _: rules)) == [("unhealthy", 500)]
+    assert sent(lambda now: [sick()] * (now < 300), rules=lambda _: rules) == []
+    (event,) = sent(lambda _: [sick(), sick("other")], until=400, rules=lambda _: rules)
+    assert (event.detail["host"], "hosts" in event.detail) == ("other", False)
+
+
+def test_a_host_that_begins_to_watch_repeats_nothing_and_tells_the_end():
+    incidents = follow(None, [sick()], (), 200)
+    alerts, events = advance(None, incidents, DEFAULT, 200)
+    assert events == advance(alerts, follow(incidents, [sick()], (), 202), DEFAULT, 202)[1] == []
+    assert times(advance(alerts, {}, DEFAULT, 300)[1]) == [("resolved", 300)]
+
+
+@pytest.mark.parametrize(
+    ("matcher", "fits"),
+    [("web", True), ("web.other", False), ('event="host lost"', True), ("event!=host*", False), ("host=db-1", True), ("group!=db", True)],
+)
+def test_matchers(matcher, fits):
+    rules = replace(DEFAULT, silences=(Silence(id="1", matchers=[checked_matcher(matcher)], until=9),))
+    assert (rules.silence_of("host lost", "web.default", "db-1 (0badcafe)", 0) is not None) is fits
+
+
+@pytest.mark.parametrize("matcher", ["host=~web-.*", "zone=a", "event=down", "host=", ""])
+def test_a_matcher_that_could_never_fit_is_refused(matcher):
+    with pytest.raises(UsageError):
+        checked_matcher(matcher)
+
+
+def test_rules_are_read_as_written_and_damaged_ones_silence_nothing():
+    rules = replace(DEFAULT, group_by=GroupBy.HOST, inhibit=False, silences=(Silence(id="1", matchers=["host=a"], until=9.0, by="ann"),))
+    assert incident_rules.read(SimpleNamespace(body=rules.body())) == rules
+    assert incident_rules.read(SimpleNamespace(body=rules.body()[:-3])) == DEFAULT

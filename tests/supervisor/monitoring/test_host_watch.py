@@ -1,0 +1,61 @@
+"""A full disk, a lack of memory and a changed clock are incidents. In virtual time."""
+
+from __future__ import annotations
+
+import os
+from types import SimpleNamespace
+
+from hart.limits import GIB, MIB
+from hart.root import Root
+from supervisor import clock
+from supervisor.maintenance import doctor_probes
+from supervisor.monitoring import host_watch
+from supervisor.monitoring.host_troubles import disk_reason, memory_reason
+from supervisor.monitoring.host_watch import HostWatch
+from supervisor.monitoring.message import text
+from supervisor.monitoring.notifier import Notifier
+from tests.supervisor.simulated_supervisor import simulated
+
+
+def test_a_trouble_ends_at_twice_of_its_limit():
+    def full(free, size, *, was=False, inodes=None):
+        return bool(disk_reason("/", free=free, size=size, inodes=inodes, was=was))
+
+    assert [full(200 * MIB, 10 * GIB), full(400 * MIB, 10 * GIB), full(400 * MIB, 10 * GIB, was=True)] == [True, False, True]
+    assert [full(2 * GIB, 1000 * GIB), full(5 * GIB, 10 * GIB, inodes=3)] == [False, True]
+    assert memory_reason(available=20 * MIB, size=GIB, was=False) == "20 MiB of 1 GiB are available"
+
+
+def test_each_is_one_message_within_a_minute_and_can_be_silenced(tmp_path, monkeypatch):
+    sent, disk = [], SimpleNamespace(f_bavail=10 * GIB, f_blocks=20 * GIB, f_frsize=1, f_files=0, f_flag=0)
+
+    async def send(events):
+        sent.extend(map(text, events))
+        return list(events), None
+
+    def after_a_minute():
+        host.wait(60)
+        found, sent[:] = sent[:], []
+        return found
+
+    monkeypatch.setattr(os, "statvfs", lambda _: disk)
+    monkeypatch.setattr(host_watch, "low_memory", lambda was: "")
+    monkeypatch.setattr(doctor_probes, "synchronised", lambda: False)
+    parts = [HostWatch, lambda host: Notifier(host, host.rollouts, "test", send)]
+    with simulated(Root(tmp_path), in_ring=True, parts=parts) as host, monkeypatch.context() as patch:
+        assert after_a_minute() == []
+        disk.f_bavail = MIB
+        (message,) = after_a_minute()
+        assert "has 1 MiB of 20 GiB free. Next: stead --on " in message
+        assert "disk full" in host.stead("incident", "list").stdout
+        disk.f_bavail = 10 * GIB
+        assert ["no longer reported as full" in each for each in after_a_minute()] == [True]
+        made = host.stead("incident", "silence", "event=clock changed", "--for=1d").stderr
+        patch.setattr(clock, "wall", lambda wall=clock.wall: wall() - 600)
+        assert after_a_minute() == []
+        assert "clock changed, silenced" in host.stead("incident", "list").stdout
+        assert host.stead("incident", "unsilence", made.split()[-1]).returncode == 0
+        assert ["set back by 10 min" in each for each in after_a_minute()] == [True]
+        patch.setattr(doctor_probes, "synchronised", lambda: True)
+        assert ["no longer reported as wrong" in each for each in after_a_minute()] == [True]
+        assert host.stead("incident", "rules", "--repeat-interval=1m").returncode == 2
