@@ -54,13 +54,20 @@ check: $(READY)
 	@$(BIN)/ruff format --check --quiet . || { echo "next: make fix"; exit 1; }
 	@$(BIN)/ruff check --quiet .
 	@said=$$($(BIN)/lint-imports --no-cache) || { echo "$$said"; exit 1; }
-	@$(MAKE) --no-print-directory --jobs 2 types fast-tests
+	@$(MAKE) --no-print-directory --jobs 5 --output-sync --keep-going types fast-tests
 
 types: $(READY)
 	@$(BIN)/mypy --no-error-summary
 
-fast-tests: $(READY)
-	@$(BIN)/pytest -q -n 3 --dist worksteal -m "not slow and not network and not simulation"
+# four parts of about the same length, side by side; workers of xdist would each import all tests, and report every one
+FAST_1 = tests/depot
+FAST_2 = tests/hart tests/builder
+FAST_3 = $(addprefix tests/supervisor/,service gossip certificates clouds monitoring cli commands gateway holder)
+FAST_4 = tests $(addprefix --ignore=,$(FAST_1) $(FAST_2) $(FAST_3))
+fast-tests: fast-tests-1 fast-tests-2 fast-tests-3 fast-tests-4
+
+fast-tests-%: $(READY)
+	@STEAD_TEST_PART=$*/4 $(BIN)/pytest -q -m "not slow and not network and not simulation" $(FAST_$*)
 
 SLOW = $(BIN)/pytest -n 4 --dist loadgroup --short -m "slow or network or simulation"
 SYSTEMS = tests/e2e tests/plans tests/released tests/supervisor/clouds tests/builder/packaged_python tests/depot/test_shared_process.py
