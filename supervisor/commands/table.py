@@ -24,10 +24,8 @@ from supervisor.commands import (
     config_secret,
     config_view,
     deploy,
-    events,
     file,
     host_file,
-    incident,
     job,
     lease,
     name_suggestions,
@@ -38,6 +36,7 @@ from supervisor.commands import (
     svc,
 )
 from supervisor.commands.command import Command, administer, later, operate, view
+from supervisor.commands.fleet import events, incident
 from supervisor.commands.verify import verify, verify_checks
 from supervisor.control.client import Say
 from supervisor.control.request import Request

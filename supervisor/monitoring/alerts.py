@@ -2,15 +2,15 @@
 
 Rules
 - An alert has the incidents of one kind that belong together. It is told when one of them has lasted, and others have had time to join.
-- Further ones are told together after an interval, and an alert that lasts is repeated.
-- It is resolved when the last one has ended. The end of what was never told is not told.
+- Further ones, and the ends of some, are told together after an interval. An alert that lasts is repeated.
+- The end of the last one is told at once. The end of what was never told is not told.
 - An incident that another one explains is not told while that one lasts.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import field, replace
 from typing import Final
 
 from hart.dataclass import dataclass
@@ -28,11 +28,13 @@ EXPLAINED_BY: Final = {  # in the same group
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alert:
-    """`told`: all incidents of its messages, by key. Times in seconds since 1970."""
+    """`told`: the incidents whose end is still to be told, by key. Times in seconds since 1970; `told_at` None: it had no message."""
 
-    first: float
-    told_at: float = 0.0
-    told: Mapping[str, Sign] | None = None
+    told_at: float | None = None
+    told: Mapping[str, Sign] = field(default_factory=dict)
+
+    def may_speak(self, rules: IncidentRules, now: float) -> bool:
+        return self.told_at is None or abs(now - self.told_at) >= rules.group_interval_s  # also after the clock was set back
 
 
 def advance(
@@ -42,21 +44,30 @@ def advance(
     grouped: dict[str, list[Incident]] = {}
     for incident in incidents.values():
         grouped.setdefault(key_for(incident.sign, rules.group_by), []).append(incident)
-    causes = causes_among(each.sign for each in incidents.values()) if rules.inhibit else set()
+    known = {key: (before or {}).get(key) or Alert() for key in grouped}
+    causes = {cause for key, members in grouped.items() for cause in causes_in(known[key], members, rules, now)} if rules.inhibit else set()
     alerts, events = dict[str, Alert](), list[Event]()
     for key, members in grouped.items():
-        alert = (before or {}).get(key) or Alert(first=min(each.first for each in members))
-        audible = [each for each in members if each.last == now and is_audible(each.sign, causes, rules, now)]
-        if is_due(alert, audible, rules, now):
-            signs = [each.sign for each in audible]
-            if before is not None:
-                detail = described(signs) | ({"repeated": "yes"} if alert.told else {})
-                events.append(Event(kind=EventKind(str(signs[0].kind)), subject=key.partition(": ")[2], at=now, detail=detail))
-            alert = replace(alert, told_at=now, told={**(alert.told or {}), **{sign.key: sign for sign in signs}})
+        alert = known[key]
+        audible = [each for each in members if each.shows and is_audible(each.sign, causes, rules, now)]
+        if before is None:  # a new supervisor does not know since when a host is lost
+            signs = [
+                each.sign for each in audible if each.reported and (each.sign.kind is IncidentKind.HOST_LOST or waited(each, rules, now))
+            ]
+        else:
+            signs = due(alert, audible, rules, now)
+        if signs and before is not None:
+            detail = described(signs) | ({"repeated": "yes"} if signs[0].key in alert.told else {})
+            events.append(Event(kind=EventKind(str(signs[0].kind)), subject=key.partition(": ")[2], at=now, detail=detail))
+        if signs:
+            alert = replace(alert, told_at=now, told={**alert.told, **{sign.key: sign for sign in signs}})
+        elif (over := [sign for name, sign in alert.told.items() if name not in incidents]) and alert.may_speak(rules, now):
+            events.append(resolved(key, over, now))
+            alert = replace(alert, told={name: sign for name, sign in alert.told.items() if name in incidents})
         alerts[key] = alert
     for key, alert in (before or {}).items():
         if key not in alerts and alert.told and not alert.told.keys() & incidents.keys():  # else they are only grouped otherwise
-            events.append(Event(kind=EventKind.RESOLVED, subject=key, at=now, detail=ended([*alert.told.values()])))
+            events.append(resolved(key, [*alert.told.values()], now))
     return alerts, events
 
 
@@ -64,9 +75,13 @@ def key_for(sign: Sign, group_by: GroupBy) -> str:
     return key_of(sign.kind, sign.group if group_by is not GroupBy.EVENT else "", sign.host if group_by is GroupBy.HOST else "")
 
 
-def causes_among(signs: Iterable[Sign]) -> set[tuple[IncidentKind, str]]:
-    """Kinds with their groups. A lost host counts for the groups that are down without it."""
-    return {(sign.kind, group) for sign in signs for group in (sign.down or (sign.group,))}
+def causes_in(alert: Alert, members: Iterable[Incident], rules: IncidentRules, now: float) -> Iterator[tuple[IncidentKind, str]]:
+    """Kinds with their groups. A lost host stands for the groups that its message names, if that is sent or may be."""
+    for sign in (each.sign for each in members):
+        if sign.kind is not IncidentKind.HOST_LOST:
+            yield sign.kind, sign.group
+        elif (told := alert.told.get(sign.key, sign if alert.may_speak(rules, now) else None)) is not None:
+            yield from ((sign.kind, group) for group in told.down)
 
 
 def is_audible(sign: Sign, causes: set[tuple[IncidentKind, str]], rules: IncidentRules, now: float) -> bool:
@@ -74,15 +89,17 @@ def is_audible(sign: Sign, causes: set[tuple[IncidentKind, str]], rules: Inciden
     return not any((kind, sign.group) in causes for kind in explains) and rules.silence_of(sign.kind, sign.group, sign.host, now) is None
 
 
-def is_due(alert: Alert, audible: Sequence[Incident], rules: IncidentRules, now: float) -> bool:
-    lasting = [each for each in audible if each.reported]
-    if not lasting:
-        return False
-    if alert.told is None:
-        return abs(now - alert.first) >= rules.group_wait_s  # also after the clock was set back
-    if any(each.sign.key not in alert.told for each in lasting):
-        return abs(now - alert.told_at) >= rules.group_interval_s
-    return 0 < rules.repeat_interval_s <= now - alert.told_at
+def waited(incident: Incident, rules: IncidentRules, now: float) -> bool:
+    return incident.reported and abs(now - incident.first) >= rules.group_wait_s
+
+
+def due(alert: Alert, audible: Sequence[Incident], rules: IncidentRules, now: float) -> list[Sign]:
+    """What is told now: the new incidents, or all again."""
+    new = [each for each in audible if each.sign.key not in alert.told]
+    if any(waited(each, rules, now) for each in new) and alert.may_speak(rules, now):
+        return [each.sign for each in new]
+    is_repeated = alert.told_at is not None and 0 < rules.repeat_interval_s <= now - alert.told_at
+    return [each.sign for each in audible if each.sign.key in alert.told] if is_repeated else []
 
 
 def described(signs: Sequence[Sign]) -> dict[str, str]:
@@ -95,8 +112,9 @@ def described(signs: Sequence[Sign]) -> dict[str, str]:
     return {**places(signs), "because": trouble.because, "since": stamp(trouble.since), **changed, **more, "next": first.next, "page": page}
 
 
-def ended(signs: Sequence[Sign]) -> dict[str, str]:
-    return {"event": str(signs[0].kind), **places(signs), "since": stamp(earliest(signs).trouble.since)}
+def resolved(key: str, signs: Sequence[Sign], now: float) -> Event:
+    detail = {"event": str(signs[0].kind), **places(signs), "since": stamp(earliest(signs).trouble.since)}
+    return Event(kind=EventKind.RESOLVED, subject=key, at=now, detail=detail)
 
 
 def earliest(signs: Iterable[Sign]) -> Sign:

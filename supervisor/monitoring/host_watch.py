@@ -42,7 +42,6 @@ class HostWatch(HostPart):
     async def run(self) -> None:
         host = self._host
         while True:
-            await asyncio.sleep(HOST_WATCH_S)
             paths = [host.root.sup, host.root.pkgs, *(host.root.service(name) / "data" for name in host.services)]
             reasons = {
                 DISK: await asyncio.to_thread(full_disk, paths, was=DISK in self._troubles),
@@ -58,6 +57,7 @@ class HostWatch(HostPart):
             if before != self._troubles:
                 host.sync.publish()
                 host.changed.notify_all()
+            await asyncio.sleep(HOST_WATCH_S)
 
     async def _jump(self) -> str:
         offset_s = clock.wall() - clock.now()

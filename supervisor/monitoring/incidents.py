@@ -44,7 +44,8 @@ class IncidentKind(StrEnum):
 
 
 CALM_S: Final = {
-    **dict.fromkeys(IncidentKind, 0.0),
+    **dict.fromkeys((IncidentKind.JOB_FAILED, IncidentKind.HOST_LOST), 0.0),
+    **dict.fromkeys((IncidentKind.DISK_FULL, IncidentKind.OUT_OF_MEMORY, IncidentKind.CLOCK), 30.0),  # a supervisor may restart
     IncidentKind.UNHEALTHY: 30.0,
     IncidentKind.GROUP_DOWN: 30.0,
     IncidentKind.CRASH_LOOP: BACKOFF_COOLDOWN_S,  # it runs for a moment between two failures
@@ -93,6 +94,7 @@ class Incident:
     first: float
     last: float
     reported: bool
+    shows: bool = True  # it has a sign now
 
 
 def follow(before: Mapping[str, Incident] | None, signs: Iterable[Sign], unclear: Collection[str], now: float) -> dict[str, Incident]:
@@ -112,9 +114,9 @@ def follow(before: Mapping[str, Incident] | None, signs: Iterable[Sign], unclear
     for key, incident in (before or {}).items():
         if key not in found and incident.reported:
             if key in unclear:
-                found[key] = replace(incident, last=now)
+                found[key] = replace(incident, last=now, shows=False)
             elif now - incident.last < CALM_S[incident.sign.kind]:
-                found[key] = incident
+                found[key] = replace(incident, shows=False)
     return found
 
 

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 PRESENCE: Final = {MemberHealth.DEAD: "is unreachable", MemberHealth.DEPARTED: "has left the ring, or was stopped"}
 REACHABLE: Final = "is reachable again"
+MARGIN_S: Final = 600.0  # for clocks that differ, and news that was on its way
 IDLE_S: Final = 60.0  # until the next attempt to write
 
 
@@ -59,10 +60,10 @@ class Recorder(HostPart):
         host = self._host
         host.own_entries.note(clock.wall(), EntryKind.MEMBERSHIP, f"its supervisor started, version {host.sys.version}")
         await host.sync.until_complete(60.0)
-        known = await asyncio.to_thread(self._known_ids)
+        known, since = await asyncio.to_thread(self._written)
         self._services = ServiceChanges(host.census)
         self._presence = {each.id: PRESENCE.get(each.health, REACHABLE) for each in host.ring.members}
-        self._add(entry for entry in self._news() if entry.id not in known)
+        self._add(entry for entry in self._news() if entry.id not in known and entry.at >= since)
         del known
         while True:
             count = host.changed.count
@@ -75,17 +76,19 @@ class Recorder(HostPart):
         self._add(self._news())
         await self._write()
 
-    async def entries(self, wanted: EntryFilter, most: int) -> list[Entry]:
-        """The last written ones that fit, with what has happened until now."""
+    async def entries(self, wanted: EntryFilter, most: int, among: int | None = None) -> list[Entry]:
+        """The last written ones that fit, with what has happened until now. `among`: so many are looked at."""
         self._add(self._news())
         async with self._writing:
-            found = chain(self._unwritten[::-1], entry_file.read(self._host.settings.events))
+            found = islice(chain(self._unwritten[::-1], entry_file.read(self._host.settings.events)), among)
             return await asyncio.to_thread(lambda: [*islice(filter(wanted.fits, found), most)][::-1])
 
-    def _known_ids(self) -> set[str]:
+    def _written(self) -> tuple[set[str], float]:
+        """The ids in the file, and since when events can be missing there. Older ones may have been rotated away."""
         with suppress(SteadError, OSError):
-            return {entry.id for entry in entry_file.read(self._host.settings.events) if entry.id}
-        return set()
+            path = self._host.settings.events
+            return {entry.id for entry in entry_file.read(path) if entry.id}, min(path.stat().st_mtime, clock.wall()) - MARGIN_S
+        return set(), 0.0
 
     def _add(self, entries: Iterable[Entry]) -> None:
         self._unwritten = [*self._unwritten, *sorted(entries, key=lambda entry: entry.at)][-EVENTS_AT_ONCE:]

@@ -14,6 +14,7 @@ from supervisor.gateway.pages.context import PAGE, PageContext
 from supervisor.timeline.entry import EntryKind
 
 LAST: Final = 8  # on the page of a group or a host
+AMONG: Final = 1500  # of the ring: those pages are loaded each second while it changes
 SILENCES: Final = {"1 hour": 3600, "8 hours": 8 * 3600, "1 day": 86_400, "1 week": 7 * 86_400}
 
 
@@ -28,7 +29,7 @@ async def show(context: PageContext) -> tuple[str, dict[str, Any]]:
 async def last_events(context: PageContext, **wanted: Any) -> list[dict[str, Any]]:
     """The newest first. A page does not fail without them."""
     with suppress(SteadError):
-        return [*reversed(await context.ask("events", most=LAST, **wanted))]
+        return [*reversed(await context.ask("events", most=LAST, among=AMONG, **wanted))]
     return []
 
 

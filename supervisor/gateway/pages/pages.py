@@ -98,7 +98,7 @@ async def _route(context: PageContext) -> web.StreamResponse:
             return response
         case "GET", ["hosts", member, *_] if not re.fullmatch(r"[0-9a-f]{32}", member):  # notifications and events have names
             rest = context.request.raw_path.removeprefix("/hosts/").partition("/")
-            return see_other(f"/hosts/{find_member(context.host.ring, member).id.hex()}{rest[1]}{rest[2]}")
+            return see_other(f"/hosts/{member_named(context.host, member)}{rest[1]}{rest[2]}")
         case "GET", ["live"]:
             return await live.changes(context)
         case "GET", ["hosts", member, "services", name, "log"]:
@@ -237,6 +237,12 @@ async def groups(context: PageContext) -> Shown:
 
 
 # --- one host
+
+
+def member_named(host: Host, name: str) -> str:
+    """Its id. A host that was replaced has the name of its successor."""
+    living = [each for each in host.ring.members.alive() if each.announcement.name == name]
+    return (living[0] if len(living) == 1 else find_member(host.ring, name)).id.hex()
 
 
 def _line(context: PageContext, member: str) -> HostLine:

@@ -22,11 +22,15 @@ def sick(host="h2", kind=IncidentKind.UNHEALTHY, group="web.default"):
     return Sign(kind=kind, group=group, host=host, trouble=TROUBLE, next=f"stead --on {host} why web", waits_s=30)
 
 
-def sent(signs_at, *, until=1000, rules=lambda _: DEFAULT, step=2):
+def lost(name, *down):
+    return lost_host(name, since=90, down=down, waiting=())
+
+
+def sent(signs_at, *, unclear=(), until=1000, rules=lambda _: DEFAULT, step=2):
     """The messages of a host that looks every few seconds."""
     incidents, alerts, found = {}, {}, []
     for now in range(100, until, step):
-        incidents = follow(incidents, signs_at(now), (), now)
+        incidents = follow(incidents, signs_at(now), unclear, now)
         alerts, events = advance(alerts, incidents, rules(now), now)
         found += events
     return found
@@ -67,7 +71,8 @@ def test_two_hundred_hosts_are_one_message_and_one_end():
 def test_further_hosts_are_told_together_after_the_interval_and_what_lasts_is_repeated():
     events = sent(lambda now: [sick(f"h{at}") for at in (100, 200, 300) if now >= at], until=15_000, step=10)
     assert times(events) == [("unhealthy", 130), ("unhealthy", 430), ("unhealthy", 430 + 4 * 3600)]
-    assert text(events[1]).startswith("Not resolved yet: web.default on h100, h200, h300 is")
+    assert text(events[1]).startswith("web.default on h200, h300 is")
+    assert text(events[2]).startswith("Not resolved yet: web.default on h100, h200, h300 is")
     assert len(sent(lambda _: [sick()], until=15_000, step=100, rules=lambda _: replace(DEFAULT, repeat_interval_s=0))) == 1
 
 
@@ -101,6 +106,28 @@ def test_a_lost_host_names_the_groups_that_are_down_without_it():
     assert ended.detail["event"] == "host lost"
 
 
+def test_a_host_that_stays_lost_hides_neither_the_return_nor_the_next_loss_of_another():
+    events = sent(lambda now: [lost("a")] + [lost("b")] * (1000 <= now < 1200 or now >= 3000), until=4000, step=10)
+    assert [(*each, event.detail["host"]) for each, event in zip(times(events), events, strict=True)] == [
+        ("host lost", 110, "a"),
+        ("host lost", 1010, "b"),
+        ("resolved", 1310, "b"),
+        ("host lost", 3010, "b"),
+    ]
+
+
+def test_a_lost_host_whose_message_has_to_wait_hides_no_outage():
+    down = replace(sick("", IncidentKind.GROUP_DOWN), waits_s=5)
+    events = sent(lambda now: [lost("a")] if now < 130 else [lost("a", "web.default"), lost("b", "web.default"), down], until=200)
+    assert times(events) == [("host lost", 110), ("group down", 140)]
+
+
+def test_a_group_that_starts_on_its_returned_host_is_not_down_anew():
+    down = replace(sick("", IncidentKind.GROUP_DOWN), waits_s=5)
+    events = sent(lambda now: [lost("a", "web.default"), down] * (now < 200), unclear={down.key}, until=300)
+    assert times(events) == [("host lost", 110), ("resolved", 200)]
+
+
 def test_what_outlasts_its_silence_is_told_then_and_nothing_of_the_rest():
     rules = replace(DEFAULT, silences=(Silence(id="1", matchers=["group=web", "host=h?"], until=500),))
     assert times(sent(lambda _: [sick()], rules=lambda _: rules)) == [("unhealthy", 500)]
@@ -110,10 +137,11 @@ def test_what_outlasts_its_silence_is_told_then_and_nothing_of_the_rest():
 
 
 def test_a_host_that_begins_to_watch_repeats_nothing_and_tells_the_end():
-    incidents = follow(None, [sick()], (), 200)
+    signs = [sick(), replace(lost("a"), trouble=Trouble(because="", since=200))]
+    incidents = follow(None, signs, (), 200)
     alerts, events = advance(None, incidents, DEFAULT, 200)
-    assert events == advance(alerts, follow(incidents, [sick()], (), 202), DEFAULT, 202)[1] == []
-    assert times(advance(alerts, {}, DEFAULT, 300)[1]) == [("resolved", 300)]
+    assert events == advance(alerts, follow(incidents, signs, (), 220), DEFAULT, 220)[1] == []
+    assert times(advance(alerts, {}, DEFAULT, 300)[1]) == [("resolved", 300)] * 2
 
 
 @pytest.mark.parametrize(

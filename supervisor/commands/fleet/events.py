@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
-from hart.errors import InputError, ServiceError, SteadError, StorageError
+from hart.errors import InputError, ServiceError, SteadError, StorageError, UnavailableError
 from hart.limits import EVENTS_SHOWN
 from supervisor import clock
 from supervisor.commands.command import Command, view
@@ -32,7 +32,7 @@ async def events(host: Host, request: Request, _: Say) -> list[dict[str, Any]]:
             around |= {name}
     since, until = (moment(request.fields.get(key)) for key in ("since", "until"))
     wanted = EntryFilter(groups=groups, hosts=hosts, around=around, kinds=request.texts("kinds"), since=since, until=until or float("inf"))
-    rows = folded(await host.timeline.entries(wanted, max(most * FOLDED, EVENTS_SHOWN)))[-most:]
+    rows = folded(await host.timeline.entries(wanted, max(most * FOLDED, EVENTS_SHOWN), request.revision("among")))[-most:]
     return [{**row, "at": clock.stamp(row["at"]), "until": clock.stamp(row["until"])} for row in rows]
 
 
@@ -43,7 +43,7 @@ def recorded(host: Host, fields: Mapping[str, Any]) -> Iterator[None]:
     try:
         yield
     except SteadError as error:
-        is_refused, text = not isinstance(error, ServiceError | StorageError), text and f"{text}: failed"
+        is_refused, text = not isinstance(error, ServiceError | StorageError | UnavailableError), text and f"{text}: failed"
         raise
     finally:
         if text and not is_refused:
