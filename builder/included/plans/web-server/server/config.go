@@ -9,6 +9,7 @@ import (
 type settings struct {
 	Routes string `json:"routes"`
 	Data   string `json:"data"`
+	Counts string `json:"counts"`
 	Cfg    struct {
 		HTTPSPort      int      `json:"https-port"`
 		WaitS          int      `json:"wait-s"`

@@ -112,7 +112,9 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 		return err
 	}
 	caddyhttp.SetVar(r.Context(), choiceKey, &choice{routes: h.routes, host: host, path: r.URL.Path, first: h.turn.Add(1)})
-	return h.Settings.explained(r, h.releases.serve(w, r, found.Group, h.routes, next))
+	return counted.serve(w, found.Group, func(w http.ResponseWriter) error {
+		return h.Settings.explained(r, h.releases.serve(w, r, found.Group, h.routes, next))
+	})
 }
 
 // cameByTLS tells whether a trusted balancer in front has received the request by https.

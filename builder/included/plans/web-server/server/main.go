@@ -80,6 +80,7 @@ func run(arguments []string) error {
 	if err := errors.Join(json.Unmarshal(config, &tried), caddy.Validate(&tried)); err != nil {
 		return errors.New(modules.ReplaceAllString(err.Error(), ""))
 	}
+	counted.keep(given.Counts)
 	caddy.TrapSignals()
 	secure := &later{loaded: make(chan struct{})}
 	if given.Cfg.HTTP3 { // first: Caddy says that the service is ready
