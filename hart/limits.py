@@ -632,6 +632,13 @@ SCHEMA_STRING_MAX: Final = 4 * KIB  # characters of a value that a `pattern` is 
 PATTERN_STEPS: Final = 100_000_000  # of backtracking, by the pattern's own reckoning: a second or two
 CONFIG_PROBLEMS_MAX: Final = 100  # problems in one report
 
+# --- figures
+FIGURES_ROW: Final = 16 * KIB  # one step of all subjects: SERVICES_MAX services, and 56 groups that only the web server knows
+FIGURES_FREE: Final = 32 * MIB  # on the disk before their file is made: the last free space is for the services
+FIGURES_COPIES: Final = 32  # files of a web server's copies that are read: those of ten minutes of restarts
+FIGURES_COUNTS_MAX: Final = 1 * MIB  # one of them: thousands of groups
+FIGURES_HOSTS: Final = 16  # members, and as many web servers, that the page of a group asks
+
 # --- checks of packages
 CHECK_FILE_MAX: Final = 256 * KIB  # source of one check file
 CHECKS_MAX: Final = 1000  # in one file: at ten a second they take two minutes

@@ -23,7 +23,7 @@ def processes_of(pid: int, start_id: str) -> Iterator[int]:
     if main is None or main.dead:
         return
     yield pid
-    members = _group(pid, start_id).pids()
+    members = control_group_of(pid, start_id).pids()
     if members is not None:
         yield from (member for member in members if member != pid and procfs.lives(member))
         return
@@ -51,7 +51,7 @@ def _suffix(start_id: str) -> str:
     return f".{start_id[:12]}"
 
 
-def _group(pid: int, start_id: str) -> ControlGroup:
+def control_group_of(pid: int, start_id: str) -> ControlGroup:
     """The control group of the start, whatever groups the process has made below it; an empty one where there is none."""
     v2, v1 = own_groups(_text("/proc/self/mountinfo"), _text(f"/proc/{pid}/cgroup"))
     for directory in filter(None, (*v1.values(), v2)):

@@ -32,7 +32,7 @@ time.sleep(1000)
 async def test_every_process_of_a_start_is_found_and_no_other(stand: Stand, grouped: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another service, and a stranger with the same command line, are not among them."""
     if not grouped:
-        monkeypatch.setattr(processtree, "_group", lambda *_: ControlGroup([]))
+        monkeypatch.setattr(processtree, "control_group_of", lambda *_: ControlGroup([]))
     stand.launch()
     client = await stand.client()
     held = await client.start("web", stand.request(sys.executable, "-c", FAMILY, stand.number))
