@@ -201,6 +201,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "rehearse": ("supervisor.cli.rehearse", "rehearse", "Simulate a rollout; nothing is changed"),
     "apply": ("supervisor.cli.host_file", "apply", "Configure this host as a file describes it"),
     "export": ("supervisor.cli.host_file", "export", "Write the services and configuration of this host as a file"),
+    "figures": ("supervisor.cli.fleet.figures", "figures", "Show processor, memory, restarts and requests over time"),
     "verify": ("supervisor.cli.verify", "verify", "Detect drift on this host, and repair it"),
     "why": ("supervisor.cli.why", "why", "Show the decisions about a service, and their reasons"),
     "events": ("supervisor.cli.fleet.events", "events", "Show what has happened on all hosts, in the order of time"),
@@ -223,6 +224,7 @@ ON_ONE = frozenset(  # what `--on HOST` can name a host for
         *("sup status", "sup term", "verify", "why", "doctor", "apply", "export"),
         *(f"svc {verb}" for verb in ("load", "unload", "start", "stop", "restart", "run-once", "status", "logs")),
         *("ring status", "ring members", "ring records", "ring join", "ring depart"),
+        "figures",
     }
 )
 ON_ANY = frozenset(  # what concerns the whole ring: any host can be asked

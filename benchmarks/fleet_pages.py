@@ -1,4 +1,4 @@
-"""The web pages of a ring with many members: time, size and memory.
+"""The web pages of a ring with many members: time, size and memory. And what a sample for their graphs costs.
 
     python benchmarks/fleet_pages.py [--members N] [--services N] [--profile]
 
@@ -13,9 +13,12 @@ import cProfile
 import gc
 import pstats
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import aiohttp
@@ -23,12 +26,15 @@ import aiohttp
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from supervisor.figures.spans import SAMPLE_S
 from supervisor.gateway.pages.context import COOKIE
-from tests.supervisor.fleet.many import many_members
+from tests.supervisor.fake_host import FakeHost
+from tests.supervisor.fleet.many import busy_figures, many_members
 from tests.supervisor.gateway.test_control import operator
 from tests.supervisor.gateway.test_server import served, url
 
 ROUNDS = 15
+SAMPLED = 100  # services of the host itself
 
 
 def resident_mib() -> float:
@@ -41,7 +47,9 @@ def resident_mib() -> float:
 async def measure(members: int, services: int, *, profile: bool) -> None:
     with tempfile.TemporaryDirectory() as directory:
         async with served(Path(directory)) as (house, gateway):
+            house.sys = replace(house.sys, member_id=house.ring.key.id.hex())
             many_members(house, members, services)
+            busy_figures(house.settings.figures, [f"app-{number}.default" for number in range(services)])
             cookie = {COOKIE: operator(house)}
             house.census  # noqa: B018  as it is after the first announcement
             async with aiohttp.ClientSession(
@@ -49,7 +57,7 @@ async def measure(members: int, services: int, *, profile: bool) -> None:
             ) as session:
                 async with session.get(url(gateway, "/v1/nothing")):
                     before = resident_mib()
-                for path in ("/", "/?q=web-7", "/?attention=1", "/groups", "/groups/app-0.default"):
+                for path in ("/", "/?span=week", "/?q=web-7", "/?attention=1", "/groups", "/groups/app-0.default"):
                     times, processor, size = [], [], 0
                     profiler = cProfile.Profile()
                     for _ in range(ROUNDS):
@@ -68,6 +76,22 @@ async def measure(members: int, services: int, *, profile: bool) -> None:
                     if profile:
                         pstats.Stats(profiler).sort_stats("cumulative").print_stats(35)
             print(f"memory: {resident_mib() - before:.1f} MiB more than before the first page")
+            await measure_sample(house, min(SAMPLED, members))
+
+
+async def measure_sample(house: FakeHost, count: int) -> None:
+    """What the figures cost a host with so many services, each with a real process."""
+    with ExitStack() as stack:
+        for number in range(count):
+            process = stack.enter_context(subprocess.Popen(["cat"], stdin=subprocess.PIPE))  # noqa: ASYNC220  before the measurement
+            run = house.load(f"t/own-{number}/1.0/20260101000000").run
+            run.process.pid, run.process.start_id = process.pid, f"{number:032x}"
+        await house.figures.sample()
+        used = time.process_time()
+        for _ in range(ROUNDS):
+            await house.figures.sample()
+        each_ms = (time.process_time() - used) / ROUNDS * 1000
+    print(f"a sample of {count} services and the ring: {each_ms:.0f} ms of processor time, {each_ms / SAMPLE_S:.2f} ms a second")
 
 
 if __name__ == "__main__":

@@ -32,6 +32,7 @@ from supervisor.cloud import Clouds, InstanceLifecycle
 from supervisor.commands import table
 from supervisor.control.server import Control
 from supervisor.depot_access import Depots
+from supervisor.figures.sampler import Sampler
 from supervisor.gateway.server import Gateway, gateway_of
 from supervisor.gossip.keys.keyring import ring_id
 from supervisor.gossip.records.disk_store import RingStore, Saved
@@ -277,6 +278,7 @@ def make_host(settings: Settings, holder: HolderClient, tasks: asyncio.TaskGroup
     ring.visit = Visitors(ring, cache, host.clouds, partial(say, "new host"), serve_member=host.remote.serve_member).visit
     host.secrets = secrets_of(host)
     host.permits = SecretPermits(ring, host.clouds, host.secrets, proves=settings.aws_identity, say=partial(journal.write, "secret"))
+    host.figures = Sampler(host)
     host.left_targets = LeftTargets(host)
     host.sync = CensusSync(host, host.leases)
     host.rollouts = ObservedRollouts(host)

@@ -27,6 +27,7 @@ from supervisor.timeline.own_entries import OwnEntries
 
 if TYPE_CHECKING:
     from supervisor.census_sync import CensusSync
+    from supervisor.figures.sampler import Sampler
     from supervisor.identity.secret_permits import SecretPermits
     from supervisor.lease.driver import Leases
     from supervisor.maintenance.drift_repair import DriftRepair
@@ -71,6 +72,7 @@ class Host:
     secrets: Secrets = field(init=False)
     permits: SecretPermits = field(init=False)
     drift_repair: DriftRepair = field(init=False)
+    figures: Sampler = field(init=False)
     left_targets: LeftTargets = field(init=False)
     lifecycle: InstanceLifecycle = field(init=False)
     rollouts: ObservedRollouts = field(init=False)

@@ -48,6 +48,7 @@ def parts_of(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield host.left_targets
     yield TargetHealth(host, host.left_targets)
     yield FunctionPart("log compressor", partial(compress_periodically, host))
+    yield host.figures
     yield host.secrets
     yield host.permits
     yield Certificates(host)

@@ -196,6 +196,10 @@ class Settings:
         return self.root.sup / "events.jsonl"
 
     @property
+    def figures(self) -> Path:
+        return self.root.sup / "figures.bin"
+
+    @property
     def control(self) -> Path:
         return self.root.sup / "control.sock"
 

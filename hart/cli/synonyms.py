@@ -121,6 +121,7 @@ TOP: Final = {  # command: its synonyms without a group, the most likely command
     "incident list": "incidents alerts alert",
     "incident silence": "silence mute",
     "doctor": "diagnose check",
+    "figures": "stats metrics usage",
     "rehearse": "simulate dry-run",
     "ring members": "members nodes peers hosts",
     "pkg uninstall": "uninstall remove rm delete",

@@ -108,6 +108,8 @@ COMMANDS: dict[str, Command] = {
     "config show": view(config_view.show),
     "config history": view(config_view.history),
     "config diff": view(config_view.diff),
+    "config form": view(later("supervisor.commands.fleet.config_form", "config_form")),
+    "figures": view(later("supervisor.commands.fleet.figures", "figures")),
     "verify": operate(verify),
     "verify checks": about_services(view(verify_checks)),
     "term": administer(term),

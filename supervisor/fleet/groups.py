@@ -30,16 +30,22 @@ class Offer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupLine:
-    """`status`: as `deploy status` shows the group. `releases`: what its members run, with their number."""
+    """`status`: as `deploy status` shows the group. `members`: all that are known."""
 
     status: Mapping[str, Any]
     level: StatusLevel
-    releases: Sequence[tuple[str, int]]
+    members: Sequence[GroupMember]
     offer: Offer | None
 
     @property
     def name(self) -> str:
         return str(self.status["group"])
+
+    @property
+    def releases(self) -> list[tuple[str, int]]:
+        """What its members run, with their number."""
+        counted = Counter(str(each.pkg) for each in self.members if each.present)
+        return [(short(release, self.name), number) for release, number in counted.most_common()]
 
     @property
     def under_way(self) -> bool:
@@ -49,7 +55,7 @@ class GroupLine:
 def release_offer(members: Iterable[GroupMember], change: Rollout | None) -> Offer | None:
     """The release that the group's channel has and that needs an approval, unless it failed here or is being rolled out."""
     for member in members:
-        if not (member.present and member.head and member.channel and member.policy is not None and member.policy.approve):
+        if not (member.head and member.present and member.channel and member.policy is not None and member.policy.approve):
             continue
         if change is not None and (change.open or str(change.desired.release) == member.head or _is_bad(change, member.head)):
             return None
@@ -66,19 +72,13 @@ def _is_bad(change: Rollout, release: str) -> bool:
 
 def group_line(status: Mapping[str, Any], members: Sequence[GroupMember], change: Rollout | None) -> GroupLine:
     """`members`: all that are known; `change`: the last rollout."""
-    level = min((found for each in members if (found := level_of(each)) is not StatusLevel.STOPPED), default=StatusLevel.STOPPED)
-    releases = Counter(each.pkg for each in members if each.present).most_common()
+    level = min(map(level_of, members), default=StatusLevel.STOPPED)
     offered = release_offer(members, change)
     if level > StatusLevel.PENDING and (offered is not None or status["result"] in UNDER_WAY):
         level = StatusLevel.PENDING
     if status["result"] == "halted":
         level = StatusLevel.FAILED
-    return GroupLine(
-        status=status,
-        level=level,
-        releases=[(short(str(release), str(status["group"])), number) for release, number in releases],
-        offer=offered,
-    )
+    return GroupLine(status=status, level=level, members=members, offer=offered)
 
 
 def member_row(member: GroupMember) -> dict[str, Any]:

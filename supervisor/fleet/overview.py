@@ -6,11 +6,14 @@ Rules: nothing is asked of other hosts, so the overview is there when they are n
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final
+from functools import lru_cache
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
 
 from hart.dataclass import dataclass
 from supervisor.fleet.service_level import FAILING, StatusLevel
-from supervisor.gossip.messages import MemberHealth
+from supervisor.gossip.membership.members import RingMember
+from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.groups.census import Census, GroupMember, Sys
 from supervisor.groups.jobs import JobReport
 
@@ -36,34 +39,37 @@ class ServiceLine:
         return "crash-looping" if self.member.failing else self.member.state or "unknown"
 
 
+class HostBrief(NamedTuple):
+    """What orders, counts and filters a host: cheap enough for each of thousands. `services`: with its jobs; `levels`: theirs."""
+
+    level: StatusLevel
+    name: str
+    member: RingMember
+    reachable: bool
+    sys: Sys | None
+    services: Sequence[GroupMember]
+    levels: Sequence[StatusLevel]
+
+    @property
+    def zone(self) -> str:
+        return self.sys.zone if self.sys is not None else ""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostLine:
-    """One host. `since`: of its presence, as a timestamp; `because`: of a presence other than alive."""
+    """One host on a page. `since`: of its presence, as a timestamp; `because`: of a presence other than alive."""
 
     member: str
     name: str
     address: str
     zone: str
     version: str
-    presence: str
+    build: str  # which one of this version
+    reachable: bool
+    level: StatusLevel
     since: str
     because: str
     services: Sequence[ServiceLine]
-    build: str = ""  # which one of this version
-
-    @property
-    def reachable(self) -> bool:
-        return self.presence in ("alive", "suspect")
-
-    @property
-    def level(self) -> StatusLevel:
-        if not self.reachable:
-            return StatusLevel.FAILED
-        return min((each.level for each in self.services if each.level is not StatusLevel.STOPPED), default=StatusLevel.WELL)
-
-    @property
-    def ready(self) -> int:
-        return sum(each.member.serving for each in self.services)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,13 +80,14 @@ class Filter:
     zone: str = ""
     attention: bool = False
 
-    def fits(self, host: HostLine) -> bool:
+    def fits(self, host: HostBrief) -> bool:
         if (self.zone and host.zone != self.zone) or (self.attention and host.level >= StatusLevel.WELL):
             return False
         if not self.text:
             return True
-        services = (f"{each.member.group} {each.member.pkg}" for each in host.services)
-        named = " ".join([host.name, host.address, host.member, *services]).lower()
+        services = (f"{each.group} {each.pkg}" for each in host.services)
+        ip, port = host.member.address
+        named = " ".join([host.name, f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}", host.member.id.hex(), *services]).lower()
         return all(word in named for word in self.text.lower().split())
 
 
@@ -93,55 +100,59 @@ def job_line(job: JobReport, sys: Sys, runs: GroupMember | None) -> ServiceLine:
 
 def level_of(member: GroupMember) -> StatusLevel:
     """Of a service, from what its host has published."""
-    if not member.present or member.failing or member.state in FAILING or member.health == "unhealthy":
+    return _level(member.presence, member.state, member.health, member.failing)
+
+
+@lru_cache(maxsize=256)  # a page asks for each service of the ring, and few of them differ
+def _level(presence: MemberHealth, state: str, health: str, failing: bool) -> StatusLevel:
+    if presence > MemberHealth.SUSPECT or failing or state in FAILING or health == "unhealthy":
         return StatusLevel.FAILED
-    if member.state == "down":
+    if state == "down":
         return StatusLevel.STOPPED
-    return StatusLevel.WELL if member.state == "ready" and member.health in WELL else StatusLevel.PENDING
+    return StatusLevel.WELL if state == "ready" and health in WELL else StatusLevel.PENDING
 
 
-def hosts(
-    rows: Iterable[Mapping[str, Any]],
+def briefs(
+    members: Iterable[RingMember],
     census: Census,
     host_of: Callable[[str], Sys | None],
-    build_of: Callable[[str], str] = lambda _: "",
-    jobs_of: Callable[[str], Iterable[JobReport]] = lambda _: (),
-) -> list[HostLine]:
-    """All hosts that have not left, those with problems first. `rows`: of `ring members`; `host_of`, `build_of`, `jobs_of`: what a member
-    says of its host, of its supervisor's program, and of its jobs."""
-    services: dict[str, list[ServiceLine]] = {}
+    jobs_of: Callable[[MemberId], Sequence[JobReport]] = lambda _: (),
+) -> list[HostBrief]:
+    """Those that have not left, with problems first. `host_of`, `jobs_of`: what a member says of its host and of its jobs."""
+    staying = {member.id.hex(): member for member in members if member.health is not MemberHealth.DEPARTED}
+    services: dict[str, list[GroupMember]] = {member_id: [] for member_id in staying}
     for group in census.groups.values():
-        for member in group:
-            services.setdefault(member.sys.member_id, []).append(ServiceLine(member=member, level=level_of(member)))
-    found = list[HostLine]()
-    for row in rows:
-        if row["health"] != GONE:
-            own = services.get(row["member"], [])
-            sys = own[0].member.sys if own else host_of(row["member"])
-            if sys is not None and (jobs := list(jobs_of(row["member"]))):
-                running = {each.member.group: each.member for each in own}
-                names = {job.group for job in jobs if not job.process}
-                jobs = [job for job in jobs if not job.process or job.trouble is not None]  # the service stands for its other processes
-                own = [
-                    *(each for each in own if each.member.group not in names),
-                    *(job_line(job, sys, running.get(job.group) if not job.process else None) for job in jobs),
-                ]
-            found.append(_host(row, own, sys, build_of(row["member"])))
-    return sorted(found, key=lambda host: (host.level, host.name, host.member))
+        for each in group:
+            if (own := services.get(each.sys.member_id)) is not None:
+                own.append(each)
+    found = [_brief(staying[key], own[0].sys if own else host_of(key), own, jobs_of(staying[key].id)) for key, own in services.items()]
+    return sorted(found, key=attrgetter("level", "name", "member.id"))
 
 
-GONE: Final = MemberHealth.DEPARTED.name.lower()
+def _brief(member: RingMember, sys: Sys | None, services: list[GroupMember], jobs: Sequence[JobReport]) -> HostBrief:
+    lines = []
+    if sys is not None and jobs:
+        running, names = {each.group: each for each in services}, {job.group for job in jobs if not job.process}
+        shown = [job for job in jobs if not job.process or job.trouble is not None]  # the service stands for its other processes
+        lines = [job_line(job, sys, running.get(job.group) if not job.process else None) for job in shown]
+        services = [each for each in services if each.group not in names]
+    levels, reachable = [*map(level_of, services), *(line.level for line in lines)], member.health <= MemberHealth.SUSPECT
+    level = min([StatusLevel.WELL, *levels]) if reachable else StatusLevel.FAILED  # a stopped service is no problem
+    return HostBrief(level, member.announcement.name, member, reachable, sys, [*services, *(line.member for line in lines)], levels)
 
 
-def _host(row: Mapping[str, Any], services: list[ServiceLine], sys: Sys | None, build: str) -> HostLine:
+def host_line(host: HostBrief, row: Mapping[str, Any], build: str) -> HostLine:
+    """`row`: of `ring members`; `build`: what the member says of its supervisor's program."""
+    services = (ServiceLine(member=member, level=level) for member, level in zip(host.services, host.levels, strict=True))
     return HostLine(
         member=row["member"],
-        name=row["name"],
+        name=host.name,
         address=row["address"],
-        zone=sys.zone if sys is not None else "",
-        version=sys.version if sys is not None else "",
+        zone=host.zone,
+        version=host.sys.version if host.sys is not None else "",
         build=build,
-        presence=row["health"],
+        reachable=host.reachable,
+        level=host.level,
         since=row["since"],
         because=row["because"],
         services=sorted(services, key=lambda each: (each.level, each.name)),
@@ -159,12 +170,29 @@ class Totals:
     groups: int
 
 
-def totals(found: Sequence[HostLine], census: Census) -> Totals:
-    services = [each for host in found for each in host.services]
+def totals(found: Sequence[HostBrief], census: Census) -> Totals:
+    levels = [level for host in found for level in host.levels]
     return Totals(
         hosts=len(found),
         unreachable=sum(not host.reachable for host in found),
-        services=len(services),
-        failing=sum(each.level is StatusLevel.FAILED for each in services),
+        services=len(levels),
+        failing=levels.count(StatusLevel.FAILED),
         groups=len(census.groups),
     )
+
+
+def service_counts(census: Census) -> tuple[int, int]:
+    """The services that serve, and those that fail, on hosts that have not left."""
+    departed, failed = MemberHealth.DEPARTED, StatusLevel.FAILED
+    members = [each for group in census.groups.values() for each in group if each.presence is not departed]
+    return sum(each.serving and each.present for each in members), [*map(level_of, members)].count(failed)
+
+
+def without_the_well(census: Census) -> Census:
+    """The census in which one member of each group stands for all that serve without any trouble. It has the same incidents."""
+    groups, well = {}, StatusLevel.WELL
+    for name, members in census.groups.items():
+        are_well = [each.serving and each.trouble is None and level_of(each) is well for each in members]
+        first = are_well.index(True) if any(are_well) else None
+        groups[name] = tuple(each for place, each in enumerate(members) if not are_well[place] or place == first)
+    return Census(groups)

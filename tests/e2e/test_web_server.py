@@ -30,6 +30,8 @@ from hart.errors import SteadError
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from supervisor import clock
+from supervisor.figures.counters import request_counts
+from supervisor.figures.sampler import REQUESTS
 from tests.builder.workshop import Workshop
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
@@ -181,6 +183,17 @@ def until_served(host: Supervised, port: int) -> None:
     host.until(
         "the domains are served", lambda: all(get(port, f"{name}.example.org") == (200, f"{name} / http") for name in ("shop", "blog"))
     )
+
+
+def test_requests_are_counted_for_the_figures_of_their_group(root: Root) -> None:
+    with served(root) as (host, port, _):
+        until_served(host, port)
+        assert get(port, "shop.example.org", "/breaks")[0] == 502
+        assert get(port, "blog.example.org", "/js/missing")[0] == 404
+        host.ask("stop", name="web-server", wait_s=60)  # it writes its counts when it ends
+        (counts,) = request_counts(root.service("web-server") / REQUESTS).values()
+        assert {group: each["errors"] for group, each in counts.items()} == {"shop.default": 1, "blog.default": 0}
+        assert all(each["requests"] >= 2 and each["waited_s"] > 0 for each in counts.values())
 
 
 def test_changes_of_services_and_of_the_web_server_fail_no_request(root: Root) -> None:

@@ -23,6 +23,7 @@ from supervisor.cloud import Clouds
 from supervisor.clouds.aws.cloud import AwsCloud
 from supervisor.commands import table
 from supervisor.condition import ChangeCondition
+from supervisor.figures.sampler import Sampler
 from supervisor.gossip.engine.node import Node
 from supervisor.gossip.keys.identity import MemberKey, announce
 from supervisor.gossip.keys.keyring import UDP, Keyring
@@ -105,7 +106,7 @@ class FakeHost:
     def __post_init__(self) -> None:
         self.records = records = self.ring.node.records
         self.specs = SpecDir(self.settings.specs)
-        self.sync = SimpleNamespace(unpublished={}, notify_services_soon=self.announce)
+        self.sync = SimpleNamespace(unpublished={}, complete=True, notify_services_soon=self.announce)
         self.groups, self.files, self.leases = Groups(records), RingFiles(records), Leases(self.host)
         self.rollouts = ObservedRollouts(self.host)
         self.timeline = Recorder(self.host, self.rollouts)
@@ -113,6 +114,7 @@ class FakeHost:
         self.remote = RemoteControl(
             cast(Ring, self.ring), self.journal, lambda request, say: table.answer(self.host, request, say), table.ROLES
         )
+        self.figures = Sampler(self.host)
         self.aws = Aws(self.environ)
         self.clouds = Clouds(self.environ, {"aws": AwsCloud(self.aws)})
         sources = Sources(clouds=self.clouds, environ=self.environ, ring=str)

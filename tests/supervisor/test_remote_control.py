@@ -85,6 +85,7 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {  # its arguments, the 
     "svc unload": ("web-b", ADMINISTER, (OK, "web-b: down")),
     "svc run-once": ("t/web --name once --timeout 0.5", ADMINISTER, (124, "once: timed out")),
     "why": ("web", VIEW, (OK, "now: ready")),
+    "figures": ("web --json", VIEW, (OK, '"of": "web.default"')),
     "verify": ("", OPERATE, (OK, "no drift")),
     "doctor": ("--quiet", VIEW, (12, "errors")),
     "export": ("", ADMINISTER, (OK, '[service.web]\nident = "t/web/1.0/')),

@@ -53,7 +53,8 @@ function refresh() {
   if (outdated) return;
   const log = document.querySelector("[data-log]");
   const seen = log && [log.textContent, log.scrollTop];
-  htmx.ajax("GET", location.href, { source: page, target: "#" + page.id, select: "#" + page.id, swap: "outerHTML" }).then(() => {
+  const address = location.pathname + location.search; // with a fragment, htmx would scroll there each time
+  htmx.ajax("GET", address, { source: page, target: "#" + page.id, select: "#" + page.id, swap: "outerHTML" }).then(() => {
     const now = document.querySelector("[data-log]");
     if (seen && now) [now.textContent, now.scrollTop] = seen;
   });
@@ -62,6 +63,7 @@ for (const page of document.querySelectorAll("[data-live]")) {
   const source = new EventSource(page.dataset.live);
   const lost = document.getElementById("lost");
   source.addEventListener("changed", refresh);
+  if (document.getElementById("figures")) setInterval(refresh, 60000); // a new sample is no change in the ring
   source.addEventListener("open", () => { if (lost) lost.hidden = true; });
   source.addEventListener("error", () => {
     setTimeout(() => { if (lost && source.readyState !== EventSource.OPEN) lost.hidden = false; }, 5000);

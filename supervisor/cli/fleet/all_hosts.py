@@ -22,7 +22,7 @@ from supervisor.cli.fleet.side_by_side import Ended, captured, side_by_side
 
 Run = Callable[[list[str]], int]
 ONE_EACH: Final = frozenset({"apply", "export"})  # their file or output is for one host
-QUICK: Final = ("sup status", "svc status", "why", "ring status", "ring members", "ring records")  # they only read
+QUICK: Final = ("sup status", "svc status", "why", "figures", "ring status", "ring members", "ring records")  # they only read
 READS: Final = (*QUICK, "doctor")
 PATIENCE_S: Final = 7.0  # for a quick one without --wait: a supervisor that hangs still accepts connections
 Commands = Iterator[tuple[dict[str, Any], Callable[[], int]]]  # for each member: it prints the answer, and returns the exit code

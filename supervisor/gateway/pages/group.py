@@ -12,6 +12,7 @@ from hart.errors import ConflictError, NotFoundError, SteadError, UnavailableErr
 from hart.toml import dumps
 from supervisor import clock
 from supervisor.fleet.groups import member_row, release_offer
+from supervisor.gateway.pages import figures
 from supervisor.gateway.pages.context import ASKED, PAGE, PageContext, number
 from supervisor.gateway.pages.events import last_events
 from supervisor.gateway.pages.incidents import IncidentLine, incident_lines
@@ -39,11 +40,11 @@ async def show(context: PageContext, name: str) -> tuple[str, dict[str, Any]]:
     with suppress(NotFoundError):
         versions = (await context.ask("config history", group=name))["rows"]
         compared = [number(each) for each in context.query("diff").split("-") if each]
-        _, changes = await _of_a_member(context, members, "config diff", group=name, versions=compared)
+        _, changes = await of_a_member(context, members, "config diff", group=name, versions=compared)
     asked, in_force = "", None
     with suppress(SteadError, TimeoutError):  # the page is needed most when hosts hang, or a configuration cannot be rendered
         async with asyncio.timeout(IN_FORCE_S):
-            asked, in_force = await _of_a_member(context, members, "config show", target=name)
+            asked, in_force = await of_a_member(context, members, "config show", target=name)
     start = number(context.query("from"))
     staying = [each for each in census.members(name) if each.presence is not MemberHealth.DEPARTED]
     rows = status["rows"] if status["open"] else [*map(member_row, sorted(staying, key=lambda each: each.sys.hostname))]
@@ -66,6 +67,7 @@ async def show(context: PageContext, name: str) -> tuple[str, dict[str, Any]]:
         "versions": versions,
         "changes": changes,
         "events": await last_events(context, groups=[name]),
+        "figures": await figures.of_group(context, name),
         "in_force": in_force and {**in_force, "host": asked, "text": dumps(in_force["config"])},
     }
 
@@ -80,7 +82,7 @@ def _is_well(row: Mapping[str, Any]) -> bool:
     return bool(row["heard"] == "yes" and row["serves"] and row["step"] != "failed")
 
 
-async def _of_a_member(context: PageContext, members: Sequence[GroupMember], command: str, **fields: Any) -> tuple[str, Any]:
+async def of_a_member(context: PageContext, members: Sequence[GroupMember], command: str, **fields: Any) -> tuple[str, Any]:
     """The name and the answer of a host that runs the group: it knows which values are secret, and others show them."""
     nearest = sorted(members, key=lambda each: (each.sys.member_id != context.host.sys.member_id, each.presence))
     for member in nearest[:ASKED]:

@@ -5,6 +5,8 @@
     /pipelines/ORIGIN/NAME             the way of a package's releases from build to hosts (pipeline.py)
     /hosts/MEMBER                      the services of one host, from its supervisor
     /hosts/MEMBER/services/NAME        one service: decisions, log, runs, checks
+    /hosts/MEMBER/services/NAME/lines  its log by text and time; …/download: as a file (logs.py)
+    /groups/GROUP/configuration        the form that changes it (configuration.py)
     /incidents, /events                what is wrong now, with silences; what has happened (events.py)
     /sign-in, /sign-out, /actions      forms
     /live, /hosts/MEMBER/services/NAME/log   server-sent events (live.py)
@@ -25,32 +27,30 @@ from aiohttp import web
 
 from hart.cli.text_layout import Readable
 from hart.dataclass import dataclass
-from hart.errors import DeniedError, InputError, LimitError, NotFoundError, SteadError
+from hart.errors import DeniedError, LimitError, NotFoundError, SteadError
 from hart.http.loopback import is_loopback
 from hart.web.same_site import check_same_site
 from supervisor import clock
 from supervisor.fleet import overview
 from supervisor.fleet.groups import ChangeLine, GroupLine, change_lines, group_line
-from supervisor.fleet.overview import Filter, HostLine
+from supervisor.fleet.overview import Filter
 from supervisor.fleet.service_level import FAILING
 from supervisor.gateway.control import check_private
-from supervisor.gateway.pages import events, group, live, pipeline, session
+from supervisor.gateway.pages import configuration, events, figures, group, live, logs, pipeline, session
 from supervisor.gateway.pages.actions import request_of
 from supervisor.gateway.pages.context import ASKED, PAGE, PageContext, number, operator_of
+from supervisor.gateway.pages.hosts import briefs_of, line_of, lines_of
 from supervisor.gateway.pages.incidents import incident_lines
 from supervisor.gateway.pages.rendering import see_other, show, static
 from supervisor.gateway.pages.session import set_cookie
 from supervisor.gateway.paths import INDEX
 from supervisor.gateway.request_body import read_body
 from supervisor.gateway.responses import problem
-from supervisor.gossip.messages import Record
-from supervisor.groups import facts
-from supervisor.groups.jobs import all_jobs, jobs_of
+from supervisor.groups.jobs import all_jobs
 from supervisor.journal import history
 from supervisor.logs.query import LogQuery, to_wire
 from supervisor.monitoring.ring_signs import signs_of_hosts
 from supervisor.ring.lookup import find_member
-from supervisor.ring.status import member_rows
 from supervisor.settings import show_address
 from supervisor.spec.spec import ServiceGroup
 
@@ -103,6 +103,10 @@ async def _route(context: PageContext) -> web.StreamResponse:
             return await live.changes(context)
         case "GET", ["hosts", member, "services", name, "log"]:
             return await live.log(context, member, name)
+        case "GET", ["hosts", member, "services", name, "lines", "download"]:
+            return await logs.download(context, member, name)
+        case "GET" | "POST", ["groups", name, "configuration"]:
+            return await configuration.answer(context, name)
         case "GET", path if (page := _page(path)) is not None:
             template, values = await page(context)
             common = {
@@ -136,6 +140,8 @@ def _page(path: list[str]) -> Callable[[PageContext], Awaitable[Shown]] | None:
             return lambda context: host_page(context, member)
         case ["hosts", member, "services", name]:
             return lambda context: service(context, member, name)
+        case ["hosts", member, "services", name, "lines"]:
+            return lambda context: logs.show(context, member, name)
         case _:
             return None
 
@@ -143,39 +149,16 @@ def _page(path: list[str]) -> Callable[[PageContext], Awaitable[Shown]] | None:
 # --- the ring
 
 
-def lines_of(host: Host) -> list[HostLine]:
-    """All hosts, as this member knows them."""
-    offset = clock.wall() - clock.now()
-    rows = member_rows(host.ring, clock.now(), lambda now: now + offset)
-
-    def said(member: str, read: Callable[[Record], Any]) -> Any:
-        record = host.records.get(f"member/{member}/{facts.HOST}")
-        with suppress(InputError):
-            return read(record) if record is not None and record.body is not None else None
-        return None
-
-    def build_of(member: str) -> str:
-        version = said(member, facts.read_version)
-        return version.build if version is not None else ""
-
-    return overview.hosts(
-        rows,
-        host.census,
-        lambda member: said(member, facts.read_host),
-        build_of,
-        lambda member: jobs_of(host.records, bytes.fromhex(member)),
-    )
-
-
 async def home(context: PageContext) -> Shown:
-    host, found = context.host, lines_of(context.host)
+    host, found = context.host, briefs_of(context.host)
     chosen = Filter(text=context.query("q"), zone=context.query("zone"), attention=bool(context.query("attention")))
     fitting = [line for line in found if chosen.fits(line)]
     start = number(context.query("from"))
     shown = await _groups(context)
     attention = [line for line in shown.groups if line.under_way or line.offer is not None]
     rollouts = {line.name: line.status["result"] for line in shown.groups}
-    incidents = incident_lines(host.census, all_jobs(host.records, host.ring.members), rollouts, clock.wall(), signs_of_hosts(host))
+    jobs = all_jobs(host.records, host.ring.members)
+    incidents = incident_lines(overview.without_the_well(host.census), jobs, rollouts, clock.wall(), signs_of_hosts(host))
     return "home.html", {
         "incidents": incidents[:LINES],
         "more_incidents": len(incidents[LINES:]),
@@ -185,7 +168,8 @@ async def home(context: PageContext) -> Shown:
         "zones": sorted({line.zone for line in found if line.zone}),
         "rollouts": attention[:PAGE],
         "frozen": shown.frozen,
-        "hosts": fitting[start : start + PAGE],
+        "hosts": lines_of(host, fitting[start : start + PAGE]),
+        "figures": await figures.of_ring(context),
         "total": len(fitting),
         "start": start,
         "count": PAGE,
@@ -245,15 +229,8 @@ def member_named(host: Host, name: str) -> str:
     return (living[0] if len(living) == 1 else find_member(host.ring, name)).id.hex()
 
 
-def _line(context: PageContext, member: str) -> HostLine:
-    found = next((line for line in lines_of(context.host) if line.member == member), None)
-    if found is None:
-        raise NotFoundError(f"host {member[:40]}", "is not in this ring", next="/ shows all hosts")
-    return found
-
-
 async def host_page(context: PageContext, member: str) -> Shown:
-    line, rows, silent = _line(context, member), list[Any](), ""
+    line, rows, silent = line_of(context.host, member), list[Any](), ""
     try:
         rows = await context.ask("status", on=member)
     except SteadError as error:
@@ -261,12 +238,13 @@ async def host_page(context: PageContext, member: str) -> Shown:
     own = {
         "events": await events.last_events(context, hosts=[line.name]),
         "troubles": [sign for sign in signs_of_hosts(context.host) if sign.host == line.name],
+        "figures": None if silent else await figures.of_host(context, member, line.name),
     }
     return "host.html", {"host": line, "rows": rows, "silent": silent, **own}
 
 
 async def service(context: PageContext, member: str, name: str) -> Shown:
-    line = _line(context, member)
+    line = line_of(context.host, member)
     (row,) = await context.ask("status", on=member, name=name)
     raws = [raw async for part in context.parts("journal", on=member, name=name) for raw in part]
     decisions = history.fold(history.concerning(history.parse(raws)[0], name))[-DECISIONS:]
@@ -285,6 +263,7 @@ async def service(context: PageContext, member: str, name: str) -> Shown:
         "decisions": decisions[::-1],
         "log": log,
         "checks": checks,
+        "figures": await figures.of_host(context, member, line.name, row["group"]),
     }
 
 

@@ -2,8 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from pathlib import Path
+from random import Random
+
 from hart.ident import Ident
+from hart.limits import GIB, MIB
 from supervisor import clock
+from supervisor.figures.rows import HOST, RING
+from supervisor.figures.spans import SPANS
+from supervisor.figures.store import add_sample
 from supervisor.gossip.keys.identity import MemberKey, announce, sign_record
 from supervisor.gossip.messages import MemberHealth, RecordVersion
 from supervisor.gossip.record_types import fact_prefix
@@ -49,3 +57,21 @@ def _service(sys: Sys, number: int, name: str, *, fails: bool) -> GroupMember:
     state, health = ("crash-looping", "unknown") if fails else ("ready", "healthy")
     group = ServiceGroup(f"app-{number}", name)
     return GroupMember(group=group, pkg=RELEASE, sys=sys, serving=not fails, state=state, health=health, strategy="rolling")
+
+
+def busy_figures(path: Path, groups: Sequence[str]) -> None:
+    """Figures in each step of all spans. The services have a memory leak, and had trouble ten minutes ago."""
+    chance, now = Random(1), clock.wall()
+    for span in reversed(SPANS.values()):
+        for age in range(span.steps + 2, 0, -1):
+            trouble, requests = span.step_s == 60 and 9 <= age <= 12, chance.randrange(1500, 2400)
+            web = {
+                "seconds": 60,
+                "requests": requests,
+                "errors": 40 * trouble,
+                "waited_s": requests * chance.uniform(0.02, 0.03) * (1 + 9 * trouble),
+            }
+            service = {**web, "processor_s": chance.uniform(10, 20), "memory": (400 - 8 * ((age - 12) % 40)) * MIB, "restarts": trouble}
+            host = {**web, "processor_s": chance.uniform(30, 70), "memory": chance.uniform(2, 3) * GIB, "disk": 20 * GIB}
+            ring = {"seconds": 60, "serving": 12 - 3 * trouble, "failing": 3 * trouble, "unreachable": 0}
+            add_sample(path, now - (age - 1) * span.step_s, {HOST: host, RING: ring, **dict.fromkeys(groups, service)})

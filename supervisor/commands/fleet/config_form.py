@@ -1,0 +1,46 @@
+"""`config form`: the configuration that the next change of a group is merged into, with the fields of its schema.
+
+Rule: it is not validated, so that a configuration which the schema refuses can be corrected.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from hart.config.layers import dotted, layered
+from hart.dataclass import shallow_dict
+from hart.errors import NotFoundError
+from supervisor.commands.command import disclosure_to
+from supervisor.commands.config import members, prepared_release_of
+from supervisor.commands.config_change import table_of
+from supervisor.commands.config_view import notice, value_at
+from supervisor.commands.deploy_view import configured_group
+from supervisor.control.client import Say
+from supervisor.control.request import Request
+from supervisor.fleet.config_form import fields_of, leaves
+from supervisor.host import Host
+from supervisor.render.disclosure import disclosed
+from supervisor.render.release import layers_of
+from supervisor.text import plain
+
+
+async def config_form(host: Host, request: Request, _: Say) -> dict[str, Any]:
+    """`expect`: for `config apply`. `own`: the shown keys that the group sets. `fields` None: the package has no schema."""
+    group, disclosure = configured_group(host, request), disclosure_to(request)
+    service = next(iter(members(host, group)), None)
+    if service is None:
+        raise NotFoundError(f"service group {group}", "has no service on this host", next=f"stead config apply {group} FILE")
+    prepared, document = service.run.prepared or prepared_release_of(host, service.spec), host.proposer.counting(group)
+    table = table_of(document, group)
+    with host.journal.quotes.errors_restored(privileged=request.privileged):
+        cfg, _origins = layered([*layers_of(host, service.spec, prepared, None), (str(group), table)])
+    shown = plain(disclosed(prepared, cfg, disclosure))
+    return {
+        "member": host.ring.members.me.id.hex(),
+        "version": document.version if document is not None else None,
+        "expect": host.groups.version(group),
+        "config": shown,
+        "own": [dotted(path) for path in leaves(shown) if value_at(table, [*path]) is not None],
+        "fields": None if prepared.schema is None else [shallow_dict(each) for each in fields_of(prepared.schema.document, shown)],
+        "notice": notice(prepared, disclosure, cfg),
+    }

@@ -1,0 +1,82 @@
+"""Graphs, the log's filter and the form for a configuration in a browser, on the pages of a host that runs no service."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.async_api import Page, expect
+
+from hart.keys.cache import generate_ring_key
+from tests.browser import browser_page, needs_chromium
+from tests.e2e.fleet import GROUP, Fleet, fleet
+from tests.supervisor.fleet.many import busy_figures
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.asyncio, needs_chromium]
+
+SOON_MS = 60_000
+
+
+@pytest.fixture
+def made(tmp_path: Path) -> Iterator[Fleet]:
+    key = generate_ring_key("prod", "20260101000000").text()
+    with fleet(tmp_path, 2, environ=lambda _: {"STEAD_RING_KEY": key}, more=["--no-mdns"]) as found:
+        for host in (*found.members, found.watcher):
+            busy_figures(host.settings.figures, [GROUP])
+        yield found
+
+
+async def sign_in(page: Page, made: Fleet) -> None:
+    token = made.watcher.ask("sup token create", name="ann", role="operate")["token"]
+    made.until("the token is everywhere", lambda: all(host.ask("sup token list") for host in made.members))
+    page.set_default_timeout(SOON_MS)
+    await page.goto("/")
+    await page.get_by_label("Token").fill(token)
+    await page.keyboard.press("Enter")
+    await expect(page.locator("#figures")).to_be_visible(timeout=SOON_MS)
+
+
+async def tab_to(page: Page, selector: str) -> None:
+    for _ in range(60):
+        await page.keyboard.press("Tab")
+        if await page.locator(f"{selector}:focus").count():
+            return
+    pytest.fail(f"the keyboard does not reach {selector}")
+
+
+async def test_graphs_and_the_form_work_by_keyboard_and_without_scripts(made: Fleet) -> None:
+    async with browser_page(f"http://127.0.0.1:{made.gateways[-1]}", width=400, scripts=False) as page:
+        await sign_in(page, made)
+        await page.goto(f"/groups/{GROUP}")
+        await tab_to(page, "#span-day")
+        await page.keyboard.press("Enter")
+        await expect(page.get_by_role("img", name="Memory of the last day")).to_be_visible(timeout=SOON_MS)
+        await expect(page.locator("#figures")).to_contain_text("Sum of 2 reachable members")
+        assert await page.evaluate("document.documentElement.scrollWidth") <= 400
+        await tab_to(page, "#edit")
+        await page.keyboard.press("Enter")
+        await page.wait_for_url("**/configuration")
+        await tab_to(page, '[name="value:word"]')
+        await page.keyboard.type("second\n")
+        await expect(page.locator("#changes tbody tr")).to_have_text(['word"first""second"'], timeout=SOON_MS)
+        await tab_to(page, "button:text-is('Apply')")
+        await page.keyboard.press("Enter")
+        await expect(page.get_by_role("status")).to_contain_text("is stored", timeout=SOON_MS)
+    assert made.until_over()["result"] == "done"
+    assert [host.ask("config show", target="web")["config"]["word"] for host in made.members] == ["second"] * 2
+
+
+async def test_a_live_page_keeps_the_filter_that_was_typed(made: Fleet) -> None:
+    async with browser_page(f"http://127.0.0.1:{made.gateways[-1]}") as page:
+        await sign_in(page, made)
+        await page.goto(f"/hosts/{made.members[0].ask('sup status')['member_id']}/services/web")
+        await page.get_by_label("Text").fill("says")
+        await tab_to(page, "#log-download")
+        made.members[0].ask("restart", name="web", wait_s=60)
+        await expect(page.locator("p.summary")).to_contain_text("1 restart", timeout=SOON_MS)
+        await expect(page.get_by_label("Text")).to_have_value("says")
+        async with page.expect_download() as download:
+            await page.keyboard.press("Enter")
+        lines = (await (await download.value).path()).read_text().splitlines()
+        assert [line.partition(" ")[2] for line in lines] == ["web 1 says first"] * 2
