@@ -293,7 +293,7 @@ RING_FACT_MAX: Final = 8 * KIB  # body of one fact: what a member says of one se
 RING_FACTS: Final = 2 * HOLDER_SERVICES + 2  # live facts of one member: its services, its part in their changes, its host, its keys
 RING_FACT_KEYS: Final = 1000  # of one member, withdrawn ones included: OwnFacts voids those before they are half of it
 RING_MEMBER_BYTES: Final = 512 * KIB  # all facts of one member: 300 of the usual size; one member cannot fill the ring's share alone
-RING_FACTS_BYTES: Final = 64 * MIB  # all facts of a ring: 64 KiB for each of 1,024 members
+RING_FACTS_BYTES: Final = 256 * MIB  # all facts of a ring: 52 KiB for each of RING_HOSTS, some 35 services with their rollouts
 RING_CONFIG_MAX: Final = 66 * KIB  # body of a group's configuration: GROUP_CONFIG_MAX with author, time and reason
 RING_CONFIG_KEPT: Final = 11  # versions of it: the current one and ten to go back to
 RING_FILE_MAX: Final = 130 * KIB  # body of a group's file: GROUP_FILE_MAX with author and time; still one frame
@@ -353,7 +353,9 @@ REPLAY_WINDOW: Final = 1024  # packets of one sender that may arrive out of orde
 REPLAY_SENDERS: Final = 8192  # senders remembered, some 300 bytes each: more than any ring has members
 
 # --- ring: members
+RING_HOSTS: Final = 5000  # reachable hosts for which a ring is made and measured; more are warned of, not refused
 RING_MEMBERS_MAX: Final = 10_000  # members of one table, dead ones too: some kilobytes each, and full views are no use beyond
+RING_CROWDED: Final = 9000  # with more in the table, lost members are forgotten early: they must not keep new hosts out
 RING_GONE_MAX: Final = 20_000  # forgotten members that may not come back: two rings full
 RING_NEWS_MAX: Final = 4096  # items that wait to be told: after a heal every member of a large ring speaks, more is for push/pull
 RING_PROBES_MAX: Final = 8  # probes of one member under way at once: its own, and suspects that it looks at for others
@@ -435,9 +437,10 @@ CHANGE_WINDOWS_MAX: Final = 16  # of a policy
 CHANGE_ALARMS_MAX: Final = 10  # of a policy: one call reads them, and one fact of the ring has their states
 CHANGE_ALARM_MAX: Final = 255  # characters of an alarm's name in CloudWatch, and of the reason for its state
 CHANGE_ALARMS_S: Final = 30.0  # between reads of a rollout's alarms; CloudWatch itself evaluates most once a minute
-CHANGE_ROSTER_MAX: Final = (
-    256  # members of a group that changes in batches: with names and outcomes the document stays below RING_CONFIG_MAX
-)
+CHANGE_MEMBERS_MAX: Final = 1024  # reachable members of a group with rollouts: every host of the ring receives each step of each one
+CHANGE_ROSTER_MAX: Final = 2 * CHANGE_MEMBERS_MAX  # with the unreachable ones: their ids are half of RING_CONFIG_MAX
+CHANGE_PLAIN_MAX: Final = 256  # members of a rollout that all versions read; also the greatest count in a policy
+CHANGE_UNPACKED_MAX: Final = 512 * KIB  # the document of a larger one before compression: twice a full roster with names and reasons
 CHANGE_NAME_MAX: Final = 48  # bytes of a host's name in a change
 CHANGE_BECAUSE_MAX: Final = 300  # bytes of a reason in a report or a command: a sentence, and the last line of a log
 CHANGE_TOLD: Final = 16  # members whose reasons stand whole in the document of a change that has ended,

@@ -22,7 +22,7 @@ def one_line(text: object, most: int) -> str:
     """Text of any origin as one printable line of at most so many bytes; empty for what is no text."""
     if not isinstance(text, str):
         return ""
-    line = "".join(char if char.isprintable() else " " for char in text)
+    line = text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
     return line.encode(errors="replace")[:most].decode(errors="ignore").strip()
 
 

@@ -234,7 +234,7 @@ async def store(host: Host, order: Order, say: Say, disclosure: Disclosure, *, d
         if is_new and host.proposer.rolls(group):
             document = replace(document, rolled=True)
             refuse_to_evict_active_version(host, group, document)
-            host.proposer.refuse_older(group)
+            host.proposer.refuse_members(group)
         if here := members(host, group):
             await host.secrets.read(references(document.table(group)).values())
         effects = [effect_on(host, service, document, disclosure) for service in here]

@@ -94,7 +94,7 @@ async def start(host: Host, request: Request, say: Say) -> dict[str, Any]:
     refuse_at_once(host, group)
     release = await release_of(host, group, request, say)
     policy = policy_for(host, group, request) if "policy" in request.fields else None
-    host.proposer.refuse_older(group, policy)
+    host.proposer.refuse_members(group, policy)
     config, renew = request.revision("config"), None
     if config is not None or "body" in request.fields:
         if not host.proposer.rolls(group):

@@ -22,7 +22,7 @@ from hart.dataclass import dataclass, shallow_dict
 from hart.errors import FormatError, InputError
 from hart.fields import Fields
 from hart.ident import Ident
-from hart.limits import FACT_BECAUSE, FACT_NAME, FACT_WORD, RING_FACT_MAX, RING_FACTS
+from hart.limits import CHANGE_PLAIN_MAX, FACT_BECAUSE, FACT_NAME, FACT_WORD, RING_FACT_MAX, RING_FACTS
 from hart.wire import decode, encode
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
 from supervisor.gossip.record_types import fact_prefix, place
@@ -37,12 +37,14 @@ SERVICE: Final = "service/"
 HOST: Final = "host"
 ANY_MEMBER: Final = fact_prefix(bytes(16))
 TOOK_MAX_S: Final = 10_000_000.0  # four months
+LARGE: Final = "large rollouts"  # it reads rollout/packed_document.py
+KNOWS: Final = (*LATER, LARGE)
 SINCE_MAX: Final = 1 << 36  # seconds since 1970, until the year 4147
 
 
 @dataclass(frozen=True, slots=True)
 class HostVersion:
-    """The version of a host's supervisor. `knows`: the settings of rollouts that it knows, of those in LATER. `build`: see hart/about.py;
+    """The version of a host's supervisor. `knows`: what it knows of rollouts, of those in KNOWS. `build`: see hart/about.py;
     empty: an earlier version does not say it."""
 
     version: str
@@ -53,6 +55,12 @@ class HostVersion:
         """The options that it ignores, for people; empty: none."""
         ignored = policy.ignored_with(self.knows)
         return f"runs Stead {self.version}, which ignores {ignored}" if ignored else ""
+
+    def cannot_read(self, members: int) -> str:
+        """Why it cannot take part in a rollout of so many members, for people; empty: it can."""
+        if members <= CHANGE_PLAIN_MAX or LARGE in self.knows:
+            return ""
+        return f"runs Stead {self.version}, which cannot read a rollout of more than {CHANGE_PLAIN_MAX} members"
 
 
 Written = dict[str, tuple[GroupMember, bytes]]  # by key: the source of a fact, and its body
@@ -78,7 +86,7 @@ def publishable_facts(
             )
             body = write(replace(member, exports={}))
         facts[key] = body
-    facts[HOST] = encode({**shallow_dict(sys), "services": len(facts), "knows": list(LATER), **({"build": build} if build else {})})
+    facts[HOST] = encode({**shallow_dict(sys), "services": len(facts), "knows": list(KNOWS), **({"build": build} if build else {})})
     return facts, unpublished
 
 

@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from hart.dataclass import dataclass
-from hart.errors import ConflictError, SteadError, with_next
+from hart.errors import ConflictError, LimitError, SteadError, with_next
 from hart.ident import Ident
 from hart.limits import CHANNEL_RETRY_S, UPDATE_DEAF, UPDATE_DEAF_S
 from supervisor import clock
@@ -157,7 +157,7 @@ class Poller(HostPart):
                 await self._proposer.propose(
                     group, RolloutTarget(verdict.target), by=by, why=verdict.because, head=head, urgent=verdict.back
                 )
-            except OlderMemberError as error:
+            except (OlderMemberError, LimitError) as error:
                 self._report_poll(service, f"{verdict.because}, but {with_next(error)}", held=True)
                 return True
             except ConflictError as error:

@@ -8,13 +8,14 @@ Rules
 - A failed release stays in `quarantine` until a person clears it, or the channel that had it has another one.
 - A rollout that replaces an open one names it, so that members take over the failures of what it still has.
 
-Not here: which member may write when (decide.py), how a record is signed and distributed (gossip/).
+Not here: which member may write when (decide.py), the form for large groups (packed_document.py),
+how a record is signed and distributed (gossip/).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import field, replace
 from enum import StrEnum
 from typing import Any, Final
 
@@ -25,6 +26,7 @@ from hart.limits import (
     CHANGE_BECAUSE_MAX,
     CHANGE_ID_MAX,
     CHANGE_NAME_MAX,
+    CHANGE_PLAIN_MAX,
     CHANGE_QUARANTINE_MAX,
     CHANGE_REPLACED_MAX,
     CHANGE_ROSTER_MAX,
@@ -36,6 +38,7 @@ from hart.limits import (
 from hart.wire import decode_map, encode
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.records.records import content_hash
+from supervisor.rollout.packed_document import PACKED, pack, unpack
 from supervisor.rollout.steps import NO_MARK, MemberReport, RevisionId, RolloutStep
 from supervisor.rollout.target import RolloutTarget
 from supervisor.spec.spec import ServiceGroup
@@ -125,6 +128,7 @@ class Rollout:
     alarm: str = ""  # that went off after its first turn: a failure of the rollout as a whole
     overtook: str = ""  # the members' steps in the rollout that this one replaced
     replaced: tuple[str, ...] = ()  # the ids of the open rollouts that it replaced, the last one first
+    _places: dict[MemberId, int] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     @property
     def open(self) -> bool:
@@ -142,8 +146,15 @@ class Rollout:
         """The last good state: a member that joins now starts with it."""
         return self.target if self.result is Result.DONE else self.base
 
+    @property
+    def size(self) -> int:
+        """The number of its members, also of those that were skipped."""
+        return len(self.roster) + len(self.skipped)
+
     def place_of(self, member: MemberId) -> int | None:
-        return next((place for place, seat in enumerate(self.roster) if seat.id == member), None)
+        if not self._places:
+            self._places.update((seat.id, place) for place, seat in enumerate(self.roster))
+        return self._places.get(member)
 
     def is_bad(self, release: Ident | None) -> QuarantinedRelease | None:
         return next((bad for bad in self.quarantine if bad.release == release), None)
@@ -163,7 +174,7 @@ class Rollout:
         return (report.change, report.attempt) == (self.id, self.attempt)
 
     def body(self) -> bytes:
-        return encode(
+        return (encode if self.size <= CHANGE_PLAIN_MAX else pack)(
             {
                 "id": self.id,
                 "attempt": self.attempt,
@@ -231,6 +242,8 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
     """The rollout in a record, which may come from any version. FormatError or LimitError: it is invalid."""
     thing = f"change {record.version.major} of {group}"
     value = decode_map(record.body or b"", thing=thing, limit=RING_CONFIG_MAX)
+    if PACKED in value:
+        value = unpack(value[PACKED], thing)
     texts = {key: value.get(key, "") for key in ("id", "by", "why", "said", "overtook", "head", "alarm")}
     if not all(isinstance(text, str) and len(text) <= 2 * CHANGE_BECAUSE_MAX for text in texts.values()):
         raise FormatError(thing, "has no id, or a text that is none")

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from hart.errors import ConflictError, SteadError, with_next
+from hart.errors import ConflictError, LimitError, SteadError, with_next
 from hart.limits import CHANGE_LOOK_S
 from supervisor import clock
 from supervisor.condition import is_set
@@ -232,7 +232,7 @@ class RolloutDriver(HostPart):
             case RolloutAction.FOLLOW_UP if change is not None and part.claim_write(now):
                 try:
                     await self._follow_up(part, change, decision.because)
-                except OlderMemberError as error:
+                except (OlderMemberError, LimitError) as error:
                     part.complain(with_next(error))
                 except SteadError:  # another member proposes the same, or a later look succeeds
                     pass

@@ -1,7 +1,8 @@
 """The proposal of a rollout: roster, order, base, and reasons to refuse it. Pure.
 
 Rules
-- The roster has all known members of the group that have not departed, also unreachable ones: silence proves nothing.
+- The roster has all known members of the group that have not departed, also unreachable ones: silence proves nothing. The limit of a
+  group counts only the reachable ones.
 - Members that do not serve go first, since their turn costs no capacity. Then one zone follows the other. The order inside a zone is
   random, so that the canary is not always the same host.
 - The base is the group's last good state. Before there is one, it is the state of all members, or each member's own where they differ.
@@ -22,8 +23,9 @@ from hashlib import blake2b
 from hart.dataclass import dataclass
 from hart.errors import ConflictError, LimitError, NotFoundError
 from hart.ident import Ident
-from hart.limits import CHANGE_REPLACED_MAX, CHANGE_ROSTER_MAX
+from hart.limits import CHANGE_MEMBERS_MAX, CHANGE_REPLACED_MAX, CHANGE_ROSTER_MAX
 from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.groups.capacity import HOW_TO_REMOVE, how_to_divide, how_to_upgrade
 from supervisor.groups.facts import HostVersion
 from supervisor.rollout.document import CALLED_BACK, Mode, QuarantinedRelease, Result, Rollout, RosterEntry
 from supervisor.rollout.progress import RolloutProgress, View
@@ -123,14 +125,12 @@ def propose(
     `head`: the head of the group's channel, if known.
 
     NotFoundError: the group has no members. ConflictError: a release in quarantine, a target that is desired already, or a member that
-    ignores an option. LimitError: too many members."""
+    is too old for it. LimitError: too many members."""
     members = list(candidates)
     roster = ordered(change_id, members)
     if not roster:
         raise NotFoundError(f"group {group}", "has no members that are known here", next=f"stead svc load ORIGIN/{group.service}")
-    if len(roster) > CHANGE_ROSTER_MAX:
-        raise LimitError(f"group {group}", f"has {len(roster)} members, more than {CHANGE_ROSTER_MAX} that one change can move")
-    refuse_older(group, policy, members)
+    refuse_members(group, policy, members)
     base = base_of(before, members) if not settled else target
     quarantine: tuple[QuarantinedRelease, ...] = ()
     if before is not None:
@@ -186,7 +186,30 @@ def refuse_to_cancel(over: Rollout, made: Rollout) -> None:
 
 
 class OlderMemberError(ConflictError):
-    """A member has an earlier version that ignores an option of the rollout."""
+    """A member has an earlier version that ignores an option of the rollout, or cannot read it."""
+
+
+def refuse_members(group: ServiceGroup, policy: Policy, candidates: Collection[RolloutCandidate]) -> None:
+    """LimitError or OlderMemberError: these members cannot carry out a rollout with this policy."""
+    refuse_size(group, candidates)
+    refuse_older(group, policy, candidates)
+
+
+def refuse_size(group: ServiceGroup, candidates: Iterable[RolloutCandidate], *, reachable_max: int = CHANGE_MEMBERS_MAX) -> None:
+    """LimitError: too many members. OlderMemberError: too many for the version of one, also of an unreachable one, which may return."""
+    members = [each for each in candidates if each.health is not MemberHealth.DEPARTED]
+    lost = sum(each.health is MemberHealth.DEAD for each in members)
+    if len(members) - lost > reachable_max:
+        cause = f"has {len(members) - lost:,} reachable members, and a rollout can have {reachable_max:,}"
+        raise LimitError(f"group {group}", cause, next=how_to_divide(group))
+    if len(members) > CHANGE_ROSTER_MAX:
+        cause = f"has {len(members):,} members, of which {lost:,} are unreachable, and a rollout can list {CHANGE_ROSTER_MAX:,}"
+        raise LimitError(f"group {group}", cause, next=HOW_TO_REMOVE)
+    older = [(each, why) for each in members if each.version is not None and (why := each.version.cannot_read(len(members)))]
+    if older:
+        first, why = min(older, key=lambda each: each[0].health)
+        more = f"; {len(older) - 1:,} more members are too old" if len(older) > 1 else ""
+        raise OlderMemberError(f"rollout of {group}", f"{first.name} {why}{more}", next=how_to_upgrade(first.name, first.health))
 
 
 def refuse_older(group: ServiceGroup, policy: Policy, candidates: Iterable[RolloutCandidate]) -> None:
@@ -211,13 +234,16 @@ def undoing(
     at: float,
 ) -> Rollout:
     """A rollout that goes back from its beginning: from the last target to `good`, by the rules of the way back.
-    It needs no health-check period, window or canary. A member that does not start with `good` does not stop the others."""
+    It needs no health-check period, window or canary. A member that does not start with `good` does not stop the others.
+    A group that has grown beyond its limit still goes back, as far as the roster has room. Errors: as `refuse_size`."""
+    members = list(candidates)
+    refuse_size(before.group, members, reachable_max=CHANGE_ROSTER_MAX)
     return Rollout(
         group=before.group,
         id=change_id,
         target=before.desired,
         base=good,
-        roster=ordered(change_id, candidates),
+        roster=ordered(change_id, members),
         policy=before.policy,
         mode=Mode.UNDO,
         urgent=True,

@@ -30,7 +30,7 @@ from supervisor.rollout.proposal import (
     new_id,
     overtaken,
     propose,
-    refuse_older,
+    refuse_members,
     refuse_to_cancel,
     spoiled,
     undoing,
@@ -286,9 +286,9 @@ class Proposer:
         change = self.observed.change(group)
         return change.policy if change is not None else USUAL
 
-    def refuse_older(self, group: ServiceGroup, policy: Policy | None = None) -> None:
-        """OlderMemberError where `propose` would raise it, before anything is written for the rollout."""
-        refuse_older(group, policy or self.policy_of(group), self.candidates(group))
+    def refuse_members(self, group: ServiceGroup, policy: Policy | None = None) -> None:
+        """LimitError or OlderMemberError where `propose` would raise it, before anything is written for the rollout."""
+        refuse_members(group, policy or self.policy_of(group), self.candidates(group))
 
     def rolls(self, group: ServiceGroup) -> bool:
         """Whether configuration of the group is rolled out in batches: one member with that strategy is enough."""

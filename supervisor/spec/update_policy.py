@@ -17,7 +17,7 @@ from hart.limits import (
     CHANGE_CANARY_MAX,
     CHANGE_DEADLINE_S,
     CHANGE_MIN_HEALTHY_MAX_S,
-    CHANGE_ROSTER_MAX,
+    CHANGE_PLAIN_MAX,
     CHANGE_WINDOWS_MAX,
 )
 from supervisor.spec.schedule import duration
@@ -38,9 +38,10 @@ class Amount:
         """From `2`, `"2"` or `"25%"`."""
         text = str(value) if type(value) in (int, str) else ""
         number, percent = text.removesuffix("%"), text.endswith("%")
-        most = 100 if percent else CHANGE_ROSTER_MAX
+        most = 100 if percent else CHANGE_PLAIN_MAX
         if not (number.isascii() and number.isdecimal()) or len(number) > 3 or not 1 <= int(number) <= most:
-            raise FormatError(f"{thing} {value!r}", "is neither a count of members nor a percentage", next="for example 2 or 25%")
+            following = f"for example 2 or 25%; more than {CHANGE_PLAIN_MAX} members only as a percentage"
+            raise FormatError(f"{thing} {value!r}", "is neither a count of members nor a percentage", next=following)
         return cls(int(number), percent)
 
     def of(self, total: int) -> int:

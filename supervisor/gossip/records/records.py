@@ -168,6 +168,11 @@ class Records:
         """Keys, withdrawn ones included."""
         return len(self._slots)
 
+    @property
+    def facts_size(self) -> int:
+        """Bytes of the facts of all members, as they count for their cap."""
+        return self._facts_size
+
     # --- reading
 
     def get(self, key: str) -> Record | None:

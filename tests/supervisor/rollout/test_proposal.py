@@ -9,7 +9,7 @@ import pytest
 
 from hart.errors import ConflictError, LimitError, NotFoundError
 from hart.ident import Ident
-from hart.limits import CHANGE_ROSTER_MAX
+from hart.limits import CHANGE_MEMBERS_MAX
 from supervisor.commands.deploy_view import why_bad
 from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.facts import HostVersion
@@ -113,7 +113,7 @@ def test_what_makes_no_sense_is_refused_with_what_to_type_next() -> None:
     """Nobody there, too many, the same again, a release that failed."""
     with pytest.raises(NotFoundError, match="no members"):
         propose(WEB, RolloutTarget(TWO), before=None, candidates=[], policy=Policy(), change_id="x", by="", why="", at=0.0)
-    crowd = [RolloutCandidate(id=number.to_bytes(16, "big"), name=str(number)) for number in range(CHANGE_ROSTER_MAX + 1)]
+    crowd = [RolloutCandidate(id=number.to_bytes(16, "big"), name=str(number)) for number in range(CHANGE_MEMBERS_MAX + 1)]
     with pytest.raises(LimitError):
         propose(WEB, RolloutTarget(TWO), before=None, candidates=crowd, policy=Policy(), change_id="x", by="", why="", at=0.0)
     with pytest.raises(ConflictError, match="under way"):

@@ -43,9 +43,9 @@ def test_a_change_is_read_as_it_was_written() -> None:
 
 def test_the_largest_change_fits_its_record() -> None:
     """A full roster of long names, all of which have failed with long reasons."""
-    from hart.limits import CHANGE_ROSTER_MAX, RING_CONFIG_MAX
+    from hart.limits import CHANGE_PLAIN_MAX, RING_CONFIG_MAX
 
-    roster = tuple(document.RosterEntry(number.to_bytes(16, "big"), "ü" * 200) for number in range(CHANGE_ROSTER_MAX))
+    roster = tuple(document.RosterEntry(number.to_bytes(16, "big"), "ü" * 200) for number in range(CHANGE_PLAIN_MAX))
     outcomes = tuple(RolloutOutcome(seat.id, seat.name, "failed", "reason " * 100) for seat in roster)
     bad = tuple(QuarantinedRelease(Ident("t", "web", "1.0", f"{number:014d}"), "reason " * 100, 1.0) for number in range(16))
     made = document.replace(CHANGE, roster=roster, outcomes=outcomes, quarantine=bad, why="why " * 200, command_reason="said " * 200)
