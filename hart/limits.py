@@ -445,6 +445,7 @@ CHANGE_NAME_MAX: Final = 48  # bytes of a host's name in a change
 CHANGE_BECAUSE_MAX: Final = 300  # bytes of a reason in a report or a command: a sentence, and the last line of a log
 CHANGE_TOLD: Final = 16  # members whose reasons stand whole in the document of a change that has ended,
 CHANGE_TOLD_MAX: Final = 40  # and bytes of those of the others
+CHANGE_NAMED: Final = 10  # members that one message about a rollout names
 CHANGE_ID_MAX: Final = 32  # characters of a change's id
 CHANGE_LOOK_S: Final = (0.1, 1.0)  # between looks at a part that is active, and one that is not; whatever is heard is looked at at once
 CHANGE_PROOFS: Final = 3  # good answers to its health check, at least, before a member is done: one may be luck

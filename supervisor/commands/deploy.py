@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final
 
 from hart.errors import ConflictError, FormatError, NotFoundError, ServiceError
-from hart.limits import REHEARSAL_RUNS
+from hart.limits import CHANGE_NAMED, REHEARSAL_RUNS
 from supervisor import clock
 from supervisor.commands import freeze
 from supervisor.commands.command import Command, operate, view
@@ -314,7 +314,7 @@ def member_of(change: Rollout, text: str) -> MemberId:
     found = [seat for seat in change.roster if text == seat.name or (len(text) >= 4 and seat.id.hex().startswith(text))]
     if len(found) == 1:
         return found[0].id
-    names = ", ".join(seat.name for seat in change.roster)
+    names = ", ".join(seat.name for seat in (found or change.roster)[:CHANGE_NAMED]) + " …" * (len(found or change.roster) > CHANGE_NAMED)
     cause = "could be several" if found else "has no part in it"
     raise NotFoundError(f"host {text!r}", f"{cause}; the rollout of {change.group} has {names}", next="stead deploy status shows names")
 

@@ -26,7 +26,9 @@ def revised(change: Rollout, decision: RolloutDecision, me: MemberId, mine: Loca
         case RolloutAction.ALARM:
             return replace(change, alarm=decision.because)
         case RolloutAction.SKIP if decision.member is not None:
-            return change.without(decision.member, decision.because, absent=True)
+            for member, because in ((decision.member, decision.because), *decision.also):
+                change = change.without(member, because, absent=True)
+            return change
         case RolloutAction.REORDER if decision.member is not None:
             over = [seat.id for seat in change.roster if board.at_rest(seat)]
             return change.with_first(decision.member, over, decision.because)

@@ -19,7 +19,7 @@ Back
   after it had to see it at rest.
 - Windows, canaries, budgets and an unreachable depot do not delay the way back.
 - A stopped member blocks no one: members that have not started do not count as unavailable.
-- Where a member has an earlier version that ignores an option, the rollout is paused: that is known to all versions.
+- Where a member has an earlier version that ignores an option or cannot read the document, the rollout is paused.
 
 Both
 - A member that fails with anything but the base returns to it at once, in every phase, and waits for no other member.
@@ -34,13 +34,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 from enum import StrEnum
+from itertools import islice
 
 from hart.dataclass import dataclass
-from hart.limits import CHANGE_PROOFS, CHANGE_REBOOT_S
+from hart.limits import CHANGE_NAMED, CHANGE_PROOFS, CHANGE_REBOOT_S
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.rollout import alarms
 from supervisor.rollout.document import ABSENT, Mode, Result, Rollout, RosterEntry
-from supervisor.rollout.progress import RolloutProgress, View
+from supervisor.rollout.places import Places, before, first_of, only
+from supervisor.rollout.progress import RolloutProgress, View, has_withdrawn, is_at_risk, is_prepared, is_unprepared
 from supervisor.rollout.steps import ACTIVE, At, LocalState, RolloutStep
 from supervisor.rollout.target import RolloutTarget
 from supervisor.spec.update_policy import Policy
@@ -78,11 +80,13 @@ class RolloutAction(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class RolloutDecision:
-    """`member`: the one to skip or to put first; `state`: what to prepare; `out_of_rotation`: the service gets no traffic meanwhile."""
+    """`member`: the one to skip or to put first; `also`: further ones to skip, with their reasons; `state`: what to prepare;
+    `out_of_rotation`: the service gets no traffic meanwhile."""
 
     action: RolloutAction
     because: str
     member: MemberId | None = None
+    also: tuple[tuple[MemberId, str], ...] = ()
     result: Result = Result.OPEN
     state: RolloutTarget | None = None
     out_of_rotation: bool = False
@@ -338,19 +342,28 @@ def _fails_without_turn(change: Rollout, me: Me) -> RolloutDecision | None:
     return RolloutDecision(RolloutAction.RETURN, f"it does not serve with {me.runs}: back to {base}")
 
 
+def not_serving(board: RolloutProgress, me: MemberId) -> Places:
+    """The other members that do not carry their share of the load."""
+    return board.without(me, board.where_not(RolloutProgress.serves))
+
+
 def lacks_capacity(board: RolloutProgress, me: MemberId) -> str:
     """Which other members do not serve, so that a serving member must not begin; empty: it may begin."""
-    away = [seat.name for _, seat in board.others(me) if not board.serves(seat)]
-    if len(away) < board.k:
+    away = not_serving(board, me)
+    if (count := away.bit_count()) < board.k:
         return ""
-    return f"{', '.join(away)} {'does' if len(away) == 1 else 'do'} not serve, and {board.k} may be away"
+    more = f" and {count - CHANGE_NAMED} more" if count > CHANGE_NAMED else ""
+    return f"{_names(board, away, CHANGE_NAMED)}{more} {'does' if count == 1 else 'do'} not serve, and {board.k} may be away"
+
+
+def _names(board: RolloutProgress, places: Places, most: int) -> str:
+    return ", ".join(seat.name for seat in islice(board.seats(places), most))
 
 
 def _wait_for_capacity(board: RolloutProgress, me: MemberId, because: str) -> RolloutDecision:
     """Put a member that does not serve first: its turn costs no capacity, and the target may repair it."""
-    for _, seat in board.others(me):
-        if not board.serves(seat) and board.step(seat) is RolloutStep.PREPARED and board.there(seat):
-            return RolloutDecision(RolloutAction.REORDER, f"{seat.name} goes first: it does not serve", member=seat.id)
+    if (seat := board.first(not_serving(board, me) & board.where(is_prepared) & board.where(RolloutProgress.there))) is not None:
+        return RolloutDecision(RolloutAction.REORDER, f"{seat.name} goes first: it does not serve", member=seat.id)
     return RolloutDecision(RolloutAction.WAIT, because)
 
 
@@ -363,20 +376,18 @@ def waits_for(board: RolloutProgress, place: int, me: Me) -> str:
         return board.view.ignored
     if board.too_many:
         return f"{board.why_failed()}; auto-rollback is off"
-    for _, seat in board.others(me.id):
-        if (step := board.step(seat)) is None or step is RolloutStep.PREPARING:
-            return _not_prepared(board, seat)
-    first = max(change.policy.canary, int(me.first_alone))
-    for before, seat in board.others(me.id):
-        if before <= place - board.k and not board.at_rest(seat):
-            return f"{seat.name} is before it and {board.step(seat)}"
-        if before < first <= place and not board.at_rest(seat):
-            return f"canary {seat.name} is {board.step(seat)}"
+    if (seat := board.first(board.without(me.id, board.where(is_unprepared)))) is not None:
+        return _not_prepared(board, seat)
+    restless, canaries = board.where_not(RolloutProgress.at_rest), max(change.policy.canary, int(me.first_alone))
+    if (seat := board.first(restless & before(place - board.k + 1))) is not None:
+        return f"{seat.name} is before it and {board.step(seat)}"
+    if canaries <= place and (seat := board.first(restless & before(canaries))) is not None:
+        return f"canary {seat.name} is {board.step(seat)}"
     return ""
 
 
 def _not_prepared(board: RolloutProgress, seat: RosterEntry) -> str:
-    report = board.reports.get(seat.id)
+    report = board.report(seat)
     if report is not None:
         return f"{seat.name} is preparing: {report.because}" if report.because else f"{seat.name} is preparing"
     if silence := board.silence(seat):
@@ -397,14 +408,12 @@ def _turned(board: RolloutProgress, place: int, me: Me) -> RolloutDecision:
         return RolloutDecision(RolloutAction.WAIT, f"it is {report.step}, with {me.runs}")
     if not me.base_here and (missing := _unprepared(me, board.change.base)) is not None:
         return missing
-    away = [
-        seat
-        for at, seat in board.others(me.id)
-        if not (board.settled(seat) if at > place else board.at_rest(seat)) and not board.cannot_begin(at, seat)
-    ]
-    if len(away) < board.k or not me.serving:
+    earlier = board.where_not(RolloutProgress.at_rest) & before(place)
+    later = board.where_not(RolloutProgress.settled) & ~before(place + 1)
+    away = (earlier | later) & ~board.cannot_begin
+    if away.bit_count() < board.k or not me.serving:
         return RolloutDecision(RolloutAction.REVERT, back)
-    return RolloutDecision(RolloutAction.WAIT, f"it goes back after {', '.join(seat.name for seat in away[:3])}: {back}")
+    return RolloutDecision(RolloutAction.WAIT, f"it goes back after {_names(board, away, 3)}: {back}")
 
 
 # --- actions for the whole group: the first reachable member does them, one at risk only if all are
@@ -415,41 +424,45 @@ def _for_all(board: RolloutProgress, me: Me, own: RolloutDecision) -> RolloutDec
     if board.view.ignored and change.mode is Mode.GO and not change.urgent and not board.turns_back:  # the first may be the earlier version
         hint = f"stead sup upgrade there, then stead deploy resume {change.group}"
         return RolloutDecision(RolloutAction.PAUSE, f"{board.view.ignored}; next: {hint}")
-    there = [seat.id for seat in change.roster if seat.id == me.id or board.there(seat)]
-    first = min(there, key=lambda each: each in board.view.at_risk, default=None)
-    if first != me.id:  # also a member that has left the rollout: its supervisor still runs
+    place = change.place_of(me.id)
+    there = board.where(RolloutProgress.there) | only(place)
+    if first_of(there & ~board.where(is_at_risk) or there) != place:  # also a member that has left the rollout: its supervisor still runs
         return own
-    if not change.alarm and not board.turns_back and (alarm := alarms.failure(board.view.alarms, board.first_turn)):
+    reading = board.view.alarms
+    if reading is not None and not change.alarm and not board.turns_back and (alarm := alarms.failure(reading, board.first_turn)):
         return RolloutDecision(RolloutAction.ALARM, alarm)
-    if all(board.settled(seat) for seat in change.roster) and (board.turns_back or board.too_many):
+    if (board.turns_back or board.too_many) and not board.where_not(RolloutProgress.settled):
         return RolloutDecision(
             RolloutAction.CLOSE, board.why_back(), result=Result.ABORTED if change.mode is Mode.BACK else Result.ROLLED_BACK
         )
     if board.all_done:
-        if all(board.step(seat) is RolloutStep.WITHDRAWN for seat in change.roster):  # then no member has proved the target
+        if not board.where_not(has_withdrawn):  # then no member has proved the target
             return RolloutDecision(RolloutAction.CLOSE, "no members are left in it", result=Result.ABORTED)
         return RolloutDecision(RolloutAction.CLOSE, f"all {len(change.roster)} members are done", result=Result.DONE)
     return _skip(board, me, own)
 
 
 def _skip(board: RolloutProgress, me: Me, own: RolloutDecision) -> RolloutDecision:
-    """Skip a member that has been unreachable for long enough, as far as the policy allows it.
+    """Skip the members that have been unreachable for long enough, as far as the policy allows it: together, since each revision needs
+    the acknowledgements of all.
     On the way back members are skipped also where the policy says to wait.
     A member whose supervisor was stopped has reported that itself: the others wait for it as long as a reboot may take."""
     change, absent = board.change, board.change.policy.absent
-    members = [seat for seat in change.roster if board.step(seat) is not RolloutStep.WITHDRAWN]
-    total = len(members) + sum(board.view.health.get(each.id) is not MemberHealth.DEPARTED for each in change.skipped)
+    members = board.where_not(has_withdrawn)
+    total = members.bit_count() + sum(board.view.health.get(each.id) is not MemberHealth.DEPARTED for each in change.skipped)
     after_s, allowed = absent.after_s, (total - 1) // 2  # never half of a ring
     if after_s is not None:
         allowed = min(allowed, int(total * absent.share.number / 100) if absent.share.percent else absent.share.number)
     elif board.turns_back:
         after_s = 2 * change.policy.deadline_s
-    silent = [seat for seat in members if seat.id != me.id and not board.there(seat)]
+    silent = [*board.seats(board.without(me.id, members & board.where_not(RolloutProgress.there)))]
     stopped = [seat for seat in silent if seat.id in board.view.stopped]
     if after_s is None or len(silent) - len(stopped) + len(change.skipped) > allowed:
         silent, after_s = stopped, CHANGE_REBOOT_S
-    for seat in silent:
-        for_s = board.view.unheard_s.get(seat.id, 0.0)
-        if not board.is_over(seat) and for_s >= (min(after_s, CHANGE_REBOOT_S) if seat in stopped else after_s):
-            return RolloutDecision(RolloutAction.SKIP, f"it {board.silence(seat)}", member=seat.id)
-    return own
+    due = [
+        (seat.id, f"it {board.silence(seat)}")
+        for seat in silent
+        if board.view.unheard_s.get(seat.id, 0.0) >= (min(after_s, CHANGE_REBOOT_S) if seat.id in board.view.stopped else after_s)
+        and not board.is_over(seat)
+    ]
+    return RolloutDecision(RolloutAction.SKIP, due[0][1], member=due[0][0], also=tuple(due[1:])) if due else own

@@ -3,18 +3,18 @@ decisions."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from hart.errors import InputError
 from hart.limits import CHANGE_LISTEN_S
 from supervisor import clock
-from supervisor.gossip.engine.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id as id_of
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
-from supervisor.gossip.record_types import departed_key, fact_prefix
-from supervisor.groups.at_risk import hosts_at_risk
+from supervisor.gossip.record_types import fact_prefix
+from supervisor.gossip.records.fact_authors import FactAuthors
+from supervisor.groups import at_risk
 from supervisor.groups.census import GroupMember
 from supervisor.groups.facts import HOST, HostVersion, read_version
 from supervisor.rollout import document
@@ -23,6 +23,7 @@ from supervisor.rollout.alarms import AlarmReading
 from supervisor.rollout.channel import polling_member
 from supervisor.rollout.document import Rollout
 from supervisor.rollout.progress import RolloutProgress, View
+from supervisor.rollout.roster_observer import RosterObserver
 from supervisor.rollout.steps import LocalState, MemberReport
 from supervisor.rollout.target import RolloutTarget
 from supervisor.spec.spec import ServiceGroup
@@ -42,6 +43,9 @@ class ObservedRollouts:
         self._news: dict[ServiceGroup, tuple[Any, float]] = {}  # the last news of a rollout, and when it arrived
         self._listened_at, self._began_at = 0.0, clock.now()
         self._read: dict[str, tuple[Any, Any]] = {}  # by key: a record and its content
+        self._observers: dict[ServiceGroup, RosterObserver] = {}
+        self._at_risk, self._readers = FactAuthors(at_risk.FACT), dict[ServiceGroup, FactAuthors]()  # readers of alarms
+        self._stored: dict[ServiceGroup, dict[bytes, tuple[str, tuple[str, ...]]]] = {}  # by signature of a revision: its id and alarms
 
     def groups(self) -> list[str]:
         """The names of the groups that have had a rollout."""
@@ -74,8 +78,7 @@ class ObservedRollouts:
         """The rollout with its alarms, also where a host that does not know them has written this revision, or proposed it."""
         if change.policy.alarms or not change.open:
             return change
-        same = [each for each in self.revisions(change.group) if each.id == change.id]
-        alarms = next((each.policy.alarms for each in same if each.policy.alarms), ())
+        alarms = next((alarms for name, alarms in self._ids_and_alarms(change.group) if name == change.id and alarms), ())
         author = self.version(id_of(record.author))
         service = self.host.services.get(change.group.service)
         if not alarms and author is not None and service is not None and service.spec.service_group == change.group:
@@ -99,65 +102,35 @@ class ObservedRollouts:
         version: HostVersion | None = known[1]
         return version
 
-    def ignored(self, change: Rollout) -> str:
-        """Which member of the rollout ignores one of its options; empty: none."""
-        for seat in change.roster:
-            if (version := self.version(seat.id)) is not None and (ignores := version.ignores(change.policy)):
-                return f"{seat.name} {ignores}"
-        return ""
-
     def view(self, group: ServiceGroup) -> View:
         """The observed state of all present and former members of the rollout."""
-        change, members, now = self.change(group), self.host.ring.members, clock.now()
+        change, observer = self.change(group), self._observers.get(group)
         if change is None:
+            self._observers.pop(group, None)
             return NOBODY
-        reports: dict[MemberId, MemberReport] = {}
-        health: dict[MemberId, MemberHealth] = {}
-        unheard: dict[MemberId, float] = {}
-        generation: dict[MemberId, int] = {}
-        stopped: set[MemberId] = set()
-        for member_id in [*(seat.id for seat in change.roster), *(each.id for each in change.skipped)]:
-            if (report := self.report(member_id, group)) is not None:
-                reports[member_id] = report
-            member = members.get(member_id)
-            if member_id == self.me:
-                health[member_id] = MemberHealth.ALIVE
-            elif member is None:  # the ring has forgotten it, or this host has just started
-                health[member_id], unheard[member_id] = MemberHealth.DEAD, now - self._began_at
-            else:
-                generation[member_id], health[member_id] = member.generation, member.health
-                if member.health is MemberHealth.DEPARTED and not has_left(
-                    self.host.records.get(departed_key(member_id)), member.generation
-                ):
-                    health[member_id] = MemberHealth.DEAD
-                    stopped.add(member_id)
-                if member.health > MemberHealth.SUSPECT:
-                    unheard[member_id] = now - member.since
-        return View(
-            reports=reports,
-            health=health,
-            unheard_s=unheard,
-            generation=generation,
-            stopped=frozenset(stopped),
-            at_risk=hosts_at_risk(self.host.records, health),
-            alarms=self.alarms(change),
-            ignored=self.ignored(change) if change.open else "",
-        )
+        if observer is None or observer.change is not change:
+            observer = RosterObserver(change, self.me, self._began_at, lambda member: self.report(member, group), self.version)
+            self._observers[group] = observer
+        return observer.view(self.host.records, self.host.ring.members, self.alarms(change), clock.now())
 
     def polling_member(self, members: Sequence[GroupMember]) -> str:
         """The id of the one of these members of a group that asks the depot and AWS for all; empty: none can."""
         leader = self.host.leases.leader(members[0].group) if members else None
-        endangered = hosts_at_risk(self.host.records, [bytes.fromhex(each.sys.member_id) for each in members])
-        return polling_member(members, leader[0] if leader is not None else "", {each.hex() for each in endangered})
+        return polling_member(
+            members, leader[0] if leader is not None else "", {each.hex() for each in self._at_risk.of(self.host.records)}
+        )
 
     def alarms(self, change: Rollout) -> AlarmReading | None:
         """The newest reading of the rollout's alarms by a reachable member."""
         if not change.policy.alarms or not change.open:
             return None
+        if (readers := self._readers.get(change.group)) is None:
+            readers = self._readers[change.group] = FactAuthors(f"{ALARMS}{change.group}")
         found = []
-        for member in [self.me, *(each.id for each in self.host.ring.members if each.health <= MemberHealth.SUSPECT)]:
-            record = self.host.records.get(f"{fact_prefix(member)}{ALARMS}{change.group}")
-            if record is not None and record.body is not None and (reading := AlarmReading.parse(record.body)) is not None:
+        for member in sorted(readers.of(self.host.records), key=lambda each: (each != self.me, each)):
+            known, record = self.host.ring.members.get(member), self.host.records.get(f"{fact_prefix(member)}{readers.fact}")
+            reachable = member == self.me or (known is not None and known.health <= MemberHealth.SUSPECT)
+            if reachable and record is not None and record.body is not None and (reading := AlarmReading.parse(record.body)) is not None:
                 found.append(reading)
         return max((each for each in found if each.change == change.id), key=lambda each: each.at, default=None)
 
@@ -188,6 +161,21 @@ class ObservedRollouts:
         """All stored revisions of the group's rollouts that are readable."""
         found = (document.read_or_none(record, group)[0] for record in self.host.records.history(document.key_of(group)))
         return [change for change in found if change is not None]
+
+    def has_begun(self, group: ServiceGroup, change_id: str) -> bool:
+        """Whether a revision of this rollout is stored."""
+        return any(name == change_id for name, _ in self._ids_and_alarms(group))
+
+    def _ids_and_alarms(self, group: ServiceGroup) -> Iterable[tuple[str, tuple[str, ...]]]:
+        """Of the stored revisions, newest first. Each is read once: it may have a thousand members."""
+
+        def read(record: Record) -> tuple[str, tuple[str, ...]]:
+            change = document.read_or_none(record, group)[0]
+            return (change.id, change.policy.alarms) if change is not None else ("", ())
+
+        known, history = self._stored.get(group, {}), self.host.records.history(document.key_of(group))
+        self._stored[group] = {record.signature: known.get(record.signature) or read(record) for record in history}
+        return self._stored[group].values()
 
     def going(self, group: ServiceGroup) -> RolloutTarget | None:
         """The target of the present rollout; None: there is none, or it is going back."""

@@ -56,8 +56,10 @@ def overtaken(made: Rollout, over: Rollout | None, now: Rollout) -> bool:
 
 def spoiled(now: Rollout, view: View) -> bool:
     """Whether a rollout goes back, or has, only because of what a rollout had brought that it replaced."""
-    failures = [report for report in view.reports.values() if now.same_attempt(report) and report.failed]
-    if not now.replaced or not failures or now.called_back or not all(report.inherited for report in failures):
+    if not now.replaced or now.called_back:
+        return False
+    failures = [report for report in view.reports.values() if report.failed and now.same_attempt(report)]
+    if not failures or not all(report.inherited for report in failures):
         return False
     return RolloutProgress(now, b"", LocalState(), view).turns_back if now.open else now.result is Result.ROLLED_BACK
 

@@ -39,7 +39,7 @@ class RequestKeeper:
         return None if request is None or self._has_begun(request) else request
 
     def _has_begun(self, request: KeptRequest) -> bool:
-        return any(each.id == request.id for each in self._observed.revisions(request.group))
+        return self._observed.has_begun(request.group, request.id)
 
     def _mark(self, group: ServiceGroup) -> RevisionId | None:
         change = self._observed.change(group)

@@ -8,7 +8,7 @@ from typing import Any, Final, Literal, cast, get_args
 from hart.cli.duration import lasted
 from hart.dataclass import dataclass
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.rollout.decide import Me, lacks_capacity, waits_for
+from supervisor.rollout.decide import Me, lacks_capacity, not_serving, waits_for
 from supervisor.rollout.document import Mode, Result, Rollout, RolloutOutcome, RosterEntry
 from supervisor.rollout.progress import NOT_ACKNOWLEDGED, RolloutProgress, View
 from supervisor.rollout.steps import ACTIVE, At, LocalState, MemberReport, RolloutStep
@@ -92,7 +92,7 @@ def _standing(board: RolloutProgress) -> tuple[RolloutWord, str, str]:
             report = board.reports[seat.id]
             why = waits_for(board, place, Me(id=seat.id, mine=LocalState(), runs=RolloutTarget())) or report.because
             if not why and report.serving and (why := lacks_capacity(board, seat.id)):
-                away = next(each for _, each in board.others(seat.id) if not board.serves(each))
+                away = next(board.seats(not_serving(board, seat.id)))
                 return "rolling", f"{seat.name} waits: {why}", away.name
             return "rolling", f"{seat.name} waits: {why or 'it is next'}", seat.name
     return "rolling", "all members have had their turn", ""

@@ -43,6 +43,10 @@ real_ordered = proposal.ordered
 real_acknowledged, real_finish = transitions.acknowledged, decide._finish
 
 
+def others(board: RolloutProgress, me: Me) -> list[tuple[int, RosterEntry]]:
+    return [(place, seat) for place, seat in enumerate(board.change.roster) if seat.id != me.id]
+
+
 def skips_dead_members(self: RolloutProgress, seat: RosterEntry) -> RolloutStep | None:
     dead = self.view.health.get(seat.id) is MemberHealth.DEAD
     return RolloutStep.WITHDRAWN if dead else real_step(self, seat)
@@ -51,7 +55,7 @@ def skips_dead_members(self: RolloutProgress, seat: RosterEntry) -> RolloutStep 
 def begins_without_the_others(board: RolloutProgress, place: int, me: Me) -> str:
     """No barrier before the first turn: members that have not acknowledged are ignored."""
     k = board.change.policy.max_unavailable.of(len(board.change.roster))
-    for before, seat in board.others(me.id):
+    for before, seat in others(board, me):
         if before <= place - k and board.step(seat) is not None and not board.at_rest(seat):
             return "somebody is before it"
     return "" if board.change.mode is Mode.GO and not board.too_many else "no"
@@ -73,7 +77,7 @@ def looks_only_behind_itself(board: RolloutProgress, place: int, me: Me) -> Roll
     if found.action is not RolloutAction.WAIT or "goes back after" not in found.because:
         return found
     k = board.change.policy.max_unavailable.of(len(board.change.roster))
-    away = [seat for at, seat in board.others(me.id) if at > place and not board.settled(seat)]
+    away = [seat for at, seat in others(board, me) if at > place and not board.settled(seat)]
     return RolloutDecision(RolloutAction.REVERT, "back") if len(away) < k else found
 
 
@@ -99,11 +103,11 @@ def reads_health_once(board: RolloutProgress, place: int, me: Me) -> RolloutDeci
 def one_place_too_early(board: RolloutProgress, place: int, me: Me) -> str:
     """Off by one: k + 1 places may be active."""
     change = board.change
-    for _, seat in board.others(me.id):
+    for _, seat in others(board, me):
         if (step := board.step(seat)) is None or step is RolloutStep.PREPARING:
             return "not prepared"
     k = change.policy.max_unavailable.of(len(change.roster)) + 1
-    for before, seat in board.others(me.id):
+    for before, seat in others(board, me):
         if before <= place - k and not board.at_rest(seat):
             return "somebody is before it"
     return "paused" if change.mode is Mode.PAUSED or board.too_many else ""

@@ -99,7 +99,7 @@ class Members:
         self.order: list[MemberId] = []  # sorted ids of alive and suspect members, this one included
         self.turn: list[RingMember] = []  # the same members, in the same order
         self.place_of_me = 0  # in `order`
-        self.changes = ChangeLog[MemberId]()  # of presence: whether a member is known, its health, when it came
+        self.changes = ChangeLog[MemberId]()  # of presence: whether a member is known, its health and generation, when it came
         self.living: list[RingMember] = []  # the others of them, in no order
         self.dead: list[RingMember] = []  # held dead, not departed
         self.me = RingMember(me, announcement, MemberHealth.ALIVE, now)
@@ -179,6 +179,7 @@ class Members:
         self._sum.remove(bucket_of(member.id), _hash(member))
         member.announcement = announcement
         if announcement.generation != member.generation:
+            self.changes.note(member.id)
             member.generation = announcement.generation
             member.claimed = -1
             member.last_packet_at = -1.0

@@ -199,6 +199,10 @@ class Records:
             among = self._bound[member].keys if member in self._bound else ()
         return sorted(key for key in among if key.startswith(prefix) and self._slots[key].live)
 
+    def authors(self, fact: str) -> set[MemberId]:
+        """The members that have a live fact of this name."""
+        return {member for member in self._bound if (slot := self._slots.get(fact_prefix(member) + fact)) is not None and slot.live}
+
     def facts_of(self, member: MemberId, *, withdrawn: bool = False) -> list[Record]:
         """The live facts of a member, by key; `withdrawn` also gives the tombstones and the floor."""
         bound = self._bound.get(member)
