@@ -1,7 +1,8 @@
 """What one changed fact of another host costs each supervisor of a large ring: `benchmarks/census.py [--hosts N …]`.
 
 A real supervisor in virtual time, with five services. Its tables have the signed facts of other hosts with five services each; the
-groups of its own services have up to 1,000 members. The time includes the signature, the census, and rendering the files again.
+groups of its own services have up to 1,000 members. The time includes the signature, the census, rendering the files again, and the
+decision of a rollout. The web server is a package that writes the routes to a file, as the included one does; its reload is not counted.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import statistics
 import sys
 import tempfile
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import redirect_stderr
 from dataclasses import replace
 from pathlib import Path
@@ -24,51 +26,101 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from benchmarks.fleet_pages import resident_mib
 from benchmarks.quick import arguments
 from hart.root import Root
-from supervisor.gossip.keys.identity import MemberKey, sign_record
-from supervisor.gossip.messages import RecordVersion
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.groups import facts
+from supervisor.groups.census import GroupMember
+from supervisor.groups.web_table import WebTable
+from supervisor.rollout.observed import FACT
+from supervisor.rollout.steps import At, MemberReport, RolloutStep
+from supervisor.spec.spec import ServiceGroup
 from tests.supervisor.fleet.many import many_members
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.supervisor.real_supervisor import SERVICE_TOML, lay_package
+from tests.supervisor.rollout.crowd import key_of, signed, tell, without_gossip
+from tests.supervisor.simulated_supervisor import Simulated
 
-SERVICES, GROUP_MAX, ROUNDS = 5, 1000, 40
+SERVICES, GROUP_MAX, ROUNDS = 5, 1000, 60
+GROUP = ServiceGroup("app-0", "default")
+SHOP = WebTable(("shop.example.org",), port=8080)
 
 
-def cost_ms(host: Simulated, number: int, field: str, values: tuple[object, object]) -> float:
-    """The median, when this value of the first service of a host changes."""
-    inside, key, used = host.inside, MemberKey(number.to_bytes(32, "big")), []
-    name = inside.records.keys(f"{fact_prefix(key.id)}{facts.SERVICE}")[0]
+def cost_ms(host: Simulated, fact: str, bodies: Sequence[bytes]) -> float:
+    """The median, when this fact of another host gets these bodies in turn."""
+    used = []
     for turn in range(ROUNDS):
-        before = inside.records.get(name)
-        body, version = facts.write(replace(facts.read(before), **{field: values[turn % 2]})), RecordVersion(1, before.version.minor + 1)
-        record = sign_record(key, ring=inside.records.ring, record_key=name, version=version, body=body)
+        record = signed(host, 0, fact, bodies[turn % len(bodies)])
         began = time.process_time()
-        assert inside.records.merge(record)
-        host.soon(inside.sync.notify_services_soon)
+        assert host.inside.records.merge(record)
+        host.soon(host.inside.sync.notify_services_soon)
         host.wait(0.05)
         used.append(time.process_time() - began)
     return statistics.median(used) * 1000
 
 
-def measure(count: int, *, profile: bool) -> str:
-    with tempfile.TemporaryDirectory() as folder, redirect_stderr(io.StringIO()), simulated(Root(Path(folder))) as host:
+def service_ms(host: Simulated, field: str, values: Sequence[object]) -> float:
+    member = member_of(host, 0)
+    return cost_ms(host, f"{facts.SERVICE}{GROUP}", [facts.write(replace(member, **{field: value})) for value in values])
+
+
+def member_of(host: Simulated, number: int) -> GroupMember:
+    return facts.read(host.inside.records.get(f"{fact_prefix(key_of(number).id)}{facts.SERVICE}{GROUP}"))
+
+
+def rollout_cases(host: Simulated, peers: int) -> Iterator[tuple[str, float]]:
+    """All members are prepared, and this host waits for its turn."""
+    lay_package(host.root, "t/app-0/2.0/20260101000000")
+    host.ask("deploy start", group=str(GROUP), release="t/app-0/2.0/20260101000000", by="benchmark", wait_s=0)
+    change, fact = host.inside.rollouts.change(GROUP), f"{FACT}{GROUP}"
+    prepared = MemberReport(mark=change.mark, change=change.id, attempt=1, step=RolloutStep.PREPARED, at=At.BASE, serving=True)
+    tell(host, fact, [prepared.body()] * peers)
+    assert host.inside.rollout_driver.parts[GROUP].mine.report.step is RolloutStep.PREPARED
+    steps = [replace(prepared, step=step, at=At.TARGET).body() for step in (RolloutStep.SWITCHING, RolloutStep.DONE)]
+    yield "a step of a member in a rollout", cost_ms(host, fact, steps)
+    yield "a peer stops or starts serving in a rollout", service_ms(host, "serving", (False, True))
+    host.ask("deploy abort", group=str(GROUP), by="benchmark", wait_s=0)
+    back = replace(prepared, mark=host.inside.rollouts.change(GROUP).mark, step=RolloutStep.NOT_STARTED)
+    tell(
+        host,
+        fact,
+        [replace(back, step=RolloutStep.DONE, at=At.TARGET).body() if number < peers // 2 else back.body() for number in range(peers)],
+    )
+    steps = [replace(back, step=step).body() for step in (RolloutStep.REVERTING, RolloutStep.REVERTED)]
+    yield "a step of a member in a rollback", cost_ms(host, fact, steps)
+
+
+def web_cases(host: Simulated, peers: int) -> Iterator[tuple[str, float]]:
+    tell(host, f"{facts.SERVICE}{GROUP}", [facts.write(replace(member_of(host, number), web=SHOP)) for number in range(peers)])
+    files = {"config/routes.json": "{{toJson routes}}", "hooks/reconfigure": "#!/bin/sh\n"}
+    lay_package(host.root, "t/front/1.0/20260101000000", files=files, metafiles={"service.toml": f"routes = true\n{SERVICE_TOML}"})
+    host.load("t/front")
+    yield "with a web server: a fact that no template sees", service_ms(host, "state", ("starting", "ready"))
+    yield "with a web server: one of its addresses goes or comes", service_ms(host, "serving", (False, True))
+    host.ask("unload", name="front")
+
+
+def cases(host: Simulated, peers: int) -> Iterator[tuple[str, float]]:
+    yield "a fact that no template sees", service_ms(host, "state", ("starting", "ready"))
+    yield "a peer of a service here stops or starts serving", service_ms(host, "serving", (False, True))
+    yield from web_cases(host, peers)
+    yield from rollout_cases(host, peers)
+
+
+def measure(count: int, *, profile: bool) -> dict[str, str]:
+    with tempfile.TemporaryDirectory() as folder, redirect_stderr(io.StringIO()), without_gossip(Root(Path(folder))) as host:
         for number in range(SERVICES):
             lay_package(host.root, f"t/app-{number}/1.0/20260101000000")
-            host.load(f"t/app-{number}")
+            host.load(f"t/app-{number}", strategy="rolling")
         before = resident_mib()
         many_members(host.inside, count, SERVICES, GROUP_MAX)
-        host.soon(host.inside.sync.notify_services_soon)
-        host.wait(5)
+        tell(host, "", [])
         memory, profiler = resident_mib() - before, cProfile.Profile()
         gc.freeze()
         if profile:
             profiler.enable()
-        state, serving = cost_ms(host, 0, "state", ("starting", "ready")), cost_ms(host, 0, "serving", (False, True))
+        found = {case: f"{used:.1f} ms" for case, used in cases(host, min(count, GROUP_MAX))}
         profiler.disable()
     if profile:
         pstats.Stats(profiler).sort_stats("cumulative").print_stats(45)
-    return f"| {count:,} | {state:.1f} ms | {serving:.1f} ms | {memory:.0f} MiB |"
+    return found | {"memory of the tables": f"{memory:.0f} MiB"}
 
 
 if __name__ == "__main__":
@@ -76,6 +128,7 @@ if __name__ == "__main__":
     parser.add_argument("--hosts", type=int, nargs="+", default=[1024, 5000])
     parser.add_argument("--profile", action="store_true")
     given = arguments(parser, hosts=[10])
-    print("| Hosts | A fact that no template sees | A peer of a service here stops or starts serving | Memory |\n|---|---|---|---|")
-    for each in given.hosts:
-        print(measure(each, profile=given.profile), flush=True)
+    columns = [measure(each, profile=given.profile) for each in given.hosts]
+    print("| Changed |", *(f"{each:,} hosts |" for each in given.hosts), "\n|---|" + "---|" * len(columns))
+    for case in columns[0]:
+        print(f"| {case} |", *(f"{column[case]} |" for column in columns))

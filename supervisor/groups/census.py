@@ -28,6 +28,7 @@ from supervisor.spec.spec import Bind, ServiceGroup
 from supervisor.spec.update_policy import Policy
 
 ID: Final = attrgetter("sys.member_id")
+REACHABLE: Final = frozenset({MemberHealth.ALIVE, MemberHealth.SUSPECT})  # for loops over a large group: faster than `present`
 Seat = tuple[str, str]  # a group, and the id of a host
 
 
@@ -131,6 +132,11 @@ class GroupMember:
         """The values that templates can see. Other changes do not affect rendered files."""
         return self.group, self.pkg, self.sys, self.exports, self.serving, self.incarnation, self.presence
 
+    @property
+    def destination(self) -> tuple[object, ...] | None:
+        """The values that the routes of web servers depend on; None: it gets no requests."""
+        return None if self.web is None else (self.web, self.sys.ip, self.serving, self.presence)
+
 
 def dated(member: GroupMember, before: GroupMember | None, entered: float, now: float) -> GroupMember:
     """With the time of its present state. `before`: as last published; `entered`: when the service got its state, if it was not published.
@@ -143,25 +149,37 @@ def dated(member: GroupMember, before: GroupMember | None, entered: float, now: 
 
 @dataclass(frozen=True, slots=True)
 class Census:
-    """All groups, with members ordered by id. `visible_states` has what templates can see of each group."""
+    """All groups, with members ordered by id. `visible_states` has what templates can see of each group.
+    The fields that are not compared are caches, which the next census takes over."""
 
     groups: Mapping[str, tuple[GroupMember, ...]] = field(default_factory=dict)
     visible_states: Mapping[str, tuple[object, ...]] = field(default_factory=dict)
     leaders: Mapping[str, tuple[str, int]] = field(default_factory=dict)  # by group: member id and token
+    routing: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)  # by group: see web_routes.py
+    shown: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)  # by group: see render/context.py
+    peers: dict[Seat, tuple[object, tuple[object, ...]]] = field(default_factory=dict, repr=False, compare=False)  # see `visible_peers`
 
     def members(self, group: ServiceGroup | str) -> tuple[GroupMember, ...]:
         """All known members, also on hosts that are unreachable or have departed."""
         return self.groups.get(str(group), ())
 
     def present(self, group: ServiceGroup | str) -> tuple[GroupMember, ...]:
-        return tuple(member for member in self.members(group) if member.present)
+        return tuple(member for member in self.members(group) if member.presence in REACHABLE)
 
     def serving(self, group: ServiceGroup | str) -> tuple[GroupMember, ...]:
-        return tuple(member for member in self.members(group) if member.serving and member.present)
+        return tuple(member for member in self.members(group) if member.serving and member.presence in REACHABLE)
 
     def visible_state(self, group: ServiceGroup | str) -> tuple[object, ...]:
         """This value changes when templates can see a difference in the group."""
         return self.visible_states.get(str(group), ())
+
+    def visible_peers(self, group: str, member_id: str) -> tuple[object, ...]:
+        """As `visible_state`, without the member of this host; the same object while that is the same."""
+        looks, known = self.visible_state(group), self.peers.get((group, member_id))
+        if known is None or known[0] is not looks:
+            own = self.place_of(group, member_id)
+            known = self.peers[group, member_id] = looks, looks if own is None else looks[:own] + looks[own + 1 :]
+        return known[1]
 
     def leader(self, group: ServiceGroup | str) -> GroupMember | None:
         led = self.leaders.get(str(group))
@@ -207,10 +225,13 @@ def by_seat(members: Iterable[GroupMember]) -> dict[Seat, GroupMember]:
 def revised(census: Census, changes: Mapping[Seat, GroupMember | None]) -> Census:
     """With other members in these seats; None: that one is gone. What stays equal stays the same object, also the census itself."""
     edited: dict[str, tuple[list[GroupMember], list[object]]] = {}
+    rerouted: set[str] = set()
     for (name, member_id), member in changes.items():
         members, looks = edited.get(name) or edited.setdefault(name, ([*census.members(name)], [*census.visible_state(name)]))
         start = bisect_left(members, member_id, key=ID)
         end = start + (start < len(members) and members[start].sys.member_id == member_id)
+        if (members[start].destination if end > start else None) != (member.destination if member is not None else None):
+            rerouted.add(name)
         members[start:end], looks[start:end] = ([member], [member.appearance]) if member is not None else ([], [])
     groups, states, differs = dict(census.groups), dict(census.visible_states), False
     for name, (members, looks) in edited.items():
@@ -220,7 +241,13 @@ def revised(census: Census, changes: Mapping[Seat, GroupMember | None]) -> Censu
     if not differs:
         return census
     names = [name for name in sorted(groups) if groups[name]]
-    return Census({name: groups[name] for name in names}, {name: states[name] for name in names})
+    return Census(
+        {name: groups[name] for name in names},
+        {name: states[name] for name in names},
+        routing={name: known for name, known in census.routing.items() if name not in rerouted and groups.get(name)},
+        shown={name: known for name, known in census.shown.items() if groups.get(name)},
+        peers={seat: known for seat, known in census.peers.items() if groups.get(seat[0])},
+    )
 
 
 def missing(census: Census, bind: Bind, exports: Sequence[str]) -> str | None:

@@ -23,8 +23,7 @@ class NotFedError(ServiceError):
 def outlook(spec: ServiceSpec, census: Census, member_id: str) -> tuple[object, ...]:
     """The part of the census that a service's templates can see on that host. While it is equal, they render the same files."""
     group = str(spec.service_group)
-    looks, own = census.visible_state(group), census.place_of(group, member_id)
-    peers = looks if own is None else looks[:own] + looks[own + 1 :]
+    peers = census.visible_peers(group, member_id)
     led = [census.leaders.get(each) for each in (group, *(bind.group for bind in spec.binds))] if census.leaders else None
     return peers, led, *(census.visible_state(bind.group) for bind in spec.binds)
 

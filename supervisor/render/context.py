@@ -12,8 +12,10 @@ Rules
 
 from __future__ import annotations
 
-from bisect import insort
+from bisect import bisect_left, insort
 from collections.abc import Mapping, Sequence
+from itertools import compress, count
+from operator import is_not
 from typing import Any
 
 from hart.config.secret_reference import without_references
@@ -33,9 +35,11 @@ def render_context(
 ) -> dict[str, Any]:
     """The data of a service's templates. `binds` has the serving members of each bind that is satisfied. The others are false in strict
     templates, and undefined in Habitat's."""
-    everybody = with_me(census, me)
-    views = member_views(everybody, census)
-    members = [view for view, member in zip(views, everybody, strict=True) if member is me or (member.serving and member.present)]
+    views, serving = group_views(census, me.group)
+    place_of_me = bisect_left(census.members(me.group), me.sys.member_id, key=ID)
+    own = slice(place_of_me, place_of_me + (census.place_of(me.group, me.sys.member_id) is not None))
+    views[own], serving[own] = [member_view(me, census)], [True]
+    members = [*compress(views, serving)]
     led = census.leaders.get(str(me.group))
     leader = member_view(me, census) if led is not None and led[0] == me.sys.member_id else leader_view(census, me.group)
     return {
@@ -106,7 +110,7 @@ def bind_view(bound: Sequence[GroupMember], census: Census) -> dict[str, Any]:
         "first": member_view(bound[0], census),
         "leader": leader_view(census, group),
         "members": member_views([member for member in bound if member.sys.member_id in serving], census),
-        "all_members": member_views(census.members(group), census),
+        "all_members": group_views(census, group)[0],
     }
 
 
@@ -117,6 +121,20 @@ def leader_view(census: Census, group: ServiceGroup) -> dict[str, Any] | None:
 
 def member_view(member: GroupMember, census: Census) -> dict[str, Any]:
     return member_views([member], census)[0]
+
+
+def group_views(census: Census, group: ServiceGroup) -> tuple[list[dict[str, Any]], list[bool]]:
+    """New lists: the view of each member, and whether it serves. Only members that have changed since the last call are looked at."""
+    members, led = census.members(group), census.leaders.get(str(group))
+    before, led_before, views, serving = census.shown.get(str(group), ((), None, [], []))
+    if len(before) != len(members) or led_before != led:
+        views, serving = member_views(members, census), [member.serving and member.present for member in members]
+    elif before is not members:
+        views, serving = [*views], [*serving]  # an earlier census may have them too
+        for place in compress(count(), map(is_not, before, members)):
+            views[place], serving[place] = member_view(members[place], census), members[place].serving and members[place].present
+    census.shown[str(group)] = members, led, views, serving
+    return [*views], [*serving]
 
 
 def member_views(members: Sequence[GroupMember], census: Census) -> list[dict[str, Any]]:

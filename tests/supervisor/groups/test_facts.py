@@ -142,7 +142,10 @@ def told(host: Any) -> dict[str, Record]:
 def test_a_host_tells_of_itself_and_of_each_service() -> None:
     host = host_of(member(ME), member(ME, "api"))
     assert sorted(told(host)) == ["host", "service/api.default", "service/web.default"]
-    assert decode(told(host)["host"].body or b"", thing="host") == asdict(sys_of(ME)) | {"services": 2, "knows": ["alarms", "large rollouts"]}
+    assert decode(told(host)["host"].body or b"", thing="host") == asdict(sys_of(ME)) | {
+        "services": 2,
+        "knows": ["alarms", "large rollouts"],
+    }
     assert host.unpublished == {}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from supervisor.gossip.messages import MemberHealth
-from supervisor.groups.census import Census, GroupMember, build_census
+from supervisor.groups.census import Census, GroupMember, build_census, by_seat, revised
 from supervisor.groups.web_routes import domains_of, shared_claims, web_routes
 from supervisor.groups.web_table import WebTable
 from tests.supervisor.ring_records import ME, PEER, THIRD, member
@@ -48,6 +48,18 @@ def test_a_lost_host_keeps_no_domain_from_another_group() -> None:
     lost = at("10.0.0.3", member(THIRD, "api", web=SHOP, presence=MemberHealth.DEAD))
     for former in (lost, replace(lost, presence=MemberHealth.DEPARTED)):
         assert served(former, member(ME, web=SHOP)) == [("shop.example.org", "/", ["127.0.0.1:8080"])]
+
+
+def test_the_routes_of_a_group_are_made_again_only_when_a_destination_changes() -> None:
+    here, there = member(ME, web=SHOP), at("10.0.0.2", member(PEER, web=SHOP))
+    census = build_census([here, there, member(PEER, "db")])
+    (before,) = web_routes(census, HERE)
+    census = revised(census, by_seat([replace(there, health="warning"), member(PEER, "db", serving=False)]))
+    assert web_routes(census, HERE)[0].addresses is before.addresses
+    others = [replace(there, serving=False), at("10.0.0.9", there), replace(there, presence=MemberHealth.DEAD), replace(there, web=None)]
+    for other in (*others, replace(there, web=replace(SHOP, port=1)), replace(there, web=replace(SHOP, paths=("/", "/api")))):
+        assert web_routes(revised(census, by_seat([other])), HERE) == web_routes(build_census([here, other]), HERE) != [before]
+    assert web_routes(revised(census, dict.fromkeys(by_seat([here, there]))), HERE) == []
 
 
 def test_a_restart_of_the_only_member_changes_nothing() -> None:
