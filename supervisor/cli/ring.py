@@ -47,6 +47,8 @@ def screen(found: Mapping[str, Any]) -> dict[str, Any]:
     if away:
         lines = [away_line(each, lasted) for each in away[:AWAY_SHOWN]]
         shown["not alive"] = [*lines, *([f"and {len(away) - AWAY_SHOWN} more: stead ring members"] if len(away) > AWAY_SHOWN else [])]
+    if found.get("limits"):
+        shown["near a limit"] = [line for each in found["limits"] for line in (f"{each['what']}: {each['why']}", f"  next: {each['next']}")]
     if found["discovery"]:
         shown["discovery"] = [source_line(each) for each in found["discovery"]]
     wrong = [*found["refused"], *(each for each in found["network"] if each["reason"].startswith("send"))]

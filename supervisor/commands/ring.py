@@ -20,6 +20,7 @@ from supervisor.gossip.discovery.names import resolve
 from supervisor.gossip.discovery.source import parse_peer
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import Address, MemberHealth, MemberId
+from supervisor.groups.capacity import group_warnings, ring_warnings
 from supervisor.host import Host
 from supervisor.ring.lookup import find_member
 from supervisor.ring.status import CAUSES, member_rows, record_rows, refused_counts, ring_status
@@ -35,7 +36,9 @@ def at(now: float) -> float:
 
 
 async def status(host: Host, _: Request, __: Say) -> dict[str, Any]:
-    return ring_status(host.ring, clock.now(), at)
+    found = [*ring_warnings(host.ring.members.count, host.records.facts_size)]
+    found += [each for members in host.census.groups.values() for each in group_warnings(members, host.rollouts.version)]
+    return {**ring_status(host.ring, clock.now(), at), "limits": [each._asdict() for each in found]}
 
 
 async def members(host: Host, _: Request, __: Say) -> dict[str, Any]:

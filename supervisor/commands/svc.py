@@ -23,11 +23,14 @@ from supervisor.commands import admission, bundle, deploy_view, host_file, name_
 from supervisor.commands.command import Command, administer, operate, view
 from supervisor.control.client import Say
 from supervisor.control.request import Request
+from supervisor.groups.capacity import group_warnings, ring_warnings
+from supervisor.groups.census import GroupMember
 from supervisor.host import Host
 from supervisor.lifecycle.events import PAUSED, Event, ServiceState
 from supervisor.lifecycle.last_good import Return
 from supervisor.logs.query import log_of_failure
 from supervisor.needs.unbound import advice, unbound
+from supervisor.render.context import with_me
 from supervisor.service.instance import Service
 from supervisor.service.manager import reconcile_all, refuse_while_stopping
 from supervisor.service.status import service_row, status_reason
@@ -113,6 +116,7 @@ async def load(host: Host, request: Request, say: Say) -> dict[str, Any]:
     if "release" in request.fields:  # a new service exists only now, and would begin with the newest one
         choose(host, spec, package.ident)
     say(f"{package.ident} is loaded as {spec.service_group}")
+    warn_of_size(host, spec, package.ident, say)
     if missing := unbound(spec, package.metadata.binds, package.metadata.binds_optional):
         say(advice(spec, missing))
     if not whole and (hint := newer_here(host, spec, package.ident)):
@@ -124,6 +128,14 @@ def warn_of_user(host: Host, name: str, package: InstalledPackage, say: Say) -> 
     """Before its first start: the service runs as another user than its package names."""
     if notice := account_of(package.metadata.svc_user, package.metadata.svc_group, switch=host.switch).notice:
         say(f"warning: {name} {notice}")
+
+
+def warn_of_size(host: Host, spec: ServiceSpec, release: Ident, say: Say) -> None:
+    """Its group or the ring is near a limit. The service is not published yet, and counts already."""
+    own = GroupMember(group=spec.service_group, pkg=release, sys=host.sys, strategy=str(spec.strategy))
+    members = with_me(host.census, own)
+    for each in (*group_warnings(members, host.rollouts.version), *ring_warnings(host.ring.members.count, host.records.facts_size)):
+        say(f"warning: {each}")
 
 
 def choose(host: Host, spec: ServiceSpec, release: Ident) -> None:

@@ -82,6 +82,7 @@ class Facts:
     rings: tuple[str, ...] = ()
     ring_chosen: str = ""
     ring_address: str = ""  # what the supervisor tells a ring with a key; empty: there is none, or no supervisor
+    ring_limits: tuple[tuple[str, str, str], ...] = ()  # that the ring or a group is near: fact, consequence, command
     ca_file: str = ""
     ca_problem: str = ""
     root: str = ""
@@ -301,6 +302,8 @@ def ring(facts: Facts) -> Iterator[HostFinding]:
         yield HostFinding("ring", FindingLevel.BAD, what, why, "ip address; stead sup run --sys-ip-address ADDRESS")
     else:
         yield HostFinding("ring", FindingLevel.OK, f"a key of {facts.ring_chosen or facts.rings[0]}")
+    for what, why, fix in facts.ring_limits:
+        yield HostFinding("ring", FindingLevel.WARN, what, why, fix)
 
 
 def tls(facts: Facts) -> Iterator[HostFinding]:

@@ -307,6 +307,7 @@ def supervisor_facts(settings: Settings) -> dict[str, Any]:
         "as_root": tuple(f"{row['service']} {row['notice']}" for row in rows if "runs as root" in (row.get("notice") or "")),
         "own_user": "--own-user" in words_of(found["pid"]),
         "ring_address": ring["advertised"] if ring.get("encrypted") else "",
+        "ring_limits": tuple((each["what"], each["why"], each["next"]) for each in ring.get("limits", ())),
         "supervisor": found["version"],
         "holder_pid": found["holder_pid"],
         "containment": str(found.get("containment", "")),

@@ -185,9 +185,9 @@ def word(health: MemberHealth) -> str:
 
 
 def member_rows(seen: RingSeen, now: float, at: At) -> list[dict[str, Any]]:
-    """All members by name, this one too."""
-    found = sorted(seen.node.members, key=lambda each: (each.announcement.name, each.id))
-    return [member_row(seen, each, now, at) for each in found[:RING_SHOWN]]
+    """All members by name, this one too. Where they are too many, those that are not alive are left out first."""
+    found = sorted(seen.node.members, key=lambda each: (each.health, each.announcement.name, each.id))[:RING_SHOWN]
+    return [member_row(seen, each, now, at) for each in sorted(found, key=lambda each: (each.announcement.name, each.id))]
 
 
 def member_row(seen: RingSeen, member: RingMember, now: float, at: At) -> dict[str, Any]:

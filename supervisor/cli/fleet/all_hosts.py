@@ -109,6 +109,8 @@ def members(root: str | None) -> list[dict[str, Any]]:
 
     path = Settings(root=Root.choose(root, os.environ)).control
     found: dict[str, Any] = ask_host("", {"command": "ring members"}, path, os.environ, say, lambda _: None)
+    if found.get("left_out"):
+        say(f"warning: {found['left_out']} members are not asked, since {len(found['rows'])} are listed at most; next: stead ring status")
     return sorted((each for each in found["rows"] if each["health"] != "departed"), key=lambda each: bool(each["me"]))
 
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from hart.limits import RING_GENERATION_MAX, RING_INCARNATION_JUMP, RING_STARTS_MISSED
+from hart.limits import RING_CROWDED, RING_GENERATION_MAX, RING_INCARNATION_JUMP, RING_STARTS_MISSED
 from supervisor.gossip.keys.identity import MemberKey, Verify, announce, announcement_ok, member_id
 from supervisor.gossip.membership.broadcast_queue import BroadcastQueue, Urgency
 from supervisor.gossip.membership.local_health import LocalHealth
@@ -255,12 +255,16 @@ class MemberStates:
             self._become_dead(member, self._key.id, member.standing.incarnation, now, because)
 
     def forget_old(self, now: float) -> list[MemberId]:
-        """The dead and the departed whose time is over; their facts go with them."""
+        """The dead and the departed whose time is over; their facts go with them. In a crowded table the dead are kept only as long as
+        the departed, as many as is necessary and the oldest first."""
         preset, old = self._preset, []
         for member in self.members:
             keep = {MemberHealth.DEAD: preset.forget_s, MemberHealth.DEPARTED: preset.forget_departed_s}.get(member.health)
             if keep is not None and now - member.since >= keep:
                 old.append(member)
+        if (excess := len(self.members) - len(old) - RING_CROWDED) > 0:
+            lost = (each for each in self.members.dead if preset.forget_departed_s <= now - each.since < preset.forget_s)
+            old += sorted(lost, key=lambda each: (each.since, each.id))[:excess]
         for member in old:
             self._broadcasts.drop(member.id)
             self.members.forget(member)

@@ -86,6 +86,7 @@ def test_a_host_that_is_well_has_nothing_but_ok() -> None:
         ({"synchronised": False}, "clock", FindingLevel.WARN, "nothing keeps it right"),
         ({"synchronised": None}, "clock", FindingLevel.OK, "does not say"),
         (disk(free=500 * MIB), "disk", FindingLevel.WARN, "500 MiB free"),
+        ({"ring_limits": (("web.default has 950 members", "refused", "stead svc load"),)}, "ring", FindingLevel.WARN, "950 members"),
         (disk(free=MIB), "disk", FindingLevel.BAD, "1 MiB free"),
         (disk(inodes=10_000), "disk", FindingLevel.WARN, "10000 inodes"),
         (disk(inodes=5), "disk", FindingLevel.BAD, "5 inodes"),

@@ -36,7 +36,9 @@ def read_back(change: Rollout) -> Rollout:
 
 
 def crowd(count: int, health: MemberHealth = MemberHealth.ALIVE, **more: Any) -> list[RolloutCandidate]:
-    return [RolloutCandidate(id=bytes([health]) + n.to_bytes(15, "big"), name=f"h{health:d}-{n}", health=health, **more) for n in range(count)]
+    return [
+        RolloutCandidate(id=bytes([health]) + n.to_bytes(15, "big"), name=f"h{health:d}-{n}", health=health, **more) for n in range(count)
+    ]
 
 
 def proposed(candidates: list[RolloutCandidate]) -> Rollout:
@@ -48,7 +50,9 @@ def test_a_rollout_of_a_thousand_members_is_read_as_it_was_written() -> None:
     change = of(1000)
     change = change.without(change.roster[5].id, "it is unreachable", absent=True)
     steps = [("failed", "it crashed"), *[("reverted", "")] * 998]
-    ended = change.closed(Result.ROLLED_BACK, (RolloutOutcome(seat.id, seat.name, *step) for seat, step in zip(change.roster, steps, strict=True)))
+    ended = change.closed(
+        Result.ROLLED_BACK, (RolloutOutcome(seat.id, seat.name, *step) for seat, step in zip(change.roster, steps, strict=True))
+    )
     assert (read_back(change), read_back(ended)) == (change, ended)
 
 

@@ -586,6 +586,19 @@ def test_the_dead_are_forgotten_with_their_facts_and_do_not_come_back() -> None:
     assert company.views() == {"a": "z+"}
 
 
+def test_a_crowded_table_forgets_those_early_that_are_dead_the_longest(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Hosts that were lost in the last three days must not keep new ones out. One that was lost just now may only be cut off."""
+    monkeypatch.setattr("supervisor.gossip.membership.member_state.RING_CROWDED", 2)
+    company = Company("a", "b", "c", preset=replace(LAN, forget_departed_s=70.0))
+    company.run(3)
+    for name in "cb":
+        del company.nodes[name]
+        company.run(40)
+    assert company.effects("a", Expired) == []
+    company.run(120)
+    assert company.effects("a", Expired) == [Expired(key_of("c").id)]
+
+
 # --- records
 
 
