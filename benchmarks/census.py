@@ -125,7 +125,7 @@ def measure(count: int, *, profile: bool) -> dict[str, str]:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--hosts", type=int, nargs="+", default=[1024, 5000])
+    parser.add_argument("--hosts", type=int, nargs="+", default=[10, 1024, 5000])
     parser.add_argument("--profile", action="store_true")
     given = arguments(parser, hosts=[10])
     columns = [measure(each, profile=given.profile) for each in given.hosts]

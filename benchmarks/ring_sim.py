@@ -4,9 +4,9 @@
     python benchmarks/ring_sim.py spread crash        some of it
     python benchmarks/ring_sim.py --seed 7 --quick    small rings, to see that it works
 
-Sections: spread, crash, lifeguard, partition, idle, speed. Each line names what was measured, the goal, the figure, and whether
-it is met. Simulated times do not depend on the machine; `speed` does, and is CPU time. Network: one way 0.5 to 1.5 ms, the loss that is
-named, no other fault. Where a row says runs, each has its own seed, counted from --seed.
+Sections: spread, crash, lifeguard, partition, idle, speed, large. Each line names what was measured, the goal, the figure, and
+whether it is met. Simulated times do not depend on the machine; `speed` does, and is CPU time. Network: one way 0.5 to 1.5 ms, the loss
+that is named, no other fault. Where a row says runs, each has its own seed, counted from --seed.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from hart.dataclass import dataclass
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.fleet_pages import resident_mib
 from benchmarks.quick import arguments
 from supervisor.gossip.messages import Effect, Learned, MemberHealth, SeenMember, Send
 from supervisor.gossip.presets import LAN, Preset
@@ -73,11 +74,14 @@ def grown(count: int, seed: int, *, plain: bool = True, preset: Preset = LAN, se
 def spread_of(size: Size, seed: int, loss: float) -> tuple[float, float, float, float]:
     """Seconds until half, 99 % and all hold one new fact, and sends of it per member."""
     ring, hosts = grown(size.ring, seed)
-    ring.network.loss = loss
+    return spread_in(ring, hosts[0], loss)
+
+
+def spread_in(ring: Ring, author: Host, loss: float) -> tuple[float, float, float, float]:
+    count, ring.network.loss = len(ring.up), loss
     ring.periods(2)
     arrived: list[float] = []
     sends = [0]
-    author = hosts[0]
 
     def heard(host: Host, verb: str, what: Any, effects: list[Effect]) -> None:
         for effect in effects:
@@ -89,12 +93,13 @@ def spread_of(size: Size, seed: int, loss: float) -> tuple[float, float, float, 
     ring.listeners.append(heard)
     begun = ring.world.now
     author.publish(FACT)
-    while len(arrived) < size.ring and ring.world.now < begun + 200:
+    while len(arrived) < count and ring.world.now < begun + 200:
         ring.run(0.05)
     ring.run(10)
-    arrived += [float("inf")] * (size.ring - len(arrived))
-    at = [each - begun for each in sorted(arrived)[: size.ring]]
-    return at[len(at) // 2], at[int(len(at) * 0.99)], at[-1], sends[0] / size.ring
+    arrived += [float("inf")] * (count - len(arrived))
+    at = [each - begun for each in sorted(arrived)[:count]]
+    ring.listeners.remove(heard)
+    return at[len(at) // 2], at[int(len(at) * 0.99)], at[-1], sends[0] / count
 
 
 def spread(size: Size) -> Iterator[Row]:
@@ -118,7 +123,11 @@ def spread(size: Size) -> Iterator[Row]:
 def crash_of(count: int, seed: int) -> tuple[float, float, float]:
     """Periods until a crashed member is first suspected; seconds until first and last held dead."""
     ring, hosts = grown(count, seed)
-    victim = hosts[count // 2]
+    return crash_in(ring, hosts[count // 2])
+
+
+def crash_in(ring: Ring, victim: Host) -> tuple[float, float, float]:
+    count = len(ring.up)
     suspected: list[float] = []
     dead: list[float] = []
 
@@ -136,6 +145,7 @@ def crash_of(count: int, seed: int) -> tuple[float, float, float]:
     victim.crash(silent=True)
     while len(dead) < count - 1 and ring.world.now < begun + 60:
         ring.run(0.05)
+    ring.listeners.remove(heard)
     last = dead[-1] if len(dead) >= count - 1 else float("inf")
     return (suspected[0] - begun) / ring.preset.period_s, dead[0] - begun, last - begun
 
@@ -331,6 +341,24 @@ def speed(size: Size, *, profile: bool = False) -> Iterator[Row]:
         yield Row(f"1,000 members, {name}", f"≥ {goal:,} member-periods per CPU second", f"{best:,.0f}", best >= goal)
 
 
+def large(size: Size) -> Iterator[Row]:
+    """Crashes and a record in one ring, with the goals for 1,024 members. Its time and memory grow with the square of its size."""
+    gc.disable()  # its passes over millions of members would take longer than all else
+    before = resident_mib()
+    ring, hosts = grown(size.ring, size.seed)
+    each_mib = (resident_mib() - before) / size.ring
+    yield Row(f"memory of one member's gossip, {size.ring} members", "-", f"{each_mib:.2f} MiB", None)
+    crashes = [crash_in(ring, hosts.pop()) for _ in range(size.runs)]
+    first, last = statistics.mean(run[0] for run in crashes), max(run[2] for run in crashes)
+    yield Row(f"crash first suspected, {size.ring} members", "mean ≤ 2 periods", f"mean of {size.runs} {first:.2f} periods", first <= 2)
+    yield Row(f"crash declared everywhere, {size.ring} members", "≤ 7.75 s", f"worst of {size.runs} {last:.2f} s", last <= 7.75)
+    _, most, everybody, sends = spread_in(ring, hosts.pop(), 0.0)
+    figure = f"99 % {most:.2f} s, all {everybody:.2f} s"
+    yield Row(f"one record, {size.ring} members, loss 0%", "99 % in 1 s, all in 1.5 s", figure, most <= 1 and everybody <= 1.5)
+    yield Row("sends of it per member, loss 0%", "≤ 40", f"{sends:.1f}", sends <= 40)
+    gc.enable()
+
+
 SECTIONS: Final[dict[str, Callable[[Size], Iterator[Row]]]] = {
     "spread": spread,
     "crash": crash,
@@ -338,6 +366,7 @@ SECTIONS: Final[dict[str, Callable[[Size], Iterator[Row]]]] = {
     "partition": partition,
     "idle": idle,
     "speed": speed,
+    "large": large,
 }
 
 
@@ -346,10 +375,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="The ring's figures from the simulator.")
     parser.add_argument("sections", nargs="*", metavar="SECTION", help=", ".join(SECTIONS))
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--members", type=int, default=1024)
     parser.add_argument("--hours", type=float, default=4.0, help="simulated by `lifeguard`, each way")
     parser.add_argument("--profile", action="store_true", help="of `speed`, to standard error")
     asked = arguments(parser)
-    size = Size(asked.seed, 32, 1, 0.01, minutes=1.0, accusers=32) if asked.quick else Size(asked.seed, 1024, 5, asked.hours)
+    size = Size(asked.seed, 32, 1, 0.01, minutes=1.0, accusers=32) if asked.quick else Size(asked.seed, asked.members, 5, asked.hours)
     missed = 0
     print(f"seed {asked.seed}\n\n| Simulated | Goal | Figure | Met |\n|---|---|---|---|", flush=True)
     for name in asked.sections or SECTIONS:
