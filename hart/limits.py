@@ -428,6 +428,7 @@ ELECTORS_LOOK_S: Final = 2.0  # between looks of a leader whether an elector is 
 LEASE_ELECTORS_MAX: Final = 15  # seven may be missing then; more only make a majority slower
 REHEARSAL_S: Final = 86_400.0  # of virtual time: a day, after which whatever goes on is said not to end
 REHEARSAL_EVENTS: Final = 2_000_000  # a minute or two of one core
+REHEARSAL_MEMBERS: Final = 256  # each gets each report of all others: the work grows with their square
 REHEARSAL_RUNS: Final = 100
 CHANGE_CANARY_MAX: Final = 64  # members that go first, and failures that are put up with
 CHANGE_MIN_HEALTHY_MAX_S: Final = 86_400.0  # that a member is watched before the next has its turn: a day and night of its load

@@ -21,8 +21,8 @@ from random import Random
 from typing import Any, Final
 
 from hart.dataclass import dataclass
-from hart.errors import FormatError
-from hart.limits import REHEARSAL_EVENTS, REHEARSAL_S
+from hart.errors import FormatError, LimitError
+from hart.limits import REHEARSAL_EVENTS, REHEARSAL_MEMBERS, REHEARSAL_S
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.rollout.closing import revised
 from supervisor.rollout.decide import Me, RolloutAction, RolloutDecision, decide
@@ -304,7 +304,10 @@ class Stage:
 
 
 def rehearse(change: Rollout, players: Sequence[Player], injections: Iterable[Injection], seeds: Iterable[int]) -> list[Rehearsed]:
-    """One run for each seed."""
+    """One run for each seed. LimitError: too many members."""
+    if len(players) > REHEARSAL_MEMBERS:
+        cause = f"has {len(players):,} members, and a rehearsal can have {REHEARSAL_MEMBERS}"
+        raise LimitError(f"group {change.group}", cause, next=f"stead deploy start {change.group} --canary 1 tries one member first")
     wanted = list(injections)
     names = {player.name for player in players}
     for each in wanted:

@@ -18,6 +18,7 @@ from supervisor.groups.facts import KNOWS, HostVersion
 from supervisor.rollout import document
 from supervisor.rollout.document import QuarantinedRelease, Result, Rollout, RolloutOutcome, RosterEntry
 from supervisor.rollout.proposal import OlderMemberError, RolloutCandidate, propose, undoing
+from supervisor.rollout.simulation import Player, rehearse
 from supervisor.spec.update_policy import Policy
 from tests.supervisor.rollout.situations import CHANGE, NEW, OLD
 from tests.supervisor.rollout.test_words import record
@@ -117,6 +118,13 @@ def test_only_reachable_members_count_for_the_limit() -> None:
     with pytest.raises(LimitError, match="1,025 reachable members") as caught:
         proposed([*crowd(CHANGE_MEMBERS_MAX + 1), *lost])
     assert "stead svc load ORIGIN/web --group NAME --force" in caught.value.next
+
+
+def test_a_large_group_is_not_rehearsed() -> None:
+    """That would occupy its supervisor for hours."""
+    change = of(257)
+    with pytest.raises(LimitError, match="a rehearsal can have 256"):
+        rehearse(change, [Player(id=seat.id, name=seat.name, runs=OLD) for seat in change.roster], [], [])
 
 
 def test_a_roster_that_is_full_of_lost_hosts_names_the_command_that_removes_them() -> None:
