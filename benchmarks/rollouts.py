@@ -6,8 +6,9 @@
 Each rollout is good, bad (crashes, never ready, sickens, hangs) or a configuration, good or bad. While it goes on, one thing happens by
 chance: the supervisor of the member in its turn, of the proposer or of any member is killed, a service is, or a supervisor is stopped for
 some seconds. Counted are violations: more than one member away because of us at a sample, a bad target that more than one member has begun,
-one that is left somewhere at the end; and what is stuck: a change that is open three minutes after it began. A service that is killed is
-away by itself, which is not held against us. Prints one line for each rollout, ends with 1 if anything was counted.
+one that is left somewhere at the end; and what is stuck: a change that is open after 20 s for each member, and three minutes at least. A
+service that is killed is away by itself, which is not held against us. Prints one line for each rollout, ends with 1 if anything was
+counted.
 
 With `--promotions` nothing fails: releases of an HTTP service are promoted in a depot, and go out to three hosts with default settings.
 Prints how long that takes, from the begin of `stead pkg promote`, also in proportion to the sum of the hosts' health-check periods.
@@ -43,7 +44,7 @@ from tests.supervisor.real_depot import TestDepot, depot  # noqa: E402
 from tests.supervisor.real_supervisor import Supervised, supervised  # noqa: E402
 
 POLICY = {"min_healthy_time": "1s", "deadline": "6s"}
-STUCK_S = 180.0
+STUCK_S = 20.0  # for each member; at least for nine
 NATURES: tuple[dict[str, Any], ...] = (
     {},
     {},
@@ -188,7 +189,7 @@ class Rollouts:
     def watch(self, index: int, names: str, *, bad: bool) -> str:
         """Until it is over; counts on the way."""
         begun: set[str] = set()
-        deadline = time.monotonic() + STUCK_S
+        deadline = time.monotonic() + STUCK_S * max(9, len(self.made.members))
         while time.monotonic() < deadline:
             with suppress(SteadError):
                 found = self.made.status()

@@ -1,4 +1,4 @@
-"""Rollouts of a group that is too large for the plain form of the document. benchmarks/large_rollout.py has the figures."""
+"""Rollouts of a group that is too large for the plain form of the document. benchmarks/large/rollout.py has the figures."""
 
 import pytest
 

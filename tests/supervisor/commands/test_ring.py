@@ -21,6 +21,7 @@ from supervisor.gossip.keys import key_rotation
 from supervisor.gossip.keys.key_rotation import MISSED
 from supervisor.gossip.messages import MemberHealth
 from tests.supervisor.fake_host import KEYS, FakeHost, fake_host
+from tests.supervisor.fleet.many import many_members
 
 H1 = "192.0.2.1:9638"
 
@@ -170,6 +171,16 @@ async def test_an_answer_with_many_large_bodies_stays_within_one_reply(found: Fa
     bodies = [row["body"] for row in result["rows"]]
     assert len(bodies) == count
     assert bodies.count(None) == 3
+
+
+@pytest.mark.asyncio
+async def test_a_list_that_is_too_long_leaves_out_the_dead_first(found: FakeHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`--on all` asks the members of this list."""
+    many_members(found, 10, 0)
+    monkeypatch.setattr("supervisor.ring.status.RING_SHOWN", len(found.ring.members) - 1)
+    result, _ = await told(found, "members")
+    assert {"web-7", "web-9"} & {row["name"] for row in result["rows"]} == {"web-9"}
+    assert result["left_out"] == 1
 
 
 # --- joining

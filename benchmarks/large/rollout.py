@@ -1,4 +1,4 @@
-"""Rollouts over a large group in virtual time, with the production rules: `benchmarks/large_rollout.py [sizes] [faults]`.
+"""Rollouts over a large group in virtual time, with the production rules: `benchmarks/large/rollout.py [sizes] [faults]`.
 
 `sizes` changes the number of members and of batches, without faults. `faults` has the other stories of tests/sim/large_fleet.py. The
 invariants are checked after every step of a member; a broken one ends the program with an error.
@@ -10,7 +10,7 @@ import argparse
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import arguments
 from tests.sim.large_fleet import STORIES, roll_out

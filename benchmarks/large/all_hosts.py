@@ -1,4 +1,4 @@
-"""How long `stead --on all sup status` takes when some hosts hang: `benchmarks/all_hosts.py [--hosts 200] [--hung 5]`.
+"""How long `stead --on all sup status` takes when some hosts hang: `benchmarks/large/all_hosts.py [--hosts 200] [--hung 5]`.
 
 The command is the real one, as a process. The hosts are stand-ins: one server on loopback takes the place of the gateway that passes
 commands on. It answers for each host after `--delay`, and never for those that hang. They come first, in between, or last in the list.
@@ -19,7 +19,7 @@ from collections.abc import Collection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import arguments
 from hart.wire import decode_map, encode
