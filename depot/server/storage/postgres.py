@@ -93,12 +93,13 @@ class PostgresCatalog:
         if self._pipeline is not None and not self._pipeline.closed:
             with suppress(PipelineError):
                 return await self._pipeline.look_up(query)
-        elif self._connecting is None or self._connecting.done():
+        elif self._connecting is None:
             self._connecting = asyncio.get_running_loop().run_in_executor(None, self._connect, LOOK_UPS)
             self._connecting.add_done_callback(self._connected)
         return await asyncio.get_running_loop().run_in_executor(self._reading, self._read, query, "")
 
     def _connected(self, connecting: asyncio.Future[PostgresConnection]) -> None:
+        self._connecting = None  # only now: the future is done one turn of the loop earlier
         with suppress(psycopg.Error):  # requests report it
             self._pipeline = Pipeline(connecting.result())
 

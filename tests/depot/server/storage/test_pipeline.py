@@ -86,6 +86,23 @@ async def test_look_ups_are_answered_after_the_connection_broke_with_questions_u
             assert all(await asyncio.gather(*asked))
 
 
+async def test_a_look_up_in_the_moment_of_connecting_opens_no_second_connection(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first one would stay open for ever."""
+    catalog, made = await asyncio.to_thread(open_postgres, place), []
+    monkeypatch.setattr("depot.server.storage.postgres.Pipeline", lambda connection: made.append(Pipeline(connection)) or made[-1])
+    try:
+        first = asyncio.ensure_future(catalog.look_up(lambda reader: reader.audit_head()))
+        await asyncio.sleep(0)
+        connecting = catalog._connecting
+        while not connecting.done():  # noqa: ASYNC110  so that it goes on before the callbacks do
+            await asyncio.sleep(0)
+        await catalog.look_up(lambda reader: reader.audit_head())
+        await first
+    finally:
+        await catalog.close()
+    assert [each.closed for each in made] == [True]
+
+
 async def test_a_look_up_sees_each_acknowledged_change(place: str) -> None:
     """Of this server, and of others."""
     one, other = [await asyncio.to_thread(open_postgres, place) for _ in range(2)]
