@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 help:
 	@echo "make demo    run a first service, build redis and a web application, and change three hosts under load (about 5 minutes)"
 	@echo "make test    lint, types, all fast tests and those of each part with real processes (about 12 minutes)"
-	@echo "make test-systems  whole systems: fleets, AWS, earlier releases, all plans; CI runs it after make test"
+	@echo "make test-systems  whole systems: fleets, real applications, AWS, earlier releases, all plans; CI runs it after make test"
 	@echo "make test-projects a release, and stead up on fresh Debian hosts; it needs root, and CI runs it last"
 	@echo "make check   lint, types, import rules and the fast tests"
 	@echo "make test-long     all tests with all their values and examples, and those that take longest"
@@ -70,7 +70,9 @@ fast-tests-%: $(READY)
 	@STEAD_TEST_PART=$*/4 $(BIN)/pytest -q -m "not slow and not network and not simulation" $(FAST_$*)
 
 SLOW = $(BIN)/pytest -n 4 --dist loadgroup --short -m "slow or network or simulation"
-SYSTEMS = tests/e2e tests/plans tests/released tests/supervisor/clouds tests/builder/packaged_python tests/depot/test_shared_process.py
+SYSTEMS = tests/e2e tests/plans tests/released tests/supervisor/clouds tests/builder/packaged_python tests/depot/test_shared_process.py \
+  tests/builder/included/test_provide.py tests/builder/test_applications.py tests/builder/workspace/test_cluster.py \
+  tests/supervisor/test_fleet_pages.py tests/supervisor/test_who_sees_a_configuration.py tests/supervisor/monitoring/test_notified_incidents.py
 
 test: $(AWS) check
 	@$(SLOW) $(addprefix --ignore=,$(SYSTEMS))
