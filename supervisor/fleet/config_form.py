@@ -81,12 +81,24 @@ def _is_marked(nodes: list[Node]) -> bool:
     return any(node.get("secret") is True for node in nodes)
 
 
+def _choices(nodes: list[Node]) -> list[Any]:
+    """All values that the schemas list; none if one of them permits values that no list has."""
+    found = list[Any]()
+    for node in nodes:
+        if "enum" in node or "const" in node:
+            found += node.get("enum", [node.get("const")])
+        elif kinds_of([node]) - {"null"} == {"boolean"}:
+            found += [True, False]
+        elif kinds_of([node]) - {"null"} or node.keys() & {"pattern", "minLength", *BOUNDS}:
+            return []
+    return [each for each in found if each is not None]
+
+
 def _field(key: str, nodes: list[Node], value: Any, *, hidden: bool) -> FormField:
     types = kinds_of(nodes) - {"null"}
-    listed = [each for node in nodes for each in node.get("enum", ()) if isinstance(each, str | int | float)]
-    allowed = [] if hidden or is_reference(value) else [True, False] if types == {"boolean"} else listed
+    allowed = [] if hidden or is_reference(value) else _choices(nodes)
     text = "" if hidden or value is None else inline(value)
-    if allowed and all("enum" in node or "type" not in node or node["type"] == "boolean" for node in nodes):
+    if allowed:
         kind, choices = FieldKind.CHOICE, [*dict.fromkeys([*map(inline, allowed), text])]
     elif types == {"string"} and not text:
         kind, choices = FieldKind.TEXT, []

@@ -92,3 +92,16 @@ def test_of_a_text_only_the_changed_keys_are_sent() -> None:
 )
 def test_a_table_can_be_emptied_or_replaced(text: str, values: dict[str, Any], unset: list[str]) -> None:
     assert edit_of_text({"db": {"a": 1}}, text, ["db.a"]) == ConfigEdit(values=values, unset=unset)
+
+
+@pytest.mark.parametrize(
+    ("declared", "choices"),
+    [
+        ({"anyOf": [{"type": "boolean"}, {"enum": ["auto"]}]}, ["true", "false", '"auto"', ""]),
+        ({"anyOf": [{"const": "off"}, {"enum": ["auto"]}]}, ['"auto"', '"off"', ""]),
+        ({"anyOf": [{"pattern": "^[0-9]+s$"}, {"enum": ["auto"]}]}, []),
+    ],
+)
+def test_choices_are_all_the_permitted_values_or_none(declared: dict[str, Any], choices: list[str]) -> None:
+    (field,) = fields_of(Schema.load(json.dumps({"properties": {"mode": declared}}), thing="schema").document, {})
+    assert sorted(field.choices) == sorted(choices)
