@@ -19,7 +19,7 @@ from hart.config.layers import dotted, key_path, merge
 from hart.config.schema import REDACTED
 from hart.config.schema_document import SchemaDocument
 from hart.config.schema_rules import Node
-from hart.config.secret_reference import is_reference
+from hart.config.secret_reference import KEY, is_reference
 from hart.dataclass import dataclass
 from hart.errors import FormatError, InputError
 from hart.limits import GROUP_CONFIG_MAX
@@ -171,10 +171,25 @@ def _value(key: str, text: str) -> Any:
 def edit_of_text(shown: Mapping[str, Any], text: str, own: Collection[str]) -> ConfigEdit:
     """The same for the whole configuration as TOML. A key that is no longer in the text is unset."""
     before, after = leaves(shown), leaves(loads(text, thing="the text", limit=GROUP_CONFIG_MAX))
-    emptied = {path for path, value in after.items() if value == {} and any(each[: len(path)] == path for each in before)}
-    values = {path: value for path, value in after.items() if path not in emptied and not (path in before and same(before[path], value))}
-    replaced = [path for path in before if any(new[: len(path)] == path[: len(new)] for new in values)]  # by a table, or a table by a value
-    return _edit(values, [dotted(path) for path in before if path not in after and path not in replaced], own)
+    after = {path: value for path, value in after.items() if not (value == {} and is_reference(before.get(path)))}  # its line was removed
+    tables_before, tables_after = _tables(before), _tables(after)
+    values = {
+        path: value
+        for path, value in after.items()
+        if not (value == {} and path in tables_before) and not (path in before and same(before[path], value))
+    }
+    plain = {path for path, value in values.items() if not isinstance(value, Mapping)}  # these replace a table; a reference is merged
+    kept = {*after, *tables_after, *((*path, KEY) for path, value in after.items() if is_reference(value))}
+    gone = [path for path in before if path not in kept and not any(path[:end] in plain for end in range(len(path)))]
+    were_references = [path for path, value in before.items() if is_reference(value) and path in tables_after]
+    stale = [path for path in were_references if (*path, KEY) not in kept and dotted(path) in own]
+    unset = [dotted((*path, KEY)) for path in stale]
+    return _edit(values, [*map(dotted, gone), *unset], {*own, *unset})
+
+
+def _tables(paths: Collection[KeyPath]) -> set[KeyPath]:
+    """The paths of the tables around these values."""
+    return {path[:end] for path in paths for end in range(1, len(path))}
 
 
 def _edit(values: Mapping[KeyPath, Any], unset: Sequence[str], own: Collection[str]) -> ConfigEdit:

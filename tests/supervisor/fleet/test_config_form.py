@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import json
+import tomllib
 from typing import Any
 
 import pytest
 
+from hart.config.layers import dotted, merge
 from hart.config.schema import Schema
 from hart.errors import FormatError
-from supervisor.fleet.config_form import ConfigEdit, as_text, edit_of_fields, edit_of_text, fields_of
+from supervisor.commands.config_change import without
+from supervisor.fleet.config_form import ConfigEdit, as_text, edit_of_fields, edit_of_text, fields_of, leaves
+from supervisor.spec.spec import ServiceGroup
 
 DECLARED = {
     "port": {"type": "integer", "minimum": 1, "description": "Where it listens"},
@@ -105,3 +109,22 @@ def test_a_table_can_be_emptied_or_replaced(text: str, values: dict[str, Any], u
 def test_choices_are_all_the_permitted_values_or_none(declared: dict[str, Any], choices: list[str]) -> None:
     (field,) = fields_of(Schema.load(json.dumps({"properties": {"mode": declared}}), thing="schema").document, {})
     assert sorted(field.choices) == sorted(choices)
+
+
+@pytest.mark.parametrize(
+    ("before", "text"),
+    [
+        ({"db": {"a": 1}}, 'db = {secret = "env:DB"}'),
+        ({"db": {"secret": "env:DB"}}, "db.a = 1"),
+        ({"db": {"secret": "env:DB"}}, 'db = {secret = "env:DB", a = 1}'),
+        ({"db": {"secret": "env:DB", "a": 1}}, 'db = {secret = "env:DB"}'),
+        ({"db": 1}, "[db]"),
+    ],
+)
+def test_what_is_stored_is_what_was_typed(before: dict[str, Any], text: str) -> None:
+    edit = edit_of_text(before, text, [*map(dotted, leaves(before))])
+    assert without(merge(before, edit.values), (*edit.unset,), ServiceGroup.parse("a.b")) == tomllib.loads(text)
+
+
+def test_a_reference_is_unset_when_its_line_is_removed() -> None:
+    assert edit_of_text({"db": {"secret": "env:DB"}}, "[db]", ["db"]) == ConfigEdit(values={}, unset=["db"])
