@@ -24,7 +24,7 @@ from aiohttp import web
 from hart.dataclass import dataclass
 from hart.errors import ConflictError, SteadError, UnavailableError, UsageError
 from hart.toml import dumps
-from supervisor.fleet.config_form import ConfigEdit, FormField, as_text, edit_of_fields, edit_of_text
+from supervisor.fleet.config_form import ConfigEdit, FormField, as_text, edit_of_fields, edit_of_text, inline
 from supervisor.gateway.pages.context import PageContext
 from supervisor.gateway.pages.figures import is_unknown
 from supervisor.gateway.pages.group import of_a_member
@@ -90,6 +90,7 @@ async def answer(context: PageContext, group: str) -> web.Response:
         "present": base,
         "seen": seen,
         "digest": digest,
+        "whole": lambda value: "none" if value is None else inline(value),
         "declared": declared,
         "as_toml": not declared or context.query("as") == "toml",
         "text": as_text(base["config"]),

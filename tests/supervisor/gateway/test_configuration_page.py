@@ -82,7 +82,9 @@ def test_a_change_is_shown_first_applied_once_and_leaves_hidden_values(host: Sup
     assert "Nothing differs" in form.text
     assert form.review(word="much too long") == 400
     assert form.fields("Show the difference")["value:word"] == "much too long"
-    form.review(word="second")
+    form.review(word="", long=f"{LONG}-the-end")
+    assert "-the-end" in form.text.partition('id="changes"')[2].partition("</table>")[0]
+    form.review(word="second", long=LONG)
     assert re.findall(r'<td class="wide"><code>(\w+)', form.text) == ["word"]
     assert stored(host, "app") == before
     applying = form.fields("Apply")
