@@ -34,6 +34,7 @@ FIELDS: Final = ("text", "since", "until")
 async def show(context: PageContext, member: str, name: str) -> tuple[str, dict[str, Any]]:
     asked, line = {field: context.query(field) for field in FIELDS}, line_of(context.host, member)
     most, lines, read, fitting, notes = SEARCHED if asked["text"] else SHOWN, deque[str](maxlen=SHOWN), 0, 0, []
+    failed = False
     try:
         async with asyncio.timeout(SEARCH_S), aclosing(_lines(context, member, name, most)) as parts:
             async for count, found in parts:
@@ -42,15 +43,17 @@ async def show(context: PageContext, member: str, name: str) -> tuple[str, dict[
     except TimeoutError:
         notes.append(f"The search was ended after {SEARCH_S:g} s, before the newest lines. Choose a shorter time.")
     except SteadError as error:
+        failed = True
         notes.append(f"{error.thing}: {error.cause}" + (f". Next: {error.next}" if error.next else ""))
     size = sum(map(len, lines))
     while size > LOG_TEXT:
         size -= len(lines.popleft())
     if read >= most and asked["text"]:
         notes.append(f"The last {most:,} lines of this time were searched. The download searches all.")
-    elif read >= most or len(lines) < fitting:
+    if len(lines) < fitting or (read >= most and not asked["text"]):
         notes.append(f"These are the last {len(lines):,} lines. The download has all.")
-    return "logs.html", {"host": line, "service": name, "asked": asked, "log": "".join(lines), "count": fitting, "notes": notes}
+    result = {"log": "".join(lines), "count": fitting, "notes": notes, "failed": failed}
+    return "logs.html", {"host": line, "service": name, "asked": asked, **result}
 
 
 async def download(context: PageContext, member: str, name: str) -> web.StreamResponse:

@@ -57,4 +57,6 @@ async def test_a_page_says_that_it_has_only_a_part(tmp_path: Path, monkeypatch: 
     async with reading(tmp_path) as read:
         assert "The last 2 lines of this time were searched" in await read("?text=started")
         assert "The download has all" in await read("")
+        assert "These are the last 1 lines" in await read("?text=error")
+        assert "No line fits" not in await read("?since=yesterday")
         assert "started" in await read("/download?text=started")
