@@ -81,15 +81,22 @@ def host_usage(root: Path) -> tuple[Cell, Cell]:
     return used, capacity
 
 
-def request_counts(folder: Path) -> dict[str, dict[str, Cell]]:
-    """By file and group. Each copy of a web server writes a file whose name begins with the time of its start."""
-    found = dict[str, dict[str, Cell]]()
-    with suppress(OSError):
-        for path in sorted(folder.glob("*.json"))[-FIGURES_COPIES:]:
-            with suppress(SteadError, ValueError, RecursionError):
-                groups = json.loads(read_optional(path, limit=FIGURES_COUNTS_MAX) or b"{}")
-                if isinstance(groups, dict):
-                    found[path.name] = {name: cell for name, said in groups.items() if _is_group(name) and (cell := _counts(said))}
+def request_counts(folder: Path, earlier: Mapping[str, Mapping[str, Cell]] | None = None) -> dict[str, Mapping[str, Cell]]:
+    """By file and group. Each copy of a web server writes a file whose name begins with the time of its start.
+
+    What cannot be read keeps its `earlier` counts: a file that comes back as a new one would be counted again from zero."""
+    found, earlier = dict[str, Mapping[str, Cell]](), earlier or {}
+    try:
+        paths = sorted(path for path in folder.iterdir() if path.suffix == ".json")[-FIGURES_COPIES:]
+    except OSError:
+        return dict(earlier)
+    for path in paths:
+        if path.name in earlier:
+            found[path.name] = earlier[path.name]
+        with suppress(SteadError, ValueError, RecursionError):
+            groups = json.loads(read_optional(path, limit=FIGURES_COUNTS_MAX) or b"")
+            if isinstance(groups, dict):
+                found[path.name] = {name: cell for name, said in groups.items() if _is_group(name) and (cell := _counts(said))}
     return found
 
 

@@ -93,11 +93,12 @@ class Sampler(HostPart):
 
     def _read_and_store(self, sources: Mapping[str, Sources], ring: Cell, now: float, wall: float) -> None:
         usage = self._usage.read({start: pid for each in sources.values() for start, pid in each.pids.items()})
+        earlier = {group: each.requests for group, each in self._before.services.items()} if self._before is not None else {}
         services = {
             group: ServiceCounters(
                 restarts=each.restarts,
                 starts={start: usage[start] for start in each.pids if start in usage},
-                requests=request_counts(each.requests) if each.requests is not None else None,
+                requests=request_counts(each.requests, earlier.get(group)) if each.requests is not None else None,
             )
             for group, each in sources.items()
         }

@@ -52,3 +52,17 @@ def test_what_a_web_server_counts_is_a_figure_of_the_group_that_got_the_requests
         host.wait(125)
         found = host.ask("figures", name="shop.default")["figures"]
         assert {name: max(filter(None, values)) for name, values in found.items()} == {"requests": 2, "errors": 3, "latency": 0.05}
+
+
+def test_counts_that_could_not_be_read_for_a_while_are_not_counted_again(tmp_path: Path) -> None:
+    root = Root(tmp_path)
+    lay_package(root, "t/front/1.0/20260101000000", metafiles={"service.toml": "routes = true\n"})
+    with simulated(root, parts=[lambda host: host.figures]) as host:
+        host.load("t/front")
+        host.wait(61)
+        (folder := root.service("front") / "var" / "requests").mkdir(parents=True)
+        counts = '{"shop.default": {"requests": 120, "errors": 3, "waited_us": 0}}'
+        for text in (counts, "damaged", counts):
+            (folder / "1-1.json").write_text(text)
+            host.wait(64)
+        assert sum(filter(None, host.ask("figures", name="shop.default")["figures"]["errors"])) == 3
