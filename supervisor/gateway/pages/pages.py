@@ -246,6 +246,8 @@ async def host_page(context: PageContext, member: str) -> Shown:
 async def service(context: PageContext, member: str, name: str) -> Shown:
     line = line_of(context.host, member)
     (row,) = await context.ask("status", on=member, name=name)
+    if row["group"] is None:  # only the error of its spec file is known
+        return "error.html", {"heading": f"service {name} on {line.name}", "cause": row["because"], "next": "correct the spec file"}
     raws = [raw async for part in context.parts("journal", on=member, name=name) for raw in part]
     decisions = history.fold(history.concerning(history.parse(raws)[0], name))[-DECISIONS:]
     readable, log = Readable(), ""

@@ -74,3 +74,12 @@ async def test_a_group_asks_some_hosts_once_and_names_those_without_figures(tmp_
         assert labels(text)[0].startswith("Memory of the last hour: 14 KiB")
         assert f"from {asked[0]}: an older Stead keeps none" in text
         assert f"from {asked[1]}: refused the connection" in text
+
+
+async def test_a_service_whose_spec_cannot_be_read_has_a_page_without_figures(tmp_path: Path) -> None:
+    async with served(tmp_path) as (found, made):
+        found.sys = replace(found.sys, member_id=found.ring.key.id.hex())
+        found.complaints["app"] = "is not TOML"
+        text = await page(made, operator(found), f"/hosts/{found.sys.member_id}/services/app")
+        assert "is not TOML" in text
+        assert 'id="figures"' not in text
