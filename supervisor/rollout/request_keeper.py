@@ -73,6 +73,8 @@ class RequestKeeper:
             request = kept_request.read(record)
             if record is None or request is None or self._observed.going_back(request.group) is not None:
                 continue
+            if self._observed.unread(request.group):  # it may still go back; a start would be refused here, and remove the request
+                continue
             if self._has_begun(request):
                 await self._remove(record, request)
                 continue

@@ -10,6 +10,7 @@ from typing import Any
 
 from hart.errors import ConflictError
 from hart.ident import Ident
+from hart.wire import encode
 from supervisor import clock
 from supervisor.rollout import document
 from supervisor.rollout.document import Mode, Result
@@ -102,6 +103,18 @@ def test_a_request_that_another_rollout_has_overtaken_is_tried_again(tmp_path: P
             raise ConflictError("change of web.default", "was changed by another command meanwhile")
 
         await home.proposer.kept.start_due(start)
+        assert home.proposer.kept.of(GROUP) == RELEASE
+
+    in_a_group_that_goes_back(tmp_path, test)
+
+
+def test_a_host_that_cannot_read_the_rollout_leaves_the_request_to_others(tmp_path: Path) -> None:
+    """It cannot know whether the way back has ended."""
+
+    async def test(home: FakeHost) -> None:
+        await home.proposer.kept.keep(RELEASE)
+        await home.ring.put(document.key_of(GROUP), encode({"id": "of a later version", "attempt": 1}), expect=None)
+        await home.proposer.insist()
         assert home.proposer.kept.of(GROUP) == RELEASE
 
     in_a_group_that_goes_back(tmp_path, test)
