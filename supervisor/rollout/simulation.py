@@ -307,7 +307,10 @@ def rehearse(change: Rollout, players: Sequence[Player], injections: Iterable[In
     """One run for each seed. LimitError: too many members."""
     if len(players) > REHEARSAL_MEMBERS:
         cause = f"has {len(players):,} members, and a rehearsal can have {REHEARSAL_MEMBERS}"
-        raise LimitError(f"group {change.group}", cause, next=f"stead deploy start {change.group} --canary 1 tries one member first")
+        parts = (("release", change.target.release, change.base.release), ("config", change.target.config, change.base.config))
+        target = "".join(f" --{name} {new}" for name, new, old in parts if new is not None and (name == "release" or new != old))
+        following = f"stead deploy start {change.group}{target} --canary 1 starts a real rollout, with one member first"
+        raise LimitError(f"group {change.group}", cause, next=following)
     wanted = list(injections)
     names = {player.name for player in players}
     for each in wanted:

@@ -121,10 +121,11 @@ def test_only_reachable_members_count_for_the_limit() -> None:
 
 
 def test_a_large_group_is_not_rehearsed() -> None:
-    """That would occupy its supervisor for hours."""
-    change = of(257)
-    with pytest.raises(LimitError, match="a rehearsal can have 256"):
+    """That would occupy its supervisor for hours. The hint names the target: without one the head of the channel is rolled out."""
+    change = replace(of(257), target=replace(NEW, config=7))
+    with pytest.raises(LimitError, match="a rehearsal can have 256") as caught:
         rehearse(change, [Player(id=seat.id, name=seat.name, runs=OLD) for seat in change.roster], [], [])
+    assert f"stead deploy start {change.group} --release {NEW.release} --config 7 --canary 1" in caught.value.next
 
 
 def test_a_roster_that_is_full_of_lost_hosts_names_the_command_that_removes_them() -> None:
