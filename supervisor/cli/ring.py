@@ -102,13 +102,22 @@ def ring_members(root: str | None, *, as_json: bool) -> None:
     from hart.cli.duration import lasted
     from supervisor.ring.status import MEMBER_COLUMNS
 
-    found = ask(root, "ring members")
-    rows = found["rows"]
+    rows, left_out = listed_members(lambda command: ask(root, command))
     if not as_json:
         rows = [{**row, "since": f"{lasted(row['for_s'])} ago", "because": "this member" if row["me"] else row["because"]} for row in rows]
     show_rows(rows, MEMBER_COLUMNS, as_json=as_json, empty="no members are known")
-    if found["left_out"]:
-        warn(f"{found['left_out']} more members are not shown")
+    if left_out:
+        warn(f"{left_out} more members are not shown")
+
+
+def listed_members(answer: Callable[[str], Mapping[str, Any]]) -> tuple[list[dict[str, Any]], int]:
+    """The members by name, and how many are left out. Where one reply has no room for those that are not alive, the status has them."""
+    found = answer("ring members")
+    if not found.get("left_out"):
+        return found["rows"], 0
+    rows = {row["member"]: row for row in (*found["rows"], *answer("ring status")["away"])}
+    left_out = len(found["rows"]) + found["left_out"] - len(rows)
+    return sorted(rows.values(), key=lambda row: (row["name"], row["member"])), max(0, left_out)
 
 
 @click.command("records")

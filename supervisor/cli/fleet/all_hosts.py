@@ -104,14 +104,15 @@ def members(root: str | None) -> list[dict[str, Any]]:
     """All that have not departed, by name, but the one that was asked at the end: the others need it, also for `sup term`."""
     from hart.cli.console import say
     from hart.root import Root
+    from supervisor.cli.ring import listed_members
     from supervisor.remote.client import ask_host
     from supervisor.settings import Settings
 
     path = Settings(root=Root.choose(root, os.environ)).control
-    found: dict[str, Any] = ask_host("", {"command": "ring members"}, path, os.environ, say, lambda _: None)
-    if found.get("left_out"):
-        say(f"warning: {found['left_out']} members are not asked, since {len(found['rows'])} are listed at most; next: stead ring status")
-    return sorted((each for each in found["rows"] if each["health"] != "departed"), key=lambda each: bool(each["me"]))
+    rows, left_out = listed_members(lambda command: ask_host("", {"command": command}, path, os.environ, say, lambda _: None))
+    if left_out:
+        say(f"warning: {left_out} members are not asked, since only {len(rows)} can be listed; next: stead ring status")
+    return sorted((each for each in rows if each["health"] != "departed"), key=lambda each: bool(each["me"]))
 
 
 def check_reachable(member: dict[str, Any]) -> None:

@@ -9,12 +9,14 @@ from typing import Any
 
 import pytest
 import pytest_asyncio
+from click.testing import CliRunner
 
 from hart import wire
 from hart.errors import ConflictError, LimitError, NotFoundError, UnavailableError, UsageError
 from hart.limits import RING_SHOWN_BYTES
 from supervisor import clock
-from supervisor.cli.ring import screen
+from supervisor.cli.fleet import all_hosts
+from supervisor.cli.ring import ring_members, screen
 from supervisor.commands import ring
 from supervisor.control.request import Request
 from supervisor.gossip.keys import key_rotation
@@ -181,6 +183,20 @@ async def test_a_list_that_is_too_long_leaves_out_the_dead_first(found: FakeHost
     result, _ = await told(found, "members")
     assert {"web-7", "web-9"} & {row["name"] for row in result["rows"]} == {"web-9"}
     assert result["left_out"] == 1
+
+
+@pytest.mark.asyncio
+async def test_the_commands_name_the_dead_of_a_full_ring_too(found: FakeHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Messages send people to `stead ring members` for them, and `--on all` must fail for a host that it does not reach."""
+    many_members(found, 10, 0)
+    monkeypatch.setattr("supervisor.ring.status.RING_SHOWN", len(found.ring.members) - 1)
+    answers = {f"ring {command}": (await told(found, command))[0] for command in ("members", "status")}
+    monkeypatch.setattr("supervisor.cli.ring.ask", lambda _, command: answers[command])
+    monkeypatch.setattr("supervisor.remote.client.ask_host", lambda _, request, *__: answers[request["command"]])
+    names = sorted(each.announcement.name for each in found.ring.members)
+    shown = CliRunner().invoke(ring_members, ["--json"])
+    assert ([row["name"] for row in json.loads(shown.stdout)], shown.stderr) == (names, "")
+    assert sorted(row["name"] for row in all_hosts.members(str(found.settings.root.path))) == names
 
 
 # --- joining
