@@ -138,7 +138,8 @@ class Me:
 
     def proved(self, policy: Policy) -> bool:
         """Whether the service has been healthy for the health-check period."""
-        return self.serving and self.served_s >= policy.min_healthy_s and (self.proofs is None or self.proofs >= CHANGE_PROOFS)
+        served = self.served_s > 0 and self.served_s >= policy.min_healthy_s  # with 0 s it may be the former process that serves
+        return self.serving and served and (self.proofs is None or self.proofs >= CHANGE_PROOFS)
 
 
 def decide(change: Rollout | None, me: Me, view: View) -> RolloutDecision:
