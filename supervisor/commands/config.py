@@ -116,6 +116,19 @@ def policy_for(host: Host, group: ServiceGroup, request: Request) -> Policy:
     return update_policy.checked(update_policy.read(request.table("policy"), "policy", host.proposer.policy_of(group)), "policy")
 
 
+def refuse_rollout_options(request: Request, thing: str, because: str, following: str = "") -> None:
+    """ConflictError for options of a rollout, where none follows: the caller relies on a limit that would not hold."""
+    if options := [f"--{key.replace('_', '-')}" for key in sorted(request.table("policy"))]:
+        named = " and ".join(options)
+        raise ConflictError(thing, f"no rollout follows, so {named} would have no effect: {because}", next=f"leave out {named}{following}")
+
+
+def refuse_options_without_rolling(host: Host, group: ServiceGroup, request: Request) -> None:
+    if host.census.present(group) and not host.proposer.rolls(group):
+        rolling = f", or on each host: stead svc load ORIGIN/{group.service} --force --strategy rolling"
+        refuse_rollout_options(request, f"configuration of {group}", "no member has the strategy rolling", rolling)
+
+
 def signed(host: Host, request: Request) -> str:
     """The person that makes the change, as the command reports it; for the history."""
     return f"{request.text('by', 'somebody')}@{host.sys.hostname}"
@@ -124,6 +137,9 @@ def signed(host: Host, request: Request) -> str:
 async def apply_change(host: Host, order: Order, request: Request, say: Say) -> dict[str, Any]:
     group, dry_run = order.group, request.flag("dry_run")
     policy = policy_for(host, group, request) if "policy" in request.fields else None
+    refuse_options_without_rolling(host, group, request)
+    if policy is not None and not host.proposer.rolls(group):
+        say(f"no service runs in {group}, so no rollout follows, and its options have no effect")
     if said := emptied(order, host.proposer.counting(group)):
         say(said)
     with host.journal.quotes.errors_restored(privileged=request.privileged):

@@ -18,7 +18,7 @@ from supervisor import clock
 from supervisor.certificates import account
 from supervisor.certificates.documents import ACCOUNT, DNS, managing_command
 from supervisor.commands.command import Command, administer, own_host
-from supervisor.commands.config import apply_change, members, signed
+from supervisor.commands.config import apply_change, members, refuse_options_without_rolling, refuse_rollout_options, signed
 from supervisor.commands.config_change import Order
 from supervisor.commands.deploy_view import configured_group
 from supervisor.control.client import Say
@@ -97,14 +97,18 @@ async def apply(host: Host, request: Request, say: Say) -> dict[str, Any]:
     if command := managing_command(host.records, group, name):
         raise ConflictError(f"secret {name} of {group}", "belongs to its certificates: another value would end their renewal", next=command)
     by = signed(host, request)
-    await store(host, request, say)
     reference = SecretReference(RING, f"{group}/{name}")
-    document = host.proposer.counting(ServiceGroup.parse(group))
-    if (
-        document is not None
-        and not document.trouble
-        and references(document.table(ServiceGroup.parse(group))).get(tuple(key_path(name))) == reference
-    ):
+
+    def is_referred() -> bool:
+        document = host.proposer.counting(ServiceGroup.parse(group))
+        table = document.table(ServiceGroup.parse(group)) if document is not None and not document.trouble else {}
+        return references(table).get(tuple(key_path(name))) == reference
+
+    refuse_options_without_rolling(host, ServiceGroup.parse(group), request)
+    if is_referred():
+        refuse_rollout_options(request, f"secret {name} of {group}", "hosts take the new value of a secret one after the other")
+    await store(host, request, say)
+    if is_referred():
         return await taken(host, ServiceGroup.parse(group), reference, request, say)
     table: dict[str, Any] = {KEY: str(reference)}
     for part in reversed(key_path(name)):
