@@ -156,6 +156,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "deploy skip": ("supervisor.cli.deploy", "skip", "Continue a rollout without a host"),
     "deploy retry": ("supervisor.cli.deploy", "retry", "Retry a rollout that failed or was rolled back"),
     "deploy rollback": ("supervisor.cli.deploy", "rollback", "Roll back the last rollout, also when it is done"),
+    "deploy restore": ("supervisor.cli.fleet.restore", "restore", "Restore the releases and configurations of a moment in the past"),
     "deploy freeze": ("supervisor.cli.deploy", "freeze", "Start no further rollout steps, in a group or everywhere"),
     "deploy unfreeze": ("supervisor.cli.deploy", "unfreeze", "Continue rollouts that were frozen"),
     "deploy hold": ("supervisor.cli.deploy", "freeze", "The older name of freeze"),

@@ -19,6 +19,8 @@ from supervisor.monitoring.release_reporter import ReleaseReporter
 from supervisor.monitoring.stored_webhook import StoredWebhook
 from supervisor.monitoring.targets import sender_to
 from supervisor.part import FunctionPart, HostPart
+from supervisor.restore.driver import RestoreDriver
+from supervisor.restore.recorder import HistoryRecorder
 from supervisor.rollout.alarm_reader import AlarmReader
 from supervisor.rollout.channel_poller import Poller
 from supervisor.service import channel_updates
@@ -43,6 +45,8 @@ def parts_of(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield host.rollout_driver
     yield Poller(host, host.rollouts, host.proposer)
     yield AlarmReader(host, host.rollouts)
+    yield HistoryRecorder(host)
+    yield RestoreDriver(host)
     yield Electors(host, host.leases)
     yield host.drift_repair
     yield host.left_targets

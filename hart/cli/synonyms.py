@@ -80,6 +80,7 @@ MEANT: Final = {  # command: its synonyms in the same group
     "deploy resume": "continue proceed unpause",
     "deploy abort": "cancel kill",
     "deploy rollback": "undo revert back",
+    "deploy restore": "rewind recover",
     "deploy skip": "ignore",
     "deploy retry": "again rerun",
     "deploy freeze": "lock",
@@ -169,7 +170,7 @@ FAR: Final = frozenset(  # commands that affect other hosts
         *("lease electorate", "lease step-down", "lease promote", "lease pin", "ring depart", "ring key add", "ring key use"),
         *("ring key remove", "config apply", "config revert", "file upload", "file remove"),
         *("deploy start", "deploy pause", "deploy resume", "deploy abort", "deploy skip", "deploy retry", "deploy rollback"),
-        *("deploy freeze", "deploy unfreeze", "deploy hold", "deploy lift"),
+        *("deploy freeze", "deploy unfreeze", "deploy hold", "deploy lift", "deploy restore"),
     }
 )
 CHOICES: Final = 3  # suggestions in one message

@@ -45,13 +45,15 @@ def plan(
     exclude: Collection[Ident] = (),
     no_deps: bool = False,
     added: Mapping[Ident, tuple[str, ...]] = MappingProxyType({}),
+    restorable: Collection[Ident] = (),
 ) -> RemovalPlan:
     """Plan the removal of `targets`. `pinned` and `exclude` can be partial idents, which match several packages. `added`: the files in
-    packages that did not come from them."""
+    packages that did not come from them. `restorable`: releases that stay for a restore."""
     asked = set(targets)
     candidates = asked if no_deps else asked | reach(asked, needs)
     held = {ident: why for ident in needs if (why := holder(ident, pinned, exclude))}
     held = dict.fromkeys(added, "has files that did not come from it") | held
+    held = {ident: "is kept for stead deploy restore; its full ident removes it" for ident in restorable if ident in needs} | held
     marked = reach(held.keys() | (needs.keys() - candidates), needs)
     kept = [
         Kept(ident, held.get(ident, "is needed"), () if ident in held else dependants(ident, needs, marked), added.get(ident, ()))

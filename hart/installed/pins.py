@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from hart.errors import SteadError, StorageError
-from hart.files import is_absent, storage
+from hart.files import is_absent, read_optional, storage
 from hart.ident import Ident
-from hart.limits import SPEC_MAX
+from hart.limits import SPEC_MAX, TOML_MAX
 from hart.metafiles import read_bounded
 from hart.root import Root
 from hart.toml import loads
@@ -42,6 +42,19 @@ def supervisor_pins(root: Root, installed: list[Ident]) -> set[Ident]:
         else:
             pins.add(wanted)
     return pins
+
+
+def restorable_file(root: Root) -> Path:
+    return root.sup / "restorable.toml"
+
+
+def restorable_releases(root: Root) -> set[Ident]:
+    """The releases that the supervisor keeps for `stead deploy restore`. They are removed only when a person names them."""
+    try:
+        found = loads(read_optional(restorable_file(root), limit=TOML_MAX) or b"", thing="restorable releases").get("releases")
+    except SteadError:
+        return set()
+    return {ident for value in found if (ident := ident_of(value)) and ident.is_full} if isinstance(found, list) else set()
 
 
 def read_table(path: Path) -> dict[str, Any]:

@@ -233,7 +233,7 @@ class InstalledTree:
         runs under the lock, so that no dependant is installed meanwhile. Packages in the supervisor's specs are pinned. ConflictError for a
         package that others depend on; with `keep_latest` it is skipped and listed in `kept`.
         """
-        from hart.installed.pins import supervisor_pins
+        from hart.installed.pins import restorable_releases, supervisor_pins
 
         for each in (wanted, *also):
             if self.find(each) is None:  # before the lock, which creates directories
@@ -248,6 +248,7 @@ class InstalledTree:
                 targets,
                 pinned={*pinned, *supervisor_pins(self.root, installed)},
                 exclude=exclude,
+                restorable=restorable_releases(self.root) - (targets if keep_latest is None else set()),
                 no_deps=no_deps,
             )
             plan = planned()

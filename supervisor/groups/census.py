@@ -119,6 +119,8 @@ class GroupMember:
     files: Mapping[str, FileReport] | None = None  # the last files by name; None: it does not run, or is an earlier version
     since: int = 0  # seconds since 1970: when this release got its present state and health; 0: an earlier version does not say it
     web: WebTable | None = None  # the domains and paths whose requests it gets
+    binds: tuple[str, ...] = ()  # the groups that it is bound to, for the order of a restore
+    lacks: tuple[Ident, ...] = ()  # releases of its group's history that its host has not installed
     trouble: Trouble | None = None  # None: it works, is being changed, or has an earlier version
     views: dict[bool | None, Any] = field(default_factory=dict, init=False, repr=False, compare=False)  # see render/context.py
 

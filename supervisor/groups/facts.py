@@ -35,10 +35,11 @@ from supervisor.text import one_line, plain
 
 SERVICE: Final = "service/"
 HOST: Final = "host"
+RESTORES: Final = "restores"  # in `knows`: the host keeps the histories of groups, and carries out restores
 ANY_MEMBER: Final = fact_prefix(bytes(16))
 TOOK_MAX_S: Final = 10_000_000.0  # four months
 LARGE: Final = "large rollouts"  # it reads rollout/packed_document.py
-KNOWS: Final = (*LATER, LARGE)
+KNOWS: Final = (*LATER, LARGE, RESTORES)
 SINCE_MAX: Final = 1 << 36  # seconds since 1970, until the year 4147
 
 
@@ -116,6 +117,8 @@ def write(member: GroupMember) -> bytes:
             **({"trouble": write_trouble(member.trouble)} if member.trouble is not None else {}),
             **({"public": sorted(member.public)} if member.public is not None else {}),
             **({"web": member.web.to_wire()} if member.web is not None else {}),
+            **({"binds": list(member.binds)} if member.binds else {}),
+            **({"lacks": [*map(str, member.lacks)]} if member.lacks else {}),
             **({"files": file_reports.to_wire(member.files)} if member.files is not None else {}),
             "config": {
                 "revision": report.revision,
@@ -172,6 +175,8 @@ def read(record: Record, presence: MemberHealth = MemberHealth.ALIVE) -> GroupMe
         trouble=read_trouble(fact.table, record.key),
         public=frozenset(fact.texts("public")) if "public" in fact else None,
         web=_web(fact.table.get("web"), record.key),
+        binds=tuple(fact.texts("binds", [])),
+        lacks=tuple(map(Ident.parse_full, fact.texts("lacks", []))),
         files=file_reports.from_wire(fact.table.get("files")),
         config=ConfigReport(
             revision=report.whole("revision"),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hart.ident import Ident
 from hart.limits import CRASH_LOOP_FAILURES
 from supervisor import clock
 from supervisor.groups.census import GroupMember, dated
@@ -22,6 +23,7 @@ class PublishedState:
         self.head = ""
         self.held = ""
         self.depot_unreachable = False
+        self._lacks: tuple[Ident, ...] = ()
 
     def show_channel(self, *, head: str | None = None, held: str | None = None, unreachable: bool | None = None) -> None:
         """What this host has found out about the channel of its group. None: as before."""
@@ -31,6 +33,12 @@ class PublishedState:
         self.depot_unreachable = self.depot_unreachable if unreachable is None else unreachable
         if before != (self.head, self.held, self.depot_unreachable):
             self._service.retry_or_rerender()
+
+    def show_lacking(self, releases: tuple[Ident, ...]) -> None:
+        """The releases of the group's history that this host has not installed."""
+        if releases != self._lacks:
+            self._lacks = releases
+            self.update()
 
     def update(self) -> None:
         """Publish the member, if it has changed."""
@@ -75,6 +83,8 @@ class PublishedState:
             membership_epoch=service.host.ring.membership_epoch,
             channel=self.held,
             head=self.head,
+            binds=tuple(sorted({bind.group for bind in service.spec.binds})),
+            lacks=self._lacks,
             failing=machine.failures >= CRASH_LOOP_FAILURES and machine.state is not ServiceState.READY,
             depot_unreachable=self.depot_unreachable,
             public=public_exports(run.prepared, member.exports),

@@ -47,6 +47,9 @@ class SimulatedDepots(Depots):
     async def newest(self, url: str | None, wanted: Ident, *, channel: str) -> Ident | None:
         return self._depot.head(wanted, channel)
 
+    async def head(self, url: str | None, wanted: Ident, *, channel: str, known: Ident | None, wait_s: float) -> Ident | None:
+        return self._depot.head(wanted, channel)
+
     async def doubts_about(self, url: str | None, origin: str, channel: str) -> str:
         return ""
 

@@ -128,6 +128,7 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {  # its arguments, the 
     "deploy history": ("web.default", VIEW, NO_ROLLOUT),
     **{f"deploy {verb}": ("web.default", OPERATE, NO_ROLLOUT) for verb in ("pause", "resume", "abort", "retry", "rollback")},
     "deploy skip": ("web.default h2", OPERATE, NO_ROLLOUT),
+    "deploy restore": ("--at 0s --yes", OPERATE, (OK, "nothing to change")),
     "lease electorate": ("web.default h2", ADMINISTER, (OK, "electorate  1")),
     "lease status": ("", VIEW, (OK, "web.default")),
     "lease pin": ("web.default h2", OPERATE, (OK, "pin ")),

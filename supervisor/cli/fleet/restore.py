@@ -1,0 +1,131 @@
+"""`stead deploy restore`: groups back to a moment in the past."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from hart.cli.options import json_option, root_option
+from supervisor.cli.config import shown
+from supervisor.cli.options import ask, given, login, seconds
+
+ROWS = ("stage", "group", "state", "runs", "because")
+NOT_RESTORED = "data, files of groups and the values of secrets are not changed back"
+
+
+@click.command("restore")
+@click.argument("groups", nargs=-1, metavar="[GROUP]...")
+@root_option
+@click.option("--at", metavar="TIME|AGE", help="14:05 (UTC), '14:05 Europe/Berlin', 2026-01-31T14:05+01:00, or an age such as 2h.")
+@click.option("--undo", is_flag=True, help="Return to what ran before the last restore.")
+@click.option("--except", "without", multiple=True, metavar="GROUP", help="Leave this group as it is; may be repeated.")
+@click.option("--dry-run", is_flag=True, help="Show the difference; change nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("--now", is_flag=True, help="Also during a freeze, outside of windows, and while alarms are on.")
+@click.option("--despite-quarantine", "despite", is_flag=True, help="Also releases that have failed since.")
+@click.option("--max-unavailable", metavar="N|N%", help="Members of each group that may be unavailable at once [the group's].")
+@click.option("--min-healthy-time", metavar="DURATION", help="How long a member must be healthy [the group's].")
+@click.option("--reveal", is_flag=True, help="Show secret values in the difference, too.")
+@click.option("-m", "--message", metavar="TEXT", help="The reason, for the history.")
+@seconds("--wait", "wait_s", "Wait until the restore is over, at most so long [0].")
+@json_option
+def restore(groups: tuple[str, ...], root: str | None, at: str | None, wait_s: float | None, as_json: bool, **options: Any) -> None:
+    """Restore the releases, configurations and routes that all groups, or the named ones, had at a moment.
+
+    It shows the difference and asks first. Then the groups are rolled out in the order of their binds, in health-checked batches and
+    without the depot. Data is not changed back. Without --at and --undo it shows the last restore.
+    Exit code 6 when a group cannot be restored, and nothing was changed; 11 with --wait when a group has failed.
+
+    \b
+    Examples:
+      stead deploy restore --at 14:05 --dry-run
+      stead deploy restore web.default --at 2h --wait 600
+      stead deploy restore --undo
+    """
+    from hart.cli.console import say, show_json, show_lines
+    from hart.errors import ConflictError, UsageError
+
+    if at is None and not options["undo"]:
+        if groups or any(options.values()):
+            raise UsageError("deploy restore", "needs --at or --undo", next="stead deploy restore --at 2h --dry-run")
+        show_restore(ask(root, "deploy restore status", wait_s=wait_s), as_json=as_json)
+        return
+    if at is not None and options["undo"]:
+        raise UsageError("deploy restore", "accepts --at or --undo, not both")
+    fields = {key: options[key] for key in ("undo", "now", "despite")} | {
+        "groups": ",".join(groups),
+        "without": ",".join(options["without"]),
+    }
+    fields |= given({key: options[key] for key in ("max_unavailable", "min_healthy_time")})
+    found = ask(root, "deploy restore difference", at=at, reveal=options["reveal"], **fields)
+    if options["dry_run"] and as_json:
+        show_json(found)
+        sys.exit(ConflictError.exit_code if found["obstacle"] else 0)
+    if options["dry_run"]:
+        show_lines(lines(found))
+    else:
+        for line in lines(found):
+            say(line)
+    if obstacle := found["obstacle"]:
+        raise ConflictError(obstacle["thing"], obstacle["cause"], next=obstacle["next"])
+    if options["dry_run"]:
+        return
+    if (found["changes"] or found["replaces"]) and not options["yes"]:
+        confirm(found)
+    fields |= {"at": found["at"], "digest": found["digest"], "by": login(), "why": options["message"]}
+    try:
+        show_restore(ask(root, "deploy restore", wait_s=wait_s, **fields), as_json=as_json)
+    except KeyboardInterrupt:
+        say("a restore that has begun continues; to see it: stead deploy restore")
+        raise
+
+
+def confirm(found: dict[str, Any]) -> None:
+    from hart.errors import ConflictError
+
+    if sys.stdin is None or not sys.stdin.isatty():
+        raise ConflictError("the restore", "needs your consent, and this is no terminal", next="the same command with --yes")
+    if not click.confirm(f"restore {found['changes']} group{'s' * (found['changes'] != 1)}?", err=True):
+        raise ConflictError("the restore", "was not confirmed, and nothing was changed")
+
+
+def lines(found: dict[str, Any]) -> Iterator[str]:
+    """The difference, from what is now to what was then."""
+    yield (
+        f"from now to the state before the restore to {found['at']}:"
+        if found["undo"]
+        else (f"from now to {found['at']} (UTC, {found['ago']} ago):")
+    )
+    for row in found["groups"]:
+        if row["action"] == "unchanged" and not row["notes"]:
+            continue
+        stage = f" on {row['hosts']} host{'s' * (row['hosts'] != 1)}, stage {row['stage']}" if row["stage"] else ""
+        yield f"{row['group']}: {row['action']}{stage}" + (f": {row['because']}" if row["because"] else "")
+        release, routes = row["release"], row["routes"]
+        if release["then"] not in (None, release["now"]):
+            yield f"  release  {release['now'] or 'different ones'} → {release['then']}"
+        yield from (f"  config   {each['key']}: {shown(each['now'])} → {shown(each['then'])}" for each in row["config"])
+        if routes["now"] != routes["then"]:
+            yield f"  routes   {', '.join(routes['now']) or 'none'} → {', '.join(routes['then']) or 'none'}"
+        yield from (f"  note     {note}" for note in row["notes"])
+    if unchanged := [row["group"] for row in found["groups"] if row["action"] == "unchanged" and not row["notes"]]:
+        yield f"unchanged: {', '.join(unchanged)}"
+    if found["replaces"]:
+        yield f"it replaces the {found['replaces']}, which is under way"
+    if found["changes"]:
+        yield NOT_RESTORED
+
+
+def show_restore(found: dict[str, Any], *, as_json: bool) -> None:
+    from hart.cli.console import say, show_json, show_rows
+
+    if as_json:
+        show_json(found)
+        return
+    show_rows(found["groups"], ROWS, as_json=False, empty="nothing to change")
+    if found["groups"]:
+        what = "undo of the restore" if found["undo"] else "restore"
+        say(f"{what} to {found['at']}, by {found['by']}: {found['result']}" + (f"; {found['next']}" if found["next"] else ""))

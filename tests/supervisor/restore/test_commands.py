@@ -1,0 +1,230 @@
+"""`stead deploy restore` on a simulated supervisor."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from hart.errors import ConflictError, DeniedError, ServiceError
+from hart.ident import Ident
+from hart.limits import RING_CONFIG_KEPT
+from supervisor import clock
+from tests.supervisor.restore.moments import restore_moments
+from tests.supervisor.restore.scene import Running, Scene, ident, lay, scene
+from tests.supervisor.simulated_depot import SimulatedDepot
+from tests.supervisor.simulated_programs import fails
+from tests.supervisor.test_secret_rights import Operator
+
+
+@pytest.fixture
+def made(tmp_path: Path) -> Iterator[Scene]:
+    with scene(tmp_path) as found:
+        found.load("api")
+        yield found
+
+
+def two_changed(made: Scene) -> str:
+    """Both groups go from release 1 to 2, and the first by name is bound to the other. Returns the moment before."""
+    made.load("admin", binds="api")
+    at = made.moment()
+    made.deploy("api", 2)
+    made.deploy("admin", 2, binds="api")
+    return at
+
+
+def releases(made: Scene) -> tuple[int, int]:
+    return made.running("api").release, made.running("admin").release
+
+
+def test_the_difference_is_shown_first_then_restored_and_undone(made: Scene) -> None:
+    made.configure("api", 'word = "old"\nweb.domains = ["old.example.org"]\n')
+    at = made.moment()
+    made.deploy("api", 2, body=b'word = "new"\nweb.domains = ["new.example.org"]\n')
+    new, stead = made.running("api"), made.host.stead
+    assert stead("deploy", "restore", "--at", at, "--dry-run").stdout.splitlines()[1:] == [
+        "api.default: rollout on 1 host, stage 1",
+        f"  release  {ident('api', 2)} → {ident('api', 1)}",
+        '  config   word: "new" → "old"',
+        "  routes   new.example.org/ → old.example.org/",
+        "data, files of groups and the values of secrets are not changed back",
+    ]
+    unasked = stead("deploy", "restore", "--at", at)
+    assert (unasked.returncode, made.running("api")) == (6, new)
+    assert "--yes" in unasked.stderr
+    assert json.loads(stead("deploy", "restore", "api", "--at", at, "--yes", "--wait", "60", "--json").stdout)["result"] == "done"
+    assert made.running("api") == Running(1, "old", ("old.example.org",))
+    for _ in range(2):  # a repeated undo is no redo
+        assert stead("deploy", "restore", "--undo", "--yes", "--wait", "60").returncode == 0
+        assert made.running("api") == new
+
+
+def test_a_moment_without_a_known_state_changes_nothing(made: Scene) -> None:
+    made.load("web")
+    made.moment()
+    made.deploy("api", 2, wait_s=0, policy={"min_healthy_time": "3s"})
+    made.host.wait(2)
+    during = clock.stamp(clock.wall())
+    made.host.wait(3)
+    made.deploy("web", 2)
+    with pytest.raises(ConflictError, match=r"nothing was changed: api.default: it was being changed then; before that: .*, after: "):
+        made.restore(during)
+    with pytest.raises(ConflictError, match="its history begins at"):
+        made.restore("1h")
+    assert made.running("web").release == 2
+    made.restore(during, without="api")
+    assert (made.running("api").release, made.running("web").release) == (2, 1)
+
+
+def test_a_later_group_stays_and_one_that_is_not_rolling_gets_only_its_configuration(made: Scene) -> None:
+    made.load("cache", strategy="none")
+    at = made.moment()
+    made.load("later")
+    made.configure("cache", 'word = "new"\n')
+    assert {name: row["action"] for name, row in made.difference(at).items()} == {
+        "api": "unchanged",
+        "cache": "at once",
+        "later": "left as it is",
+    }
+    made.restore(at)
+    assert made.running("cache") == Running(1, "first")
+    made.host.load(lay(made.host.root, "cache", 2), force=True)
+    with pytest.raises(ConflictError, match=f"is not rolling; on each of its hosts: stead svc load {ident('cache', 1)} --force"):
+        made.restore(at)
+
+
+def test_a_failure_stops_later_groups_and_says_what_runs_where(made: Scene) -> None:
+    at = two_changed(made)
+    made.host.does("api", "run", fails(1))
+    made.restore(at, wait_s=0)
+    made.host.until("it is rolled back", lambda: made.host.ask("deploy restore status")["result"] == "stopped")
+    with pytest.raises(
+        ServiceError, match=rf"stopped at api.default: rolled back.*admin.default \(not begun\) runs {ident('admin', 2)} on 1"
+    ):
+        made.host.ask("deploy restore status", wait_s=1)
+    with pytest.raises(ConflictError, match="--despite-quarantine"):
+        made.restore(at)
+
+
+@pytest.mark.parametrize("repeated", [False, True])
+def test_a_restore_outlives_its_command_and_its_supervisor(made: Scene, *, repeated: bool) -> None:
+    at = two_changed(made)
+    made.restore(at, wait_s=0, policy={"min_healthy_time": "3s"})
+    made.host.until("the first group has it", lambda: releases(made) == (1, 2))
+    made.host.kill_supervisor()
+    starts = len(made.host.started("api"))
+    found = made.restore(at) if repeated else made.host.ask("deploy restore status", wait_s=60)
+    assert (found["result"], releases(made), len(made.host.started("api"))) == ("done", (1, 1), starts)
+    made.restore(undo=True)
+    assert releases(made) == (2, 2)
+
+
+def test_what_others_change_meanwhile_is_not_overwritten(made: Scene) -> None:
+    at = two_changed(made)
+    digest = made.host.ask("deploy restore difference", at=at)["digest"]
+    made.configure("admin", 'word = "new"\n')
+    with pytest.raises(ConflictError, match="has changed since the difference was shown"):
+        made.restore(at, digest=digest)
+    made.restore(at, wait_s=0)
+    with pytest.raises(ConflictError, match=r"has not reached admin\.default"):
+        made.restore(at, groups="api")
+    made.deploy("admin", 3, binds="api", wait_s=0, by="bob")
+    with pytest.raises(ServiceError, match=r"bob@.* has begun a rollout"):
+        made.host.ask("deploy restore status", wait_s=60)
+    assert releases(made) == (1, 3)
+
+
+def test_a_freeze_blocks_it_unless_it_is_urgent_and_it_replaces_a_waiting_rollout(made: Scene) -> None:
+    at = made.moment()
+    made.deploy("api", 2)
+    made.host.ask("deploy hold")
+    made.deploy("api", 3, wait_s=0, body=b'word = "new"\n')
+    with pytest.raises(ConflictError, match=r"everything is frozen.*--now"):
+        made.restore(at)
+    made.restore(at, now=True)
+    assert made.running("api") == Running(1, "first")
+
+
+@pytest.mark.parametrize("promoted", ["before its rollout", "after its rollout"])
+def test_the_channel_does_not_bring_the_newer_release_back(tmp_path: Path, promoted: str) -> None:
+    """Also when no host knows the head of the channel during the restore. A later release is rolled out as usual."""
+    depot = SimulatedDepot()
+    depot.publish(ident("api", 1))
+    with scene(tmp_path, depot) as made:
+        made.load("api")
+        at = made.moment()
+        made.deploy("api", 2) if promoted == "after its rollout" else lay(made.host.root, "api", 2)
+        depot.publish(ident("api", 2))
+        made.host.wait(15)
+        assert made.running("api").release == 2
+        depot.answers = False
+        made.host.kill_supervisor()
+        made.restore(at)
+        depot.answers = True
+        made.host.wait(30)
+        assert made.running("api").release == 1
+        assert made.difference("", undo=True)["api"]["action"] == "rollout"
+        depot.publish(lay(made.host.root, "api", 3))
+        made.host.until("the channel is followed", lambda: made.running("api").release == 3)
+
+
+def test_a_reader_sees_what_both_releases_declare_and_brings_back_no_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PLANTED", "value")
+    text = {"type": "string"}
+    with scene(tmp_path, allowed_secrets=("env:PLANTED",)) as made:
+        made.load("api", schema={"properties": {"word": text, "pin": {**text, "secret": True}}, "additionalProperties": True})
+        made.configure("api", 'word = "old"\npin = "old-pin"\nother = "old-other"\nkey = { secret = "env:PLANTED" }\n')
+        at = made.moment()
+        release = lay(made.host.root, "api", 2, schema={"properties": {"word": text, "pin": text}, "additionalProperties": True})
+        made.host.ask("deploy start", group="api", release=release, body=b'word = "new"\n', replace=True, wait_s=60)
+
+        def then(found: dict[str, list[dict[str, list[dict[str, str]]]]]) -> list[str]:
+            return [row["then"] for row in found["groups"][0]["config"] if not row["key"].startswith("key")]
+
+        viewer, operator = Operator(made.host, "view"), Operator(made.host, "operate")
+        assert then(viewer.ask("deploy restore difference", at=at)) == ["***", "***", "old"]
+        assert then(made.host.ask("deploy restore difference", at=at)) == ["old-other", "***", "old"]
+        assert then(made.host.ask("deploy restore difference", at=at, reveal=True)) == ["old-other", "old-pin", "old"]
+        for denied, command, fields in ((viewer, "deploy restore", {}), (operator, "deploy restore difference", {"reveal": True})):
+            with pytest.raises(DeniedError):
+                denied.ask(command, at=at, **fields)
+        with pytest.raises(ConflictError, match="key would refer to a secret again, and that needs the role administer"):
+            operator.ask("deploy restore", at=at)
+        shutil.rmtree(made.host.root.package(Ident.parse(ident("api", 1))))
+        assert then(made.host.ask("deploy restore difference", at=at)) == ["***", "***", "***"]
+
+
+def test_releases_stay_installed_for_it_and_a_missing_one_is_named_first(made: Scene) -> None:
+    at, tree, first = made.moment(), made.host.inside.tree, Ident.parse(ident("api", 1))
+    for number in (2, 3):
+        made.deploy("api", number)
+    made.moment()
+    assert not tree.uninstall(first.family, keep_latest=1, delete_added=True).packages
+    assert not made.difference(at)["api"]["notes"]
+    assert tree.uninstall(first, delete_added=True).packages == (first,)
+    made.moment()
+    assert f"{first} is not installed on " in made.difference(at)["api"]["notes"][0]
+    with patch("supervisor.restore.history.HISTORY_RELEASES", 2):
+        assert "is older than the releases that hosts keep" in made.difference(at)["api"]["notes"][-1]
+
+
+@pytest.mark.simulation
+def test_the_history_is_longer_than_that_of_rollouts_and_configurations(made: Scene) -> None:
+    made.configure("api", 'word = "old"\n')
+    at = made.moment()
+    for number in range(RING_CONFIG_KEPT + 1):
+        made.configure("api", f'word = "w{number}"\n')
+    made.host.kill_supervisor()
+    assert 1 not in made.host.ask("config show", target="api")["versions"]
+    made.restore(at)
+    assert made.running("api") == Running(1, "old")
+
+
+@pytest.mark.simulation
+def test_random_moments_are_restored_exactly(tmp_path: Path) -> None:
+    """benchmarks/restore/simulated.py does a thousand."""
+    assert restore_moments(tmp_path, 1, changes=5, moments=3)["differed"]
