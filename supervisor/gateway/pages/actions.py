@@ -41,8 +41,11 @@ ACTIONS: Final[Mapping[str, PageAction]] = {
     "silence": PageAction("incident silence", ("matchers", "for_s"), "its notifications are silenced"),
     "unsilence": PageAction("incident unsilence", ("silence",), "the silence has ended"),
     "revert": PageAction("config revert", (*GROUP, "version"), "version {version} of the configuration of {group} is restored"),
+    "restore": PageAction("deploy restore", ("at", "digest", "groups", "without", "now", "despite", "undo"), "the restore has begun"),
 }
 NUMBERS: Final = frozenset({"version", "for_s"})
+FLAGS: Final = frozenset({"now", "despite", "undo"})
+OPTIONAL: Final = frozenset({"release", "groups", "without", *FLAGS})
 
 
 def request_of(form: Mapping[str, str]) -> tuple[PageAction, dict[str, Any]]:
@@ -53,12 +56,12 @@ def request_of(form: Mapping[str, str]) -> tuple[PageAction, dict[str, Any]]:
     fields: dict[str, Any] = {}
     for name in action.fields:
         value = form.get(name, "")
-        if not value and name != "release":
+        if not value and name not in OPTIONAL:
             raise UsageError("this form", f"has no {name}", next="load the page again")
         if name in NUMBERS:
             if not (value.isascii() and value.isdecimal()):
                 raise UsageError("this form", f"has no number as {name}", next="load the page again")
             fields[name] = int(value)
         elif value:
-            fields[name] = value.split(",") if name == "matchers" else value
+            fields[name] = True if name in FLAGS else value.split(",") if name == "matchers" else value
     return action, fields

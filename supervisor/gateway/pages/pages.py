@@ -3,6 +3,7 @@
     /                                  incidents, rollouts, the last changes, and all hosts
     /groups, /groups/GROUP             services of all hosts; state, rollout and configuration of one group (group.py)
     /pipelines/ORIGIN/NAME             the way of a package's releases from build to hosts (pipeline.py)
+    /restore                           the difference to a moment in the past, and the last restore (restore.py)
     /hosts/MEMBER                      the services of one host, from its supervisor
     /hosts/MEMBER/services/NAME        one service: decisions, log, runs, checks
     /hosts/MEMBER/services/NAME/lines  its log by text and time; …/download: as a file (logs.py)
@@ -36,7 +37,7 @@ from supervisor.fleet.groups import ChangeLine, GroupLine, change_lines, group_l
 from supervisor.fleet.overview import Filter
 from supervisor.fleet.service_level import FAILING
 from supervisor.gateway.control import check_private
-from supervisor.gateway.pages import configuration, events, figures, group, live, logs, pipeline, session
+from supervisor.gateway.pages import configuration, events, figures, group, live, logs, pipeline, restore, session
 from supervisor.gateway.pages.actions import request_of
 from supervisor.gateway.pages.context import ASKED, PAGE, PageContext, number, operator_of
 from supervisor.gateway.pages.hosts import briefs_of, line_of, lines_of
@@ -136,6 +137,8 @@ def _page(path: list[str]) -> Callable[[PageContext], Awaitable[Shown]] | None:
             return lambda context: group.show(context, name)
         case ["pipelines", origin, name]:
             return lambda context: pipeline.show(context, origin, name)
+        case ["restore"]:
+            return restore.show
         case ["hosts", member]:
             return lambda context: host_page(context, member)
         case ["hosts", member, "services", name]:
