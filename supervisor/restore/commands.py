@@ -102,6 +102,7 @@ def make_plan(host: Host, request: Request) -> RestorePlan:
         then: RolloutTarget | Unknown = before[group] if before is not None else present.history.state_at(moment)
         plans.append(
             difference.planned(
+                host,
                 present,
                 then if isinstance(then, Unknown) or then.release is not None else Unknown(history.Doubt.MIXED),
                 recorded=recorded,

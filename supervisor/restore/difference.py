@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from hart.config.secret_reference import new_references
+from hart.config.secret_reference import RING, new_references
 from hart.errors import InputError, ServiceError, SteadError, with_next
 from hart.ident import Ident
 from hart.limits import RESTORE_KEYS_SHOWN
@@ -26,6 +26,7 @@ from supervisor.restore.plan import GroupPlan, PresentGroup, Verdict, plan_group
 from supervisor.restore.recorder import history_of, knows_restores
 from supervisor.rollout.freeze import frozen_because
 from supervisor.rollout.target import RolloutTarget
+from supervisor.secrets import sealed
 from supervisor.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.spec.update_policy import Policy
 from supervisor.spec.windows import closed_because
@@ -73,14 +74,22 @@ def _obstacle(host: Host, group: ServiceGroup, policy: Policy) -> str:
     return ""
 
 
-def planned(present: PresentGroup, then: RolloutTarget | Unknown, *, privileged: bool, despite: bool, **how: bool) -> GroupPlan:
+def planned(host: Host, present: PresentGroup, then: RolloutTarget | Unknown, *, privileged: bool, despite: bool, **how: bool) -> GroupPlan:
     """The plan for one group, with the rights of the caller."""
     despite = despite or (isinstance(then, RolloutTarget) and is_left_behind(present.change, then))
     plan = plan_group(present, then, clock.stamp, despite=despite, **how)
-    if plan.acts and not privileged:
-        for key in new_references(*_tables(plan)):
-            return plan.blocked(f"{key} would refer to a secret again, and that needs the role administer")
-    return plan
+    return plan.blocked(because) if plan.acts and (because := secrets_obstacle(host, plan, privileged=privileged)) else plan
+
+
+def secrets_obstacle(host: Host, plan: GroupPlan, *, privileged: bool) -> str:
+    """Why the references to secrets cannot come back; empty: they can."""
+    for key, reference in new_references(*_tables(plan)).items():
+        if not privileged:
+            return f"{key} would refer to a secret again, and that needs the role administer"
+        group, _, name = reference.name.partition("/")
+        if reference.source == RING and name not in sealed.names(host.records, group):
+            return f"{key} refers to {reference}, which the ring no longer has: stead config apply --secret {group} {name}"
+    return ""
 
 
 def _tables(plan: GroupPlan) -> tuple[dict[str, Any], dict[str, Any]]:

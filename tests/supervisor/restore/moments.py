@@ -97,7 +97,7 @@ class History:
 
 def restore_moments(path: Path, seed: int, *, changes: int, moments: int) -> Counter[str]:
     """One history with so many changes first, and further ones between the restores. AssertionError: one was not exact."""
-    with scene(path) as made:
+    with scene(path, min_healthy_time="1s") as made:
         history = History(made, seed)
         for _ in range(changes):
             history.change()

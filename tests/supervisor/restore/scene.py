@@ -20,8 +20,6 @@ from tests.supervisor.real_supervisor import DEFAULT, lay_package
 from tests.supervisor.simulated_depot import SimulatedDepot
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 
-POLICY = {"min_healthy_time": "1s", "deadline": "5s"}
-
 
 class Running(NamedTuple):
     """What the process of a service was started with, and where requests go; no history has a part in it."""
@@ -45,12 +43,12 @@ def lay(root: Root, name: str, number: int, *, binds: str = "", schema: dict[str
 
 
 class Scene:
-    def __init__(self, host: Simulated) -> None:
-        self.host = host
+    def __init__(self, host: Simulated, min_healthy_time: str) -> None:
+        self.host, self._policy = host, {"min_healthy_time": min_healthy_time, "deadline": "5s"}
 
     def load(self, name: str, *, strategy: str = "rolling", binds: str = "", schema: dict[str, Any] | None = None) -> None:
         lay(self.host.root, name, 1, binds=binds, schema=schema)
-        self.host.load(f"t/{name}", strategy=strategy, policy=POLICY, binds=[f"{binds}:{binds}.default"] if binds else [])
+        self.host.load(f"t/{name}", strategy=strategy, policy=self._policy, binds=[f"{binds}:{binds}.default"] if binds else [])
 
     def deploy(self, name: str, number: int, *, binds: str = "", wait_s: float = 60, **fields: Any) -> None:
         self.host.ask("deploy start", group=name, release=lay(self.host.root, name, number, binds=binds), wait_s=wait_s, **fields)
@@ -82,8 +80,8 @@ class Scene:
 
 
 @contextmanager
-def scene(path: Path, depot: SimulatedDepot | None = None, **settings: Any) -> Iterator[Scene]:
+def scene(path: Path, depot: SimulatedDepot | None = None, *, min_healthy_time: str = "0s", **settings: Any) -> Iterator[Scene]:
     """Without a depot no channel is followed."""
     channels = [lambda host: Poller(host, host.rollouts, host.proposer)] if depot is not None else []
     with simulated(Root(path), in_ring=True, depot=depot, parts=[HistoryRecorder, RestoreDriver, *channels], **settings) as host:
-        yield Scene(host)
+        yield Scene(host, min_healthy_time)

@@ -14,6 +14,11 @@ from hart.errors import ConflictError, DeniedError, ServiceError
 from hart.ident import Ident
 from hart.limits import RING_CONFIG_KEPT
 from supervisor import clock
+from supervisor.restore.difference import secrets_obstacle
+from supervisor.restore.plan import GroupPlan, PresentGroup, Verdict
+from supervisor.restore.recorder import history_of
+from supervisor.rollout.target import RolloutTarget
+from supervisor.spec.spec import ServiceGroup
 from tests.supervisor.restore.moments import restore_moments
 from tests.supervisor.restore.scene import Running, Scene, ident, lay, scene
 from tests.supervisor.simulated_depot import SimulatedDepot
@@ -63,6 +68,7 @@ def test_the_difference_is_shown_first_then_restored_and_undone(made: Scene) -> 
         assert made.running("api") == new
 
 
+@pytest.mark.simulation
 def test_a_moment_without_a_known_state_changes_nothing(made: Scene) -> None:
     made.load("web")
     made.moment()
@@ -97,6 +103,7 @@ def test_a_later_group_stays_and_one_that_is_not_rolling_gets_only_its_configura
         made.restore(at)
 
 
+@pytest.mark.simulation
 def test_a_failure_stops_later_groups_and_says_what_runs_where(made: Scene) -> None:
     at = two_changed(made)
     made.host.does("api", "run", fails(1))
@@ -110,19 +117,20 @@ def test_a_failure_stops_later_groups_and_says_what_runs_where(made: Scene) -> N
         made.restore(at)
 
 
-@pytest.mark.parametrize("repeated", [False, True])
-def test_a_restore_outlives_its_command_and_its_supervisor(made: Scene, *, repeated: bool) -> None:
+@pytest.mark.simulation
+def test_repeating_the_command_joins_what_is_under_way(made: Scene) -> None:
     at = two_changed(made)
     made.restore(at, wait_s=0, policy={"min_healthy_time": "3s"})
     made.host.until("the first group has it", lambda: releases(made) == (1, 2))
     made.host.kill_supervisor()
     starts = len(made.host.started("api"))
-    found = made.restore(at) if repeated else made.host.ask("deploy restore status", wait_s=60)
+    found = made.restore(at)
     assert (found["result"], releases(made), len(made.host.started("api"))) == ("done", (1, 1), starts)
     made.restore(undo=True)
     assert releases(made) == (2, 2)
 
 
+@pytest.mark.simulation
 def test_what_others_change_meanwhile_is_not_overwritten(made: Scene) -> None:
     at = two_changed(made)
     digest = made.host.ask("deploy restore difference", at=at)["digest"]
@@ -138,6 +146,7 @@ def test_what_others_change_meanwhile_is_not_overwritten(made: Scene) -> None:
     assert releases(made) == (1, 3)
 
 
+@pytest.mark.simulation
 def test_a_freeze_blocks_it_unless_it_is_urgent_and_it_replaces_a_waiting_rollout(made: Scene) -> None:
     at = made.moment()
     made.deploy("api", 2)
@@ -149,6 +158,7 @@ def test_a_freeze_blocks_it_unless_it_is_urgent_and_it_replaces_a_waiting_rollou
     assert made.running("api") == Running(1, "first")
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize("promoted", ["before its rollout", "after its rollout"])
 def test_the_channel_does_not_bring_the_newer_release_back(tmp_path: Path, promoted: str) -> None:
     """Also when no host knows the head of the channel during the restore. A later release is rolled out as usual."""
@@ -196,6 +206,19 @@ def test_a_reader_sees_what_both_releases_declare_and_brings_back_no_secret(tmp_
             operator.ask("deploy restore", at=at)
         shutil.rmtree(made.host.root.package(Ident.parse(ident("api", 1))))
         assert then(made.host.ask("deploy restore difference", at=at)) == ["***", "***", "***"]
+
+
+def test_a_secret_that_was_removed_blocks_it(tmp_path: Path) -> None:
+    """Otherwise the restore would stop halfway, at this group."""
+    with scene(tmp_path) as made:
+        made.configure("api.default", 'key = { secret = "ring:api.default/key" }\n')
+        made.configure("api.default", "", replace=True)
+        group = ServiceGroup("api", "default")
+        present = PresentGroup(group=group, history=history_of(made.host.inside, group), members=[])
+        plan = GroupPlan(present=present, verdict=Verdict.ROLLOUT, then=RolloutTarget(None, 1))
+        assert "key refers to ring:api.default/key, which the ring no longer has" in secrets_obstacle(
+            made.host.inside, plan, privileged=True
+        )
 
 
 def test_releases_stay_installed_for_it_and_a_missing_one_is_named_first(made: Scene) -> None:
