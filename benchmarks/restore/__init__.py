@@ -1,0 +1,1 @@
+"""The whole fleet back to a moment: simulated.py and real.py."""
