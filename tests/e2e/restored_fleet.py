@@ -68,7 +68,7 @@ def changed_fleet(path: Path, count: int, *, min_healthy_time: str) -> Iterator[
             for host, port in zip(hosts, ports, strict=False):
                 give_port(host.root, port)
                 host.until("the ring is complete", lambda host=host: host.ask("ring status")["counts"]["alive"] == len(hosts))
-                host.load("t/web", strategy="rolling", url=store.url, min_healthy_time=min_healthy_time)
+                host.load("t/web", strategy="rolling", url=store.url, policy={"min_healthy_time": min_healthy_time})
             first = hosts[0]
             first.until("all serve", lambda: first.ask("deploy status")["groups"][0]["serving"] == count)
             first.ask("config apply", group=GROUP, body=b'word = "then"\nweb.domains = ["then.example.org"]\n', policy=FAST)

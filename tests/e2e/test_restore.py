@@ -50,7 +50,7 @@ async def test_the_page_shows_the_difference_and_restores_without_scripts(tmp_pa
     root, port = Root(tmp_path), free_port()
     lay(root, "web", 1)
     with supervised(root, f"--listen-http=127.0.0.1:{port}", f"--listen-gossip=127.0.0.1:{free_port()}", "--no-mdns") as host:
-        host.load("t/web", strategy="rolling", min_healthy_time="0s")
+        host.load("t/web", strategy="rolling", policy={"min_healthy_time": "0s"})
         host.until("its history has begun", lambda: host.ask("ring records", prefix="ring/history/")["rows"])
         moment = int(clock.wall()) + 1
         host.until("the moment is over", lambda: clock.wall() > moment)
