@@ -21,6 +21,7 @@ from supervisor.commands.deploy_view import situation
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.groups import acknowledgements
+from supervisor.groups.config import ConfigDocument, key_of
 from supervisor.part import HostPart
 from supervisor.render.disclosure import Disclosure
 from supervisor.restore import document
@@ -123,6 +124,9 @@ class RestoreDriver(HostPart):
     async def _continue(self, stored: Restore, record: Record) -> None:
         host = self._host
         now = progress(host, stored)
+        for step in now.steps:
+            if step.state is StepState.RUNNING and step.rollout:
+                await self._replace_lost_configuration(step)
         for step in now.due:
             if host.records.get(document.KEY) is not record:  # another restore has replaced it
                 return
@@ -137,6 +141,17 @@ class RestoreDriver(HostPart):
                 if not now.open:
                     host.journal.write("change", "restore", f"the {title(now)} is {now.result}", by=now.by)
             host.changed.notify_all()
+
+    async def _replace_lost_configuration(self, step: RestoreStep) -> None:
+        """A rollout can reach the ring without its configuration, if their host is lost at once. Store that version again: should the
+        first one arrive later, it has the same values."""
+        host, group = self._host, step.group
+        change, newest = host.rollouts.change(group), host.groups.version(group)
+        if change is None or (version := change.target.config) is None or version <= newest:
+            return
+        if (text := history_of(host, group).text_of(step.target.config)) is not None:
+            again = ConfigDocument(version, text, by=change.by, at=clock.wall(), why=change.why, rolled=True)
+            await host.ring.put(key_of(group), again.body(), expect=newest, revision=version)
 
     async def _try(self, restore: Restore, step: RestoreStep) -> str:
         """Begin a step. Returns why it has failed; an error that may pass is raised."""

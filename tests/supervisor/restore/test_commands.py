@@ -208,6 +208,16 @@ def test_a_reader_sees_what_both_releases_declare_and_brings_back_no_secret(tmp_
         assert then(made.host.ask("deploy restore difference", at=at)) == ["***", "***", "***"]
 
 
+@pytest.mark.simulation
+def test_a_configuration_that_was_lost_with_its_host_is_stored_again(made: Scene) -> None:
+    """The rollout that names it has reached the ring. Its members would prepare for ever."""
+    at = made.moment()
+    made.configure("api", 'word = "new"\n')
+    with patch("supervisor.restore.driver.store_for_release", return_value=2):
+        made.restore(at, wait_s=10)
+    assert made.running("api") == Running(1, "first")
+
+
 def test_a_secret_that_was_removed_blocks_it(tmp_path: Path) -> None:
     """Otherwise the restore would stop halfway, at this group."""
     with scene(tmp_path) as made:
