@@ -74,7 +74,7 @@ def promotions(count: int, *, quick: bool) -> None:
             hosts.append(stack.enter_context(supervised(root, *ring, f"--url={store.url}")))
         for host in hosts:
             host.until("the ring is complete", lambda host=host: host.ask("ring status")["counts"]["alive"] == HOSTS)
-            host.load("t/web", strategy="rolling", url=store.url, min_healthy_time=f"{min_healthy_s:g}s")
+            host.load("t/web", strategy="rolling", url=store.url, policy={"min_healthy_time": f"{min_healthy_s:g}s"})
         for number in range(1, count + 1):
             release = publish(store, number)
             time.sleep(chance.uniform(pause_s / 6, pause_s))

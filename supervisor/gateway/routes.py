@@ -21,7 +21,9 @@ from supervisor.gateway.responses import problem
 if TYPE_CHECKING:
     from supervisor.host import Host
 
-PAGES: Final = frozenset({"groups", "pipelines", "restore", "hosts", "incidents", "events", "sign-in", "sign-out", "actions", "live", "static"})
+PAGES: Final = frozenset(
+    {"groups", "pipelines", "restore", "hosts", "incidents", "events", "sign-in", "sign-out", "actions", "live", "static"}
+)
 
 
 class Routes:

@@ -68,7 +68,7 @@ def _obstacle(host: Host, group: ServiceGroup, policy: Policy) -> str:
         if member.strategy == Strategy.AT_ONCE:
             return f"{member.sys.hostname} has the strategy at-once, and would follow its channel again"
     try:
-        host.proposer.refuse_older(group, policy)
+        host.proposer.refuse_members(group, policy)
     except SteadError as error:
         return with_next(error)
     return ""
