@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from hart.config.secret_names import without_password
 from hart.errors import DeniedError, NotFoundError
 from hart.limits import JOURNAL_LINES, LINES_PART
 from hart.threads.background import aside
@@ -18,13 +19,16 @@ from supervisor.commands.command import Command, view
 from supervisor.commands.config_change import table_of
 from supervisor.control.client import Say
 from supervisor.control.request import Request
+from supervisor.holder.log_writer import timestamp
 from supervisor.host import Host
 from supervisor.journal import history
+from supervisor.logs.line import LogLine
 from supervisor.logs.query import LogReader, find_logs, from_wire, missing
 from supervisor.logs.reader import LOOK_S, text_of
 from supervisor.service.instance import Service
 
 LINES: Final = 1000  # in one part
+WITHHELD: Final = "*** (for administrators: it may have a former secret)"
 T = TypeVar("T")
 ENDED: Final = object()
 
@@ -55,11 +59,19 @@ async def logs(host: Host, request: Request, _: Say) -> AsyncGenerator[list[list
 async def _lines(reader: LogReader, service: Service | None) -> AsyncGenerator[list[list[Any]], None]:
     """`service`: whose secrets are not for the reader."""
     async for block in from_thread(reader.blocks()):
-        hide = service.secrets.quoting(stored_configurations(service)) if service is not None and block.lines else None
+        hide = for_others(service) if service is not None and block.lines else None
         for part in parts(block.lines, lambda line: len(line.raw)):
-            yield [[line.at, line.stream, line.raw if hide is None else without(line.raw, hide)] for line in part]
+            yield [[line.at, line.stream, line.raw if hide is None else hide(line)] for line in part]
         if not block.lines:
             await asyncio.sleep(LOOK_S)
+
+
+def for_others(service: Service) -> Callable[[LogLine], bytes]:
+    """Makes lines readable for those who may not see its secrets."""
+    former = stored_configurations(service)
+    quote, since = service.secrets.quoting(former), service.secrets.recognized_since(former)
+    first = timestamp(since).decode().rstrip() if since else ""
+    return lambda line: without(line.raw, lambda text: without_password(quote(text)) if line.at >= first else f"{WITHHELD}\n")
 
 
 def stored_configurations(service: Service) -> list[dict[str, Any]]:

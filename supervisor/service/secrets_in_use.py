@@ -13,12 +13,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from hart.config.schema import REDACTED
-from hart.config.secret_reference import SecretReference, SecretValue, references
+from hart.config.secret_reference import RING, SecretReference, SecretValue, references
 from supervisor import clock
 from supervisor.groups.secret_turn import why_not_yet
 from supervisor.lifecycle.events import UP
 from supervisor.render.secret_values import SecretsUnreadError, SecretValues
 from supervisor.render.secrets import quoting
+from supervisor.secrets import sealed
 
 if TYPE_CHECKING:
     from supervisor.service.ports import ServicePort
@@ -31,6 +32,7 @@ class SecretsInUse:
         self._service = service
         self._values: Mapping[SecretReference, SecretValue] = {}
         self._turn: asyncio.Task[None] | None = None
+        self._began = clock.wall()
 
     def offered(self, *, starting: bool) -> SecretValues:
         """What a rendering may use."""
@@ -71,6 +73,17 @@ class SecretsInUse:
         if self.unread or self._service.run.cfg is None:
             return lambda _: REDACTED  # it is not known yet which part is secret
         return quoting(self._service.run, self._service.host.journal.quotes, former)
+
+    def recognized_since(self, former: Iterable[Mapping[str, Any]]) -> float:
+        """From when on its output has only secrets that this supervisor knows, in seconds since 1970. Former values are not stored."""
+        records, present = self._service.host.records, set(references(self._service.run.cfg or {}).values())
+
+        def had_one_value(reference: SecretReference) -> bool:
+            record = records.get(sealed.record_key(*reference.name.split("/", 1))) if reference.source == RING else None
+            return reference in present and record is not None and record.version.major == 1
+
+        every = present.union(*(references(config).values() for config in former))
+        return 0.0 if all(map(had_one_value, every)) else self._began
 
     def reported(self, text: str) -> str:
         """An unexpected error as everybody may read it."""
