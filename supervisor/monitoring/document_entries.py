@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from hart.limits import FACT_BECAUSE
 from supervisor.fleet.groups import short
 from supervisor.groups.config import ConfigDocument
-from supervisor.rollout.document import Rollout
+from supervisor.rollout.document import Mode, Rollout
 from supervisor.rollout.progress import View
 from supervisor.rollout.status import situation
 from supervisor.text import one_line
@@ -17,11 +17,12 @@ from supervisor.timeline.entry import Entry, EntryKind
 def of_rollout(change: Rollout) -> Iterator[Entry]:
     group, kind = str(change.group), str(EntryKind.ROLLOUT)
     target, name = short(str(change.target), group), f"{group} {change.id}"
-    why = "" if change.why == "stead deploy start" else change.why  # of one without --message
-    yield Entry(at=change.at, kind=kind, group=group, text=with_reason(f"to {target} began", why), by=change.by, id=name)
+    way = "back from" if change.mode is Mode.UNDO else "to"
+    why = "" if change.why in ("stead deploy start", "stead deploy rollback") else change.why  # of one without --message
+    yield Entry(at=change.at, kind=kind, group=group, text=with_reason(f"{way} {target} began", why), by=change.by, id=name)
     if not change.open:
         because = situation(change, View(), 0.0).because if str(change.result) != "done" else ""
-        text = with_reason(f"to {target}: {change.result}", because)
+        text = with_reason(f"{way} {target}: {change.result}", because)
         yield Entry(at=change.ended or change.at, kind=kind, group=group, text=text, id=f"{name} {change.attempt} {change.result}")
 
 

@@ -5,6 +5,7 @@ Rules
 - The host that has watched for the longest sends them: it has missed none. A host that has just started cannot know what is new.
 - The others keep an event until they see it sent. When the sender is lost, or cannot send, the next one takes over.
 - An event that the sender has not noticed is none, such as a halt that only a late host saw.
+- The host that has sent an incident sends its end, too: in a ring that was split, the others have not seen it.
 - An event is thus sent once; twice only when its sender is lost before it has published that, or while the ring is split.
 """
 
@@ -24,7 +25,7 @@ from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
-from supervisor.monitoring.events import ONCE, Event
+from supervisor.monitoring.events import ONCE, Event, EventKind
 from supervisor.text import moment
 
 
@@ -113,7 +114,12 @@ def share(
     assert first is not None, "this host's own report is missing"
     sent = _last_sent([*reports.values(), *lost])
     send, keep, give_up = list[Event](), list[Event](), list[Event]()
+    own = _last_sent([reports[me]])
     for event in events:
+        began_here = event.kind is EventKind.RESOLVED and own.get(event.opposite, 0.0) > own.get(event.key, 0.0)
+        if began_here and event.at > now - NOTIFY_KEPT_S and reports[me].ability is not Ability.UNABLE:
+            send.append(event)
+            continue
         if is_sent(event, sent):
             continue
         missed = event.at <= now - NOTIFY_MISSED_S and first != me and reports[first].ability is Ability.READY

@@ -57,6 +57,7 @@ class RolloutNews:
     because: str
     to: str
     by: str
+    undoes: bool = False  # it takes back a rollout that was done
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +103,7 @@ def events_between(before: RingState, now: RingState, at: float) -> list[Event]:
     found: list[tuple[EventKind, str, dict[str, str]]] = []
     for group, news in now.rollouts.items():
         old = before.rollouts.get(group)
-        detail = {"group": group, "to": news.to, "by": news.by, "rollout": news.change}
+        detail = {"group": group, "to": news.to, "by": news.by, "rollout": news.change, **({"rollback": "yes"} if news.undoes else {})}
         if old is None or old.change != news.change:
             found.append((EventKind.STARTED, news.change, detail))
             old = None
@@ -125,7 +126,7 @@ def linked(event: Event, pages: str) -> Event:
     """With the address of its page. `pages`: of a gateway; empty: there is none."""
     detail = dict(event.detail)
     path = detail.pop("page", f"/groups/{quote(detail['group'])}" if "group" in detail else "")
-    return replace(event, detail=detail | ({"page": f"{pages}{path}"} if pages and path and event.kind is not EventKind.RESOLVED else {}))
+    return replace(event, detail=detail | ({"page": f"{pages}{path}"} if pages and path else {}))
 
 
 def stamp(at: float) -> str:

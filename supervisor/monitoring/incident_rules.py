@@ -8,15 +8,16 @@ Rules: names and meanings are those of Alertmanager. A document that cannot be r
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from enum import StrEnum
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from hart.dataclass import dataclass, shallow_dict
-from hart.errors import InputError, UsageError
+from hart.errors import InputError, NotFoundError, UsageError
 from hart.fields import Fields
 from hart.limits import RING_CONFIG_MAX
+from hart.spelling import did_you_mean
 from hart.wire import decode_map, encode
 from supervisor.gossip.messages import Record
 from supervisor.monitoring.events import EventKind
@@ -117,3 +118,15 @@ def checked_matcher(text: str) -> str:
     if found[1] == "event" and not any(fnmatchcase(kind, found[3]) for kind in EventKind):
         raise UsageError(f"matcher {text[:60]!r}", "names no event", next=f"one of: {', '.join(EventKind)}")
     return whole
+
+
+def refuse_useless(matchers: Sequence[str], known: Mapping[str, Collection[str]]) -> None:
+    """UsageError or NotFoundError for a silence that would hold for nothing. `known`: the names in the ring, by label."""
+    exact = [(found[1], found[3]) for found in map(MATCHER.fullmatch, matchers) if found and found[2] == "=" and not {*"*?["} & {*found[3]}]
+    for label, name in exact:
+        if label in known and name not in known[label]:
+            following = f"host={name}" if name in known["host"] else f"for one that comes later: '{label}={name}*'; a duration needs --for"
+            raise NotFoundError(f"{label} {name}", f"is not in this ring{did_you_mean(name, known[label])}", next=following)
+    for label in {label for label, _ in exact}:
+        if len({name for each, name in exact if each == label}) > 1:
+            raise UsageError("this silence", f"can never fit: all matchers must, and two name another {label}", next="one command each")

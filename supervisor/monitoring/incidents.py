@@ -186,8 +186,10 @@ def without_hosts(census: Census, rollouts: Mapping[str, str]) -> tuple[dict[str
     return down, waiting
 
 
-def lost_host(host: str, *, since: int, down: Sequence[str], waiting: Sequence[str]) -> Sign:
+def lost_host(host: str, *, since: int, down: Sequence[str], waiting: Sequence[str], seen: str = "") -> Sign:
+    """`seen`: how few hosts are left, if those may be the ones that are cut off."""
     because = f"the rollout of {', '.join(waiting)} may wait for it" if waiting else "no other host gets an answer from it"
+    because = f"{seen}, so the ring may be split" if seen else because
     command = f"stead deploy status {waiting[0]}" if waiting else "stead ring members"
     trouble = Trouble(because=because, since=since)
     return Sign(kind=IncidentKind.HOST_LOST, group="", host=host, trouble=trouble, next=command, down=tuple(down))

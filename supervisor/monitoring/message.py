@@ -45,6 +45,10 @@ SENTENCES: Final = {
     EventKind.TEST: "Incidents of {group} are reported here from now on, as {by} has asked.",
     EventKind.JOB_FAILED: "Job {service} on {host} failed at {time}: {because}. {change}Next: {next}",
 }
+OF_ROLLBACKS: Final = {
+    EventKind.STARTED: "The rollback of {group} from {to} has begun, by {by}.",
+    EventKind.ROLLED_BACK: "The rollback of {group} from {to} is done: {because}",
+}
 ENDS: Final = {
     EventKind.CRASH_LOOP: "{group} on {host} no longer crashes",
     EventKind.UNHEALTHY: "{group} on {host} is healthy again, or was stopped",
@@ -77,13 +81,13 @@ def text(event: Event) -> str:
     known["hosts_are"] = f"Hosts {known['host']} are" if "hosts" in detail else f"Host {known.get('host')} is"
     known["for_group"] = f" for {known['group']}" if "group" in detail else ""
     known["down"] = f"No member of {some(detail['down'].split(', '))} serves. " if "down" in detail else ""
+    again, page = "Not resolved yet: " if "repeated" in detail else "", f"\n{detail['page']}" if "page" in detail else ""
     if event.kind is EventKind.RESOLVED:
         lasted_s = event.at - since.timestamp() if since is not None else 0.0
-        return ENDS[EventKind(detail["event"])].format_map(known) + (f", after {lasted(lasted_s)}." if lasted_s > 0 else ".")
+        return ENDS[EventKind(detail["event"])].format_map(known) + (f", after {lasted(lasted_s)}." if lasted_s > 0 else ".") + page
     earlier_s = (since - datetime.fromisoformat(detail["changed_at"])).total_seconds() if since is not None and "changed" in detail else 0.0
     known["change"] = f"Last change, {lasted(max(earlier_s, 0.0))} before: {detail['changed']}. " if "changed" in detail else ""
-    again, page = "Not resolved yet: " if "repeated" in detail else "", f"\n{detail['page']}" if "page" in detail else ""
-    return again + SENTENCES[event.kind].format_map(known) + page
+    return again + (SENTENCES | (OF_ROLLBACKS if "rollback" in detail else {}))[event.kind].format_map(known) + page
 
 
 def body(event: Event, ring: str, *, chat: bool = False) -> bytes:

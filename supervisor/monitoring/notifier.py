@@ -26,6 +26,7 @@ from supervisor.monitoring.ring_signs import all_signs, situations
 from supervisor.monitoring.targets import Send
 from supervisor.part import HostPart
 from supervisor.remote import operators
+from supervisor.rollout.document import Mode
 from supervisor.rollout.observed import ObservedRollouts
 from supervisor.service.error_isolation import Borders
 from supervisor.settings import show_address
@@ -118,8 +119,14 @@ class Notifier(HostPart):
         groups, rollouts = self._host.groups, {}
         for name, stands in situations(self._observed).items():
             if (change := self._observed.change(ServiceGroup.parse(name))) is not None:
+                undoes = change.mode is Mode.UNDO
                 rollouts[name] = RolloutNews(
-                    change=change.id, word=stands.word, because=stands.because, to=str(change.target), by=change.by
+                    change=change.id,
+                    word=stands.word,
+                    because=stands.because,
+                    to=str(change.target),
+                    by=change.by,
+                    undoes=undoes,
                 )
         documents = ((name, groups.current(ServiceGroup.parse(name))) for name in groups.names())
         undone = {name: (each.version, each.why) for name, each in documents if each is not None and each.undoes}

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from supervisor import clock
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import fact_prefix
+from supervisor.groups.census import Trouble
 from supervisor.groups.jobs import all_jobs
 from supervisor.monitoring import host_troubles
 from supervisor.monitoring.incidents import Sign, lost_host, of_host, signs_of, without_hosts
@@ -41,12 +43,19 @@ def signs_of_hosts(host: HostPort) -> Iterator[Sign]:
         record = host.records.get(f"{fact_prefix(member.id)}{host_troubles.FACT}")
         if record is not None and record.body is not None and member.health <= MemberHealth.SUSPECT:
             troubles = host_troubles.read(record.body).items()
-            yield from (of_host(kind, group, member.announcement.name, each) for (kind, group), each in troubles)
+            yield from (of_host(kind, group, member.announcement.name, not_ahead(each)) for (kind, group), each in troubles)
+
+
+def not_ahead(trouble: Trouble) -> Trouble:
+    """The clock of its host may be the trouble."""
+    return replace(trouble, since=min(trouble.since, round(clock.wall())))
 
 
 def lost_hosts(host: HostPort, rollouts: Mapping[str, str]) -> Iterator[Sign]:
     lost = [each for each in host.ring.members if each.health is MemberHealth.DEAD]
     down, waiting = without_hosts(host.census, rollouts) if lost else ({}, {})
+    left = sum(each.health <= MemberHealth.SUSPECT for each in host.ring.members) if lost else 0
+    seen = f"{host.sys.hostname} reaches only {left} of {left + len(lost)} hosts" if len(lost) > left else ""
     for each in lost:
         name, since = each.id.hex(), round(clock.wall() - clock.now() + each.since)
-        yield lost_host(each.text, since=since, down=down.get(name, ()), waiting=waiting.get(name, ()))
+        yield lost_host(each.text, since=since, down=down.get(name, ()), waiting=waiting.get(name, ()), seen=seen)

@@ -28,7 +28,7 @@ from supervisor.part import HostPart
 from supervisor.rollout.observed import ObservedRollouts
 from supervisor.spec.spec import ServiceGroup
 from supervisor.timeline import entry_file, own_entries
-from supervisor.timeline.entry import Entry, EntryFilter, EntryKind
+from supervisor.timeline.entry import SUPERVISOR_STARTED, Entry, EntryFilter, EntryKind
 from supervisor.timeline.service_changes import ServiceChanges
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ class Recorder(HostPart):
 
     async def run(self) -> None:
         host = self._host
-        host.own_entries.note(clock.wall(), EntryKind.MEMBERSHIP, f"its supervisor started, version {host.sys.version}")
+        host.own_entries.note(clock.wall(), EntryKind.MEMBERSHIP, f"{SUPERVISOR_STARTED}, version {host.sys.version}")
         await host.sync.until_complete(60.0)
         known, since = await asyncio.to_thread(self._written)
         self._services = ServiceChanges(host.census)
@@ -134,7 +134,10 @@ class Recorder(HostPart):
                 case ["member", name, own_entries.FACT] if name != host.sys.member_id:
                     record, member = host.records.get(key), host.ring.members.get(bytes.fromhex(name))
                     if record is not None and record.body is not None and member is not None:
-                        return [replace(each, host=member.announcement.name) for each in own_entries.read(record.body)]
+                        return [
+                            replace(each, host=member.announcement.name, at=min(each.at, clock.wall()))
+                            for each in own_entries.read(record.body)
+                        ]
                 case _:
                     pass
         return ()

@@ -18,6 +18,7 @@ from hart.limits import FACT_BECAUSE, FAILED_START_MAX, LOG_WORDS, LOG_WORDS_LIN
 from supervisor import clock
 from supervisor.groups.census import Trouble
 from supervisor.holder.log_writer import timestamp
+from supervisor.lifecycle.events import ServiceState
 from supervisor.lifecycle.job_runs import JobOutcome, Run
 from supervisor.logs.reader import FAILED, TIME, is_stamped, last_words
 from supervisor.service.ports import ServicePart, ServicePort
@@ -117,6 +118,9 @@ class TroubleReport:
         if machine.trouble is None or machine.serving:
             return None
         at, because = machine.trouble
+        is_new = self._known is None or self._known[0] != machine.trouble
+        if is_new and machine is self._service.machine and machine.state is ServiceState.READY:  # a failed check seldom says why
+            because = "; its last output: ".join([because, *self._service.start_log.last_lines()[-1:]])
         return self._report(machine.trouble, clock.wall() - (clock.now() - at), because)
 
     def of_run(self, run: Run | None) -> Trouble | None:

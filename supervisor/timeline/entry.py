@@ -14,6 +14,8 @@ from hart.dataclass import dataclass, shallow_dict
 from supervisor.text import moment
 
 TOGETHER_S: Final = 120.0  # between two hosts whose events are shown as one
+SUPERVISOR_STARTED, RESTARTED = "its supervisor started", "restarted"
+TAKEOVER_S: Final = 30.0  # in which a new supervisor dates its services anew, also those that ran on
 
 
 class EntryKind(StrEnum):
@@ -73,7 +75,11 @@ class EntryFilter:
         on_host = not self.hosts or entry.host in self.hosts
         return (
             (of_group and on_host)
-            or (on_host and not entry.group and (entry.host in self.around or entry.host in self.hosts))
+            or (
+                on_host
+                and not entry.group
+                and (entry.host in self.hosts or (entry.host in self.around and entry.kind != EntryKind.COMMAND))
+            )
             or (of_group and not entry.host and (entry.group in self.around or entry.group in self.groups))
         )
 
@@ -81,8 +87,13 @@ class EntryFilter:
 def folded(entries: Iterable[Entry]) -> list[dict[str, Any]]:
     """Rows, the oldest first. `at` and `until`: of the first and the last host."""
     rows, last, ids = list[dict[str, Any]](), dict[object, dict[str, Any]](), set[str]()
-    for entry in sorted(entries, key=lambda entry: entry.at):
-        if entry.id and entry.id in ids:
+    ordered, starts = sorted(entries, key=lambda entry: entry.at), dict[str, list[float]]()
+    for entry in ordered:
+        if entry.text.startswith(SUPERVISOR_STARTED):
+            starts.setdefault(entry.host, []).append(entry.at)
+    for entry in ordered:
+        is_takeover = entry.text == RESTARTED and any(abs(entry.at - at) < TAKEOVER_S for at in starts.get(entry.host, ()))
+        if is_takeover or (entry.id and entry.id in ids):
             continue
         ids.add(entry.id)
         row = last.get(same := (entry.kind, entry.group, entry.text, entry.by, bool(entry.host)))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from supervisor.groups.census import Census, GroupMember, Seat
-from supervisor.timeline.entry import Entry, EntryKind
+from supervisor.timeline.entry import RESTARTED, Entry, EntryKind
 
 
 class ServiceChanges:
@@ -61,4 +61,4 @@ def change(was: GroupMember | None, now: GroupMember | None) -> tuple[EntryKind,
         return EntryKind.START, f"serves {release}, before it {was.pkg.version}/{was.pkg.release}"
     if before != word:
         return EntryKind.HEALTH, "serves again"
-    return (EntryKind.START, "restarted") if was.since != now.since and was.health == now.health else None
+    return (EntryKind.START, RESTARTED) if was.since != now.since and was.health == now.health else None

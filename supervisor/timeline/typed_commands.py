@@ -31,4 +31,6 @@ def typed_command(fields: Mapping[str, Any]) -> str:
         return ""
     keys = ("name", "ident") if name in OF_SERVICES else ("group", "member")
     subject = next((one_line(fields[key], 2 * FACT_NAME) for key in keys if fields.get(key)), "")
+    if name == "incident silence" and isinstance(matchers := fields.get("matchers"), list):
+        subject = " ".join(one_line(each, FACT_NAME) for each in matchers)
     return f"stead {TYPED.get(name, name)} {subject}".strip()

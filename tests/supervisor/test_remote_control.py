@@ -138,7 +138,7 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {  # its arguments, the 
     "events": ("web --kind command", VIEW, (OK, "stead svc restart web\tann-operate@h2")),
     "incident silence": ("web --for 1h", OPERATE, (OK, "for group=web until")),
     "incident list": ("", VIEW, (OK, "by ann-operate@h2")),
-    "incident unsilence": ("x", OPERATE, (5, "does not exist")),
+    "incident unsilence": ("x", OPERATE, (5, "is not the id")),
     "incident rules": ("--group-wait 20s", ADMINISTER, (OK, "20s")),
     "sup term": ("", ADMINISTER, (OK, "stopped web")),
 }

@@ -21,7 +21,7 @@ def list_(root: str | None, as_json: bool) -> None:
 
     Example:  stead incident list
     """
-    from hart.cli.console import say, show_json, show_rows
+    from hart.cli.console import show_json, show_lines, show_rows, text
     from supervisor.text import some
 
     found = ask(root, "incident list")
@@ -33,8 +33,7 @@ def list_(root: str | None, as_json: bool) -> None:
         for row in found["incidents"]
     ]
     show_rows(rows, COLUMNS, as_json=False, empty="no incidents")
-    for each in found["silences"]:
-        say(in_words(each))
+    show_lines(text(in_words(each)) for each in found["silences"])
 
 
 def reason(row: dict[str, Any]) -> str:

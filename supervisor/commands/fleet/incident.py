@@ -16,10 +16,11 @@ from supervisor.commands.config import signed
 from supervisor.commands.deploy_view import why_of
 from supervisor.control.client import Say
 from supervisor.control.request import Request
+from supervisor.groups.jobs import all_jobs
 from supervisor.host import Host
 from supervisor.monitoring import incident_rules
 from supervisor.monitoring.alerts import described
-from supervisor.monitoring.incident_rules import DOCUMENT, GroupBy, IncidentRules, Silence, checked_matcher
+from supervisor.monitoring.incident_rules import DOCUMENT, GroupBy, IncidentRules, Silence, checked_matcher, refuse_useless
 from supervisor.monitoring.incidents import Sign
 from supervisor.monitoring.message import checked_address
 from supervisor.monitoring.ring_signs import all_signs, situations
@@ -58,6 +59,9 @@ async def silence(host: Host, request: Request, say: Say) -> dict[str, Any]:
     matchers, seconds = [*map(checked_matcher, request.texts("matchers"))], request.number("for_s", 0)
     if not 0 < len(matchers) <= SILENCE_MATCHERS or not seconds:
         raise UsageError("a silence", f"needs a duration, and 1 to {SILENCE_MATCHERS} matchers", next="stead incident silence --help")
+    members = [each.announcement.name for each in host.ring.members]
+    groups = [*host.census.groups, *(str(job.group) for _, job in all_jobs(host.records, host.ring.members))]
+    refuse_useless(matchers, {"host": members, "group": [*groups, *(name.partition(".")[0] for name in groups)]})
     if len(rules_of(host).silences) >= SILENCES_MAX:
         raise LimitError("silences", f"are {SILENCES_MAX} already", next="stead incident list; then stead incident unsilence ID")
     name, by, why = f"{host.chance.getrandbits(32):08x}", one_line(signed(host, request), 64), one_line(why_of(host, request), 200)
@@ -70,10 +74,11 @@ async def silence(host: Host, request: Request, say: Say) -> dict[str, Any]:
 
 async def unsilence(host: Host, request: Request, _: Say) -> dict[str, Any]:
     name = request.text("silence")
-    found = next((each for each in rules_of(host).silences if each.id == name), None)
-    if found is None:
-        raise NotFoundError(f"silence {name[:40]}", "does not exist, or has ended", next="stead incident list")
-    await change(host, lambda rules: replace(rules, silences=tuple(each for each in rules.silences if each.id != name)))
+    fitting = [each for each in rules_of(host).silences if name and each.id.startswith(name)]
+    if len(fitting) != 1:
+        raise NotFoundError(f"silence {name[:40]}", "is not the id of one that holds now", next="stead incident list")
+    (found,) = fitting
+    await change(host, lambda rules: replace(rules, silences=tuple(each for each in rules.silences if each.id != found.id)))
     return shown(found)
 
 

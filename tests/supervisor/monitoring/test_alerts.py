@@ -7,11 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from hart.errors import UsageError
+from hart.errors import NotFoundError, UsageError
 from supervisor.groups.census import Trouble
 from supervisor.monitoring import incident_rules
 from supervisor.monitoring.alerts import advance
-from supervisor.monitoring.incident_rules import DEFAULT, GroupBy, Silence, checked_matcher
+from supervisor.monitoring.event_sender import SenderReport, share
+from supervisor.monitoring.incident_rules import DEFAULT, GroupBy, Silence, checked_matcher, refuse_useless
 from supervisor.monitoring.incidents import IncidentKind, Sign, follow, lost_host
 from supervisor.monitoring.message import text
 
@@ -157,6 +158,21 @@ def test_matchers(matcher, fits):
 def test_a_matcher_that_could_never_fit_is_refused(matcher):
     with pytest.raises(UsageError):
         checked_matcher(matcher)
+
+
+@pytest.mark.parametrize("matchers", [["web", "db"], ["web", "30m"], ["h1"], ["wbe"], ["host=h1", "host=h2"]])
+def test_a_silence_for_nothing_is_refused(matchers):
+    known = {"group": ["web", "db"], "host": ["h1", "h2"]}
+    refuse_useless(["group=web", "host=new-*", "host!=h1", "event=disk full"], known)
+    with pytest.raises((UsageError, NotFoundError)):
+        refuse_useless([*map(checked_matcher, matchers)], known)
+
+
+def test_each_side_of_a_split_ring_ends_what_it_has_sent():
+    begun, ended = sent(lambda now: [lost("a")] * (now < 200), until=210)
+    first, cut_off = SenderReport(since=1).with_sent([begun, ended]), SenderReport(since=2).with_sent([begun])
+    assert share([ended], b"2", {b"1": first, b"2": cut_off}, 210).send == (ended,)
+    assert share([ended], b"2", {b"1": first, b"2": cut_off.with_sent([ended])}, 210).send == ()
 
 
 def test_rules_are_read_as_written_and_damaged_ones_silence_nothing():

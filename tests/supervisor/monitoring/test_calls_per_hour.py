@@ -109,7 +109,7 @@ class Watched:
 
         host: Any = SimpleNamespace(
             sync=SimpleNamespace(until_complete=complete, publish=lambda: None),
-            sys=SimpleNamespace(member_id=(b"1" * 16).hex(), http_gateway_ip="", http_gateway_port=0),
+            sys=SimpleNamespace(member_id=(b"1" * 16).hex(), hostname="h1", http_gateway_ip="", http_gateway_port=0),
             settings=SimpleNamespace(http=SimpleNamespace(key="")),
             groups=SimpleNamespace(names=list),
             ring=SimpleNamespace(members=[self.other]),

@@ -28,6 +28,11 @@ def test_a_rollout_is_told_from_its_start_to_its_end() -> None:
     assert kinds(rollout("done", "w"), rollout("done")) == ["rollout started", "rollout done"]
 
 
+def test_a_rollback_does_not_announce_the_release_that_it_takes_back() -> None:
+    (event,) = events_between(RingState(), RingState(rollouts={"web.default": replace(NEWS, undoes=True)}), 100.0)
+    assert text(event) == "The rollback of web.default from t/web/2 has begun, by ann."
+
+
 def test_a_configuration_that_failed_is_told_once_with_the_page_of_its_group() -> None:
     undone = RingState(undone={"web.default": (3, "version 2 failed on h1: exit code 1")})
     (event,) = events_between(RingState(), undone, 100.0)

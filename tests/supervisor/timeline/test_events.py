@@ -10,7 +10,7 @@ import pytest
 from hart.root import Root
 from supervisor.spec.restart_backoff import RestartBackoff
 from supervisor.timeline import entry_file, own_entries
-from supervisor.timeline.entry import Entry, EntryFilter, EntryKind, folded
+from supervisor.timeline.entry import SUPERVISOR_STARTED, Entry, EntryFilter, EntryKind, folded
 from supervisor.timeline.service_changes import ServiceChanges
 from supervisor.timeline.typed_commands import typed_command
 from tests.supervisor.monitoring.test_incidents import DRAINS, LOST, SICK, STARTS, WELL, census
@@ -41,6 +41,11 @@ def test_the_same_event_on_many_hosts_is_one_row_and_a_second_time_another():
     entries = [replace(STARTED, host=f"h{number}", at=100.0 + number) for number in range(200)]
     rows = folded([*entries, replace(STARTED, at=301.0), *[replace(STARTED, host="", id="x", at=50.0)] * 2])
     assert [(row["at"], row["until"], len(row["hosts"])) for row in rows] == [(50, 50, 0), (100, 299, 200), (301, 301, 1)]
+
+
+def test_services_that_a_new_supervisor_takes_over_have_not_restarted():
+    takeover = Entry(at=101.0, kind="membership", text=f"{SUPERVISOR_STARTED}, version 1", host="h1")
+    assert [row["hosts"] for row in folded([STARTED, replace(STARTED, host="h2"), takeover])] == [["h2"], ["h1"]]
 
 
 def test_a_group_has_the_events_of_its_hosts_and_a_host_those_of_its_groups():
@@ -93,7 +98,7 @@ def test_the_story_of_a_service_survives_its_supervisor_and_a_full_disk(tmp_path
 
     with simulated(root, in_ring=True, parts=[lambda host: host.timeline]) as host:
         host.stead("svc", "load", "t/web")
-        host.wait(15)
+        host.wait(45)
         host.exit("web", code=3)
         host.wait(15)
         with monkeypatch.context() as patch:
