@@ -261,3 +261,18 @@ def test_the_history_is_longer_than_that_of_rollouts_and_configurations(made: Sc
 def test_random_moments_are_restored_exactly(tmp_path: Path) -> None:
     """benchmarks/restore/simulated.py does a thousand."""
     assert restore_moments(tmp_path, 1, changes=5, moments=3)["differed"]
+
+
+@pytest.mark.simulation
+def test_the_reason_of_a_failure_quotes_no_hidden_value(tmp_path: Path) -> None:
+    with scene(tmp_path) as made:
+        text = {"type": "string"}
+        made.load("api", schema={"properties": {"word": text, "python": text}, "additionalProperties": {"type": ["integer", "boolean"]}})
+        at = made.moment()
+        made.deploy("api", 2, body=b'word = "new"\n')
+        own = made.host.root.user_config("api")
+        own.parent.mkdir(parents=True, exist_ok=True)
+        own.write_text('other = "hidden-value"\n')
+        with pytest.raises(ServiceError, match="other"):
+            made.restore(at)
+        assert "hidden-value" not in str(Operator(made.host, "view").ask("deploy restore status"))
