@@ -83,7 +83,9 @@ def planned(host: Host, present: PresentGroup, then: RolloutTarget | Unknown, *,
 
 def secrets_obstacle(host: Host, plan: GroupPlan, *, privileged: bool) -> str:
     """Why the references to secrets cannot come back; empty: they can."""
-    for key, reference in new_references(*_tables(plan)).items():
+    now, then = _tables(plan)
+    going = table_in(plan.present.going_text)  # that rollout may be done before the step begins
+    for key, reference in (new_references(now, then) | new_references(now if going is None else going, then)).items():
         if not privileged:
             return f"{key} would refer to a secret again, and that needs the role administer"
         group, _, name = reference.name.partition("/")

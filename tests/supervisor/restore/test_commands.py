@@ -276,3 +276,16 @@ def test_the_reason_of_a_failure_quotes_no_hidden_value(tmp_path: Path) -> None:
         with pytest.raises(ServiceError, match="other"):
             made.restore(at)
         assert "hidden-value" not in str(Operator(made.host, "view").ask("deploy restore status"))
+
+
+@pytest.mark.simulation
+def test_an_operator_keeps_no_secret_that_a_rollout_is_removing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That rollout may be done before the step of its group begins."""
+    monkeypatch.setenv("PLANTED", "value")
+    with scene(tmp_path, allowed_secrets=("env:PLANTED",)) as made:
+        made.load("api")
+        made.configure("api", 'key = { secret = "env:PLANTED" }\n')
+        at = made.moment()
+        made.configure("api", 'word = "new"\n', replace=True, wait_s=0, policy={"min_healthy_time": "3s"})
+        with pytest.raises(ConflictError, match="needs the role administer"):
+            Operator(made.host, "operate").ask("deploy restore", at=at)
