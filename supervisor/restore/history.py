@@ -209,7 +209,7 @@ class GroupHistory:
         """Within the limits of age, number and size: the oldest moments go first."""
         times = sorted([each.at for each in self.rollouts] + [each.at for each in self.sightings] + [each.at for each in self.configs])
         made = self.since(wall_s - HISTORY_S) if times and times[0] < wall_s - HISTORY_S else self
-        for begins in times:
+        for begins in [*times, *(each.ended for each in self.rollouts[-1:])]:  # its end frees the configuration before it
             size = sum(len(each.text or "") for each in made.configs)
             count = max(len(made.rollouts), len(made.configs), len(made.sightings))
             if count <= HISTORY_ENTRIES and size <= WIRE_MAX // 8 and len(made.body()) <= RING_CONFIG_MAX:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from base64 import b64encode
 from dataclasses import replace
 from random import Random
 
@@ -114,3 +115,10 @@ def test_large_configurations_shorten_the_history() -> None:
 )
 def test_an_invalid_record_is_unreadable(body: bytes) -> None:
     assert read(record(body)) is None
+
+
+def test_two_large_configurations_of_rollouts_do_not_exceed_the_record() -> None:
+    documents = [ConfigDocument(number, b64encode(Random(number).randbytes(45_000)).decode(), rolled=True) for number in (2, 1)]
+    history = FIRST.including([*rollout(1, config=1), *rollout(2, config=2)], documents).bounded(1000)
+    assert len(history.body()) <= RING_CONFIG_MAX
+    assert history.state_at(210) == state(2, 2)
