@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from hart.errors import ConflictError, SteadError
+from hart.errors import ConflictError, LimitError, SteadError
 from hart.files import write_atomic
 from hart.ident import Ident
 from hart.installed.pins import restorable_file, restorable_releases
@@ -82,9 +82,12 @@ class HistoryRecorder(HostPart):
                 if is_first(self._host) and not self._host.stopping:
                     await self._record_all(recheck=recheck)
             except (SteadError, OSError) as error:
-                if str(error) != self._trouble:
-                    self._host.journal.write("ring", "history", f"it cannot be stored: {error}", level="warning")
-                self._trouble = str(error)
+                self._warn(error)
+
+    def _warn(self, error: Exception) -> None:
+        if str(error) != self._trouble:
+            self._host.journal.write("ring", "history", f"it cannot be stored: {error}", level="warning")
+        self._trouble = str(error)
 
     def _records(self, group: ServiceGroup) -> object:
         """This value changes with the documents from which a history is made."""
@@ -125,8 +128,11 @@ class HistoryRecorder(HostPart):
                 continue
             jobs = job_groups(host) if jobs is None else jobs
             with suppress(ConflictError):  # another host has written it
-                if name not in jobs:
-                    await self._record(group)
+                try:
+                    if name not in jobs:
+                        await self._record(group)
+                except LimitError as error:  # other groups may fit; this one is tried again at the next recheck
+                    self._warn(error)
                 self._recorded[name] = seen
             await asyncio.sleep(0)
         if recheck:

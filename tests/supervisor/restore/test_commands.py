@@ -6,14 +6,16 @@ import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
 import pytest
 
-from hart.errors import ConflictError, DeniedError, ServiceError
+from hart.errors import ConflictError, DeniedError, LimitError, ServiceError
 from hart.ident import Ident
 from hart.limits import RING_CONFIG_KEPT
 from supervisor import clock
+from supervisor.gossip.messages import Record
 from supervisor.restore.difference import secrets_obstacle
 from supervisor.restore.plan import GroupPlan, PresentGroup, Verdict
 from supervisor.restore.recorder import history_of
@@ -289,3 +291,18 @@ def test_an_operator_keeps_no_secret_that_a_rollout_is_removing(tmp_path: Path, 
         made.configure("api", 'word = "new"\n', replace=True, wait_s=0, policy={"min_healthy_time": "3s"})
         with pytest.raises(ConflictError, match="needs the role administer"):
             Operator(made.host, "operate").ask("deploy restore", at=at)
+
+
+def test_a_history_that_the_ring_refuses_does_not_hold_up_the_others(made: Scene) -> None:
+    ring, put = made.host.inside.ring, made.host.inside.ring.put
+
+    async def refusing(key: str, body: bytes | None, **how: Any) -> Record:
+        if key == "ring/history/api.default":
+            raise LimitError("documents of the ring", "are too many")
+        return await put(key, body, **how)
+
+    with patch.object(ring, "put", refusing):
+        made.load("web")
+        made.deploy("api", 2)
+        made.moment()
+    assert "ring/history/web.default" in made.host.inside.records.keys("ring/history/")
