@@ -1,10 +1,12 @@
 """What a group ran at each moment: its rollouts and configurations, for longer than their own documents keep them. Pure.
 
-    ring/history/<service.group>    compressed: {noted, begins, newest, rollouts, configs, sightings}
+    ring/history/<service.group>    {lines, packed: zlib of {noted, begins, newest, rollouts, configs, sightings}}
 
 Rules
 - Rollouts and configurations are copied from their documents, with their times. So those of hosts with an earlier version count, too,
   and a reader adds what is not stored yet. Copying twice changes nothing.
+- `lines` has each line of all configurations once, and is not compressed. The role operate can add a value and read the size of a record:
+  with compression that would tell a password letter by letter.
 - A sighting is a release that no rollout has brought: the first one, and those of a group without the strategy rolling.
 - Between two rollouts the state is known only if no revision is missing between them. During one it is not known.
 - A group has the newest configuration among that of its last rollout and those that were applied at once (groups/config.py).
@@ -17,6 +19,7 @@ import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from enum import Enum
+from itertools import accumulate, pairwise
 from typing import Any, Final
 
 from hart.dataclass import dataclass
@@ -218,15 +221,34 @@ class GroupHistory:
         return made
 
     def body(self) -> bytes:
+        lines: dict[str, int] = {}
         value = {
             "noted": self.noted,
             "begins": self.begins,
             "newest": self.newest,
             "rollouts": [[each.id, each.first, each.last, each.at, each.ended, each.desired.to_wire()] for each in self.rollouts],
-            "configs": [[each.version, each.at, each.text, each.rolled, each.undoes] for each in self.configs],
+            "configs": [[each.version, each.at, _numbered(each.text, lines), each.rolled, each.undoes] for each in self.configs],
             "sightings": [[each.at, str(each.release) if each.release is not None else None] for each in self.sightings],
         }
-        return zlib.compress(encode(value))
+        return encode({"lines": "\n".join(lines), "packed": zlib.compress(encode(value))})
+
+
+def _numbered(text: str | None, lines: dict[str, int]) -> str | None:
+    """The numbers of its lines, each as the difference to the one before, which compresses well. New lines are added to `lines`."""
+    if text is None:
+        return None
+    numbers = [lines.setdefault(line, len(lines)) for line in text.split("\n")]
+    return " ".join(str(after - before) for before, after in pairwise([0, *numbers]))
+
+
+def _text(numbered: str, lines: Sequence[str]) -> str:
+    try:
+        found = [lines[number] for number in accumulate(map(int, numbered.split()))]
+    except (ValueError, IndexError):
+        raise FormatError("history", "has an invalid number of a line") from None
+    if sum(map(len, found)) > RING_CONFIG_MAX:
+        raise FormatError("history", "has a configuration that is too large")
+    return "\n".join(found)
 
 
 def _last(over: Sequence[bool]) -> int:
@@ -245,15 +267,20 @@ def read(record: Record | None) -> GroupHistory | None:
     if record is None or record.body is None:
         return GroupHistory()
     try:
-        value = decode_map(zlib.decompressobj().decompress(record.body, WIRE_MAX), thing=record.key)
+        outer = decode_map(record.body, thing=record.key)
+        if not isinstance(text := outer.get("lines"), str) or not isinstance(packed := outer.get("packed"), bytes):
+            return None
+        lines, value = text.split("\n"), decode_map(zlib.decompressobj().decompress(packed, WIRE_MAX), thing=record.key)
         match value:
-            case {"newest": int(newest), "rollouts": list(rollouts), "configs": list(configs), "sightings": list(sightings)}:
+            case {"newest": int(newest), "rollouts": list(rollouts), "configs": list(configs), "sightings": list(sightings)} if (
+                len(configs) <= HISTORY_ENTRIES
+            ):
                 return GroupHistory(
                     noted=moment(value.get("noted")),
                     begins=moment(value.get("begins")),
                     newest=newest,
                     rollouts=tuple(map(_rollout, rollouts)),
-                    configs=tuple(map(_config, configs)),
+                    configs=tuple(_config(row, lines) for row in configs),
                     sightings=tuple(map(_sighting, sightings)),
                 )
             case _:
@@ -270,10 +297,10 @@ def _rollout(row: Any) -> PastRollout:
             raise FormatError("history", "has an invalid rollout")
 
 
-def _config(row: Any) -> PastConfig:
+def _config(row: Any, lines: Sequence[str]) -> PastConfig:
     match row:
         case [int(version), at, str() | None as text, bool(rolled), int(undoes), *_]:
-            return PastConfig(version, moment(at), text, rolled, undoes)
+            return PastConfig(version, moment(at), None if text is None else _text(text, lines), rolled, undoes)
         case _:
             raise FormatError("history", "has an invalid configuration")
 

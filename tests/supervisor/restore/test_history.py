@@ -104,17 +104,23 @@ def test_the_period_begins_with_the_state_of_that_time() -> None:
 
 
 def test_large_configurations_shorten_the_history() -> None:
-    documents = [ConfigDocument(number, Random(number).randbytes(25_000).hex(), at=100.0 * number) for number in (3, 2, 1)]
+    documents = [ConfigDocument(number, Random(number).randbytes(15_000).hex(), at=100.0 * number) for number in (3, 2, 1)]
     history = FIRST.including([], documents).bounded(1000)
     assert len(history.body()) <= RING_CONFIG_MAX
     assert (history.state_at(150), history.state_at(250)) == (Unknown(Doubt.NOT_KEPT, after=200), state(0, 2))
 
 
 @pytest.mark.parametrize(
-    "body", [b"x", zlib.compress(b"\xc1"), zlib.compress(encode({"newest": 1, "rollouts": [[1]], "configs": [], "sightings": []}))]
+    "packed",
+    [
+        b"x",
+        zlib.compress(b"\xc1"),
+        zlib.compress(encode({"newest": 1, "rollouts": [[1]], "configs": [], "sightings": []})),
+        zlib.compress(encode({"newest": 1, "rollouts": [], "configs": [[1, 1.0, "0 7", False, 0]], "sightings": []})),
+    ],
 )
-def test_an_invalid_record_is_unreadable(body: bytes) -> None:
-    assert read(record(body)) is None
+def test_an_invalid_record_is_unreadable(packed: bytes) -> None:
+    assert read(record(packed)) is read(record(encode({"lines": "", "packed": packed}))) is None
 
 
 def test_two_large_configurations_of_rollouts_do_not_exceed_the_record() -> None:
@@ -122,3 +128,15 @@ def test_two_large_configurations_of_rollouts_do_not_exceed_the_record() -> None
     history = FIRST.including([*rollout(1, config=1), *rollout(2, config=2)], documents).bounded(1000)
     assert len(history.body()) <= RING_CONFIG_MAX
     assert history.state_at(210) == state(2, 2)
+
+
+def test_the_size_does_not_tell_how_near_a_guess_is_to_a_password() -> None:
+    """The role operate can add a value, and read the size of the record."""
+
+    def size(guess: str) -> int:
+        text = f'password = "k3Jx9QmZ7wPa2LbV"\nother = "{guess}"\n'
+        history = FIRST.including([], [ConfigDocument(2, text, at=100.0), ConfigDocument(1, text[:30], at=60.0)])
+        assert read(record(history.body())) == history
+        return len(history.body())
+
+    assert size("k3Jx9QmZ7wPa") == size("R5tYu8HnE4cD")
