@@ -473,6 +473,7 @@ RESTORE_GROUPS_MAX: Final = 100  # that one restore changes: its document has RI
 RESTORE_BECAUSE_MAX: Final = 300  # bytes of the reason for each of them
 RESTORE_KEYS_SHOWN: Final = 200  # of one group in the difference: all groups together must fit CONTROL_REPLY_MAX
 RESTORE_LOOK_S: Final = 0.25  # between looks at a restore that is under way
+RESTORE_DUE_S: Final = 3600.0  # in which a step that is due may begin: later it would surprise people
 RESTORE_TRIES: Final = 3  # to begin the rollout of a group: other members may write its documents in the same moment
 FACT_BECAUSE: Final = 300  # characters of a reason that a member tells the ring: its fact has 8 KiB, and exports are more important
 FACT_NAME: Final = 253  # characters of a host's name, an address, or an export's name

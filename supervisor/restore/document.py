@@ -4,6 +4,7 @@ Rules
 - A restore is a list of steps, one for each group. A stage begins when all earlier ones are done. After a failure no step begins.
 - Each step names its rollout in advance. So any host can continue, and two hosts that begin a step write the same rollout.
 - A step does not begin if a person or a channel has changed its group since the difference was shown.
+- A step does not begin long after it became due, as when a host returns with an old document.
 - `before` has what the groups ran before, for the way back. An undo keeps it, so that repeating an undo changes nothing.
 """
 

@@ -11,8 +11,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from hart.cli.duration import lasted
 from hart.errors import ConflictError, NotFoundError, SteadError, with_next
-from hart.limits import CHANGE_QUARANTINE_MAX, CHANGE_WRITE_S, HISTORY_LOOK_S, RESTORE_LOOK_S, RESTORE_TRIES
+from hart.limits import CHANGE_QUARANTINE_MAX, CHANGE_WRITE_S, HISTORY_LOOK_S, RESTORE_DUE_S, RESTORE_LOOK_S, RESTORE_TRIES
 from hart.version import ident_key
 from supervisor import clock
 from supervisor.commands.config import rollback_of, store, store_for_release
@@ -78,6 +79,17 @@ def _of_configuration(host: Host, restore: Restore, step: RestoreStep) -> Restor
     tally = acknowledgements.count(host.census.present(step.group), version)
     state = StepState.FAILED if tally.failed or tally.superseded else StepState.DONE if tally.complete else StepState.RUNNING
     return replace(step, state=state, because=str(tally))
+
+
+def _due_since(host: Host, restore: Restore) -> float:
+    """The last event for which a step can have waited, in seconds since 1970."""
+    times = [restore.at]
+    for step in restore.steps:
+        if (change := host.rollouts.change(step.group)) is not None and change.id in (step.rollout, step.over):
+            times.append(change.ended)
+        if not step.rollout and (applied := host.groups.current(step.group)) is not None and restore.id in applied.why:
+            times.append(applied.at)
+    return max(times)
 
 
 class RestoreDriver(HostPart):
@@ -162,6 +174,8 @@ class RestoreDriver(HostPart):
             return "its strategy has changed meanwhile, or it has no members"
         if host.rollouts.going_back(group) is not None:
             return ""
+        if clock.wall() - _due_since(host, restore) > RESTORE_DUE_S:
+            return f"no host has begun it within {lasted(RESTORE_DUE_S)}"
         try:
             await self._begin(restore, step)
         except SteadError as error:

@@ -17,6 +17,7 @@ from hart.limits import RING_CONFIG_KEPT
 from supervisor import clock
 from supervisor.gossip.messages import Record
 from supervisor.restore.difference import secrets_obstacle
+from supervisor.restore.driver import RestoreDriver
 from supervisor.restore.plan import GroupPlan, PresentGroup, Verdict
 from supervisor.restore.recorder import history_of
 from supervisor.rollout.target import RolloutTarget
@@ -306,3 +307,17 @@ def test_a_history_that_the_ring_refuses_does_not_hold_up_the_others(made: Scene
         made.deploy("api", 2)
         made.moment()
     assert "ring/history/web.default" in made.host.inside.records.keys("ring/history/")
+
+
+@pytest.mark.simulation
+def test_a_host_that_returns_much_later_begins_no_further_group(made: Scene) -> None:
+    at = two_changed(made)
+    with patch.object(RestoreDriver, "_drives", return_value=False):
+        made.restore(at, wait_s=0)
+        made.host.wait(10)
+    with patch("supervisor.restore.driver.RESTORE_DUE_S", 5), pytest.raises(ServiceError, match="no host has begun it within 5 s"):
+        made.host.ask("deploy restore status", wait_s=60)
+    assert releases(made) == (2, 2)
+    with patch("supervisor.restore.driver.RESTORE_DUE_S", 2):  # the time of an earlier stage does not count
+        made.restore(at, policy={"min_healthy_time": "3s", "deadline": "20s"})
+    assert releases(made) == (1, 1)
