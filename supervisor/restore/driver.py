@@ -170,6 +170,10 @@ class RestoreDriver(HostPart):
         host, group = self._host, step.group
         if (other := document.changed_meanwhile(step, host.rollouts.revisions(group))) is not None:
             return f"{other.by} has begun a rollout to {other.target} meanwhile"
+        for done in (each for each in restore.steps if each.state is StepState.DONE):
+            other = host.rollouts.change(done.group)
+            if other is not None and other.id not in (done.rollout, done.over) and other.by != document.FOLLOW_UP:
+                return f"{other.by} has changed {done.group} again, which was restored"
         if host.proposer.rolls(group) is not bool(step.rollout):
             return "its strategy has changed meanwhile, or it has no members"
         if host.rollouts.going_back(group) is not None:

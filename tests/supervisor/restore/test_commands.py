@@ -321,3 +321,16 @@ def test_a_host_that_returns_much_later_begins_no_further_group(made: Scene) -> 
     with patch("supervisor.restore.driver.RESTORE_DUE_S", 2):  # the time of an earlier stage does not count
         made.restore(at, policy={"min_healthy_time": "3s", "deadline": "20s"})
     assert releases(made) == (1, 1)
+
+
+@pytest.mark.simulation
+def test_no_group_begins_after_a_restored_one_was_changed_again(made: Scene) -> None:
+    at = two_changed(made)
+    made.restore(at, wait_s=0, policy={"min_healthy_time": "3s"})
+    made.host.until("the first group has it", lambda: releases(made) == (1, 2))
+    with patch.object(RestoreDriver, "_drives", return_value=False):
+        made.host.wait(6)
+        made.deploy("api", 3, by="bob")
+    with pytest.raises(ServiceError, match=r"bob@.* has changed api.default again"):
+        made.host.ask("deploy restore status", wait_s=60)
+    assert releases(made) == (3, 2)
