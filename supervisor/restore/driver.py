@@ -1,6 +1,7 @@
 """Carries out the ring's restore: begins the steps that are due, and stores their results. The rules are in document.py.
 
-The host that wrote the document last does that. While it is unreachable, the host that records the histories takes over.
+The host that wrote the document last does that. While it is unreachable or has an earlier version, the host that records the
+histories takes over.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from supervisor.render.disclosure import Disclosure
 from supervisor.restore import document
 from supervisor.restore.document import OVER, Restore, RestoreStep, StepState
 from supervisor.restore.plan import few, same_text
-from supervisor.restore.recorder import history_of, is_first
+from supervisor.restore.recorder import history_of, is_first, knows_restores
 from supervisor.rollout.document import QuarantinedRelease, Rollout
 from supervisor.rollout.proposal import base_of
 from supervisor.rollout.steps import RolloutStep
@@ -131,7 +132,7 @@ class RestoreDriver(HostPart):
         if host.stopping or host.ring.departed:
             return False
         reachable = host.ring.health_of(author) in (MemberHealth.ALIVE, MemberHealth.SUSPECT)
-        return author == host.rollouts.me or (not reachable and is_first(host))
+        return author == host.rollouts.me or (not (reachable and knows_restores(host, author)) and is_first(host))
 
     async def _continue(self, stored: Restore, record: Record) -> None:
         host = self._host

@@ -15,8 +15,9 @@ from hart.errors import ConflictError, DeniedError, LimitError, ServiceError
 from hart.ident import Ident
 from hart.limits import RING_CONFIG_KEPT
 from supervisor import clock
-from supervisor.gossip.messages import Record
+from supervisor.gossip.messages import MemberHealth, Record, RecordVersion
 from supervisor.restore.difference import secrets_obstacle
+from supervisor.restore.document import KEY
 from supervisor.restore.driver import RestoreDriver
 from supervisor.restore.plan import GroupPlan, PresentGroup, Verdict
 from supervisor.restore.recorder import history_of
@@ -334,3 +335,9 @@ def test_no_group_begins_after_a_restored_one_was_changed_again(made: Scene) -> 
     with pytest.raises(ServiceError, match=r"bob@.* has changed api.default again"):
         made.host.ask("deploy restore status", wait_s=60)
     assert releases(made) == (3, 2)
+
+
+def test_another_host_takes_over_from_one_that_went_back_to_an_earlier_version(made: Scene) -> None:
+    host, record = made.host.inside, Record(KEY, RecordVersion(1, 0), bytes(32), b"", b"")
+    with patch.object(host.ring, "health_of", return_value=MemberHealth.ALIVE):
+        assert RestoreDriver(host)._drives(record)
