@@ -29,6 +29,7 @@ head -c 9000000 /dev/zero >"$out/share/large"
 """
 
 
+@pytest.mark.slow
 def test_there_and_back_gives_the_same_bytes(tmp_path):
     workshop = Workshop(tmp_path)
     built = workshop.build(workshop.plan(LINKED), compression=0)

@@ -224,6 +224,7 @@ METADATA = st.builds(
 
 
 @given(METADATA)
+@pytest.mark.slow
 def test_parsing_what_was_rendered_gives_it_back(meta: Metadata) -> None:
     """All values are written; only known names."""
     files = render(meta)

@@ -35,6 +35,7 @@ DOCUMENTS = st.dictionaries(st.text(st.characters(exclude_categories=["Cs"]), ma
 
 
 @given(DOCUMENTS)
+@pytest.mark.slow
 def test_reading_what_was_written_is_the_identity(data: dict[str, object]) -> None:
     """Every kind of value, any text as key."""
     text = toml.dumps(data)

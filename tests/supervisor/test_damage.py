@@ -109,6 +109,7 @@ def test_both_copies_of_a_spec_torn(root: Root) -> None:
         assert host.notes("db") == ["start first", "term"]
 
 
+@pytest.mark.slow
 def test_a_job_in_a_time_zone_that_the_host_has_lost_waits_and_says_so(root: Root) -> None:
     """It is not run as a service, keeps its schedule, and the others are not concerned."""
     lay_package(root, WEB)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from hart.root import Root
 from tests.supervisor.real_supervisor import lay_package
 from tests.supervisor.simulated_programs import HANGS, Program
@@ -12,6 +14,7 @@ from tests.supervisor.simulated_supervisor import simulated
 HEALTH = "[health]\nexec = 'ask'\ninterval_s = 10\ntimeout_s = 2\nfailures = 2\n"
 
 
+@pytest.mark.slow
 def test_a_hung_process_is_restarted_where_an_operator_asks_for_it(tmp_path: Path) -> None:
     """By default it is shown, with the command that helps."""
     root = Root(tmp_path / "root")

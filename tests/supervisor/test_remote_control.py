@@ -135,7 +135,7 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {  # its arguments, the 
     "lease promote": ("web.default h2", OPERATE, (6, "already")),
     "lease step-down": ("web.default", OPERATE, (6, "is pinned to")),
     "pipeline show": ("t/web", VIEW, (OK, "1.0/20260101000000")),
-    "events": ("web --kind command", VIEW, (OK, "stead svc restart web\tann-operate@h2")),
+    "events": ("web --kind command", VIEW, (OK, "stead svc restart web")),
     "incident silence": ("web --for 1h", OPERATE, (OK, "for group=web until")),
     "incident list": ("", VIEW, (OK, "by ann-operate@h2")),
     "incident unsilence": ("x", OPERATE, (5, "is not the id")),

@@ -46,7 +46,7 @@ def test_configuration_is_merged_accepted_by_all_and_reverted(tmp_path: Path) ->
     with two_hosts(tmp_path) as (one, two):
         for host in (one, two):
             host.load("t/web")
-        one.until("both are known", lambda: len(one.ask("ring records", prefix="member/")["rows"]) >= 4)
+        one.until("both are known", lambda: len(facts_of_services(one)) >= 4)
         done = one.ask("config apply", group="web.default", body=b'word = "second"\n', by="ann", why="first try")
         assert (done["version"], done["accepted"], done["rendered"], done["failed"]) == (1, 2, 2, [])
         done = two.ask("config apply", group="web.default", body=b"stubborn = true\n", by="bob")
@@ -79,7 +79,7 @@ def test_a_member_that_cannot_take_a_version_keeps_the_one_before_also_after_a_r
     with two_hosts(tmp_path) as (one, two):
         for host in (one, two):
             host.load("t/web")
-        one.until("both are known", lambda: len(one.ask("ring records", prefix="member/")["rows"]) >= 4)
+        one.until("both are known", lambda: len(facts_of_services(one)) >= 4)
         one.ask("config apply", group="web.default", body=b'word = "short"\n')
         pid = two.row("web")["pid"]
         said = r"applied on 1 of 2 hosts; failed on .*: version 2 .* version 1 is: .*word"
@@ -156,12 +156,17 @@ def test_a_supervisor_that_dies_changes_nothing_for_anybody(tmp_path: Path) -> N
         for host in both:
             host.kill_supervisor()
             one.until("they know each other again", lambda: all(each.ask("ring status")["counts"]["alive"] == 2 for each in both))
-            one.until("all is told again", lambda: all(len(each.ask("ring records", prefix="member/")["rows"]) == 5 for each in both))
+            one.until("all is told again", lambda: all(len(facts_of_services(each)) == 5 for each in both))
             one.until("it is healthy again", lambda: one.row("redis")["health"] == "healthy")
         again = two.ask("config apply", group="web.default", body=b"stubborn = false\n")
         assert (again["accepted"], again["rendered"]) == (2, 2), "everybody has looked once more"
         assert [host.notes("web") for host in both] == notes
         assert [written(host) for host in both] == changed
+
+
+def facts_of_services(host: Supervised) -> list[str]:
+    """With those of their hosts."""
+    return [row["key"] for row in host.ask("ring records", prefix="member/")["rows"] if row["key"].split("/")[2] in ("host", "service")]
 
 
 def written(host: Supervised) -> int:

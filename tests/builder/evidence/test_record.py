@@ -56,6 +56,7 @@ def plan(workshop: Workshop) -> Path:
     return folder
 
 
+@pytest.mark.slow
 def test_the_documents_of_a_build_follow_the_schemas_of_their_formats(workshop: Workshop) -> None:
     built = workshop.build(plan(workshop))
     statements = payloads(beside(built.path))
@@ -77,6 +78,7 @@ def test_the_documents_belong_to_the_package_in_all_its_formats_and_when_it_is_i
         assert {each.kind for each in found.statements} == set(Kind)
 
 
+@pytest.mark.slow
 def test_the_same_build_gives_the_same_evidence(tmp_path: Path) -> None:
     texts = []
     for name in ("one", "two"):

@@ -81,6 +81,7 @@ def test_other_addresses_and_commits_are_refused(tmp_path: Path) -> None:
         obtain(pin(tmp_path / "web", "1" * 40), around(tmp_path), [].append)
 
 
+@pytest.mark.slow
 def test_a_plan_sh_names_a_commit_in_the_address(tmp_path: Path) -> None:
     """The commit is the checksum; one in the plan is compared too."""
     workshop, commit = Workshop(tmp_path), repository(tmp_path / "web", x="1")

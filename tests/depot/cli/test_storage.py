@@ -116,6 +116,7 @@ def test_no_command_succeeds_without_the_key_of_stored_secrets(tmp_path: Path) -
         assert (code, f"secrets/{key.name}: is missing: 1 stored secrets cannot be read" in out) == (4, True), words
 
 
+@pytest.mark.slow
 def test_a_restore_says_what_may_be_valid_again_and_where_the_data_was(tmp_path: Path) -> None:
     """It cannot know what was revoked after the backup."""
     data, saved, new = tmp_path / "data", tmp_path / "saved", tmp_path / "new"

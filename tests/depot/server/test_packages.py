@@ -232,6 +232,7 @@ async def test_one_package_is_described_for_its_own_target(tmp_path: Path) -> No
             assert (await depot.ask(routes.PACKAGE, query=query, **parts(made.ident))).status == status
 
 
+@pytest.mark.slow
 async def test_lists_are_paged_by_fifty_with_206_while_more_follows(tmp_path: Path) -> None:
     """Newest text first; `range` is an exact offset; a negative one is everything."""
     async with running_depot(tmp_path) as depot:

@@ -129,6 +129,7 @@ async def test_no_route_names_a_private_package(tmp_path: Path) -> None:
         assert not told, "\n".join(told)
 
 
+@pytest.mark.slow
 async def test_no_refusal_of_a_change_names_a_private_package(tmp_path: Path) -> None:
     """An owner's changes of the own origin, which private packages of others need."""
     async with running_depot(tmp_path / "depot") as depot:

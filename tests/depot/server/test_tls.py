@@ -18,6 +18,7 @@ from tests.hart.server.certificates import needs_openssl, replace_files, self_si
 pytestmark = [pytest.mark.asyncio, needs_openssl]
 
 
+@pytest.mark.slow
 async def test_packages_come_over_tls(tmp_path: Path) -> None:
     """Small files in one piece, large ones in parts; both more than once, when they come from memory."""
     tls = self_signed(tmp_path, "depot")

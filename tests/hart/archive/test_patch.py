@@ -164,6 +164,7 @@ def test_a_damaged_patch_installs_the_right_files_or_none(tmp_path) -> None:
     assert [each.ident for each in host.tree.list()] == [OLD]
 
 
+@pytest.mark.slow
 def test_a_byte_at_the_front_of_a_large_file_costs_little(tmp_path) -> None:
     data = RANDOM.randbytes(9 * MIB)
     old, new = package(tmp_path, OLD, {"data": data}), package(tmp_path, NEW, {"data": b"+" + data})

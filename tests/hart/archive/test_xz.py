@@ -77,8 +77,13 @@ def test_blocks_of_xz_itself_are_read(two_cores):
     assert read(stream) == DATA
 
 
-@pytest.mark.parametrize("blocks", [None, ()])
-def test_damaged_streams_are_refused(two_cores, blocks):
+@pytest.mark.slow
+def test_damaged_streams_are_refused(two_cores):
+    for blocks in (None, ()):
+        refuse_each_damage(blocks)
+
+
+def refuse_each_damage(blocks):
     stream = written()
     for at in [*range(40), *range(40, len(stream) - 60, 97), *range(len(stream) - 60, len(stream))]:
         for damaged in (stream[:at], stream[:at] + bytes([stream[at] ^ 4]) + stream[at + 1 :]):

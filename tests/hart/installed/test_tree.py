@@ -101,6 +101,7 @@ def test_a_flipped_byte_anywhere_is_refused_before_anything_is_written(tree: Ins
     assert not tree.root.path.exists()
 
 
+@pytest.mark.slow
 def test_a_payload_is_not_decompressed_before_it_is_verified(tree: InstalledTree, tmp_path: Path) -> None:
     """A bomb with a foreign signature is a matter of trust, not of limits."""
     artifact = tmp_path / "bomb.hart"

@@ -1,5 +1,7 @@
 """What a crashed host has left in load balancers is removed by one member, and only when its instance has ended."""
 
+import pytest
+
 from hart.limits import RING_FACT_MAX
 from supervisor.balancers.left_targets import HostTargets, left_behind, place_of
 
@@ -33,6 +35,7 @@ def test_a_host_that_is_no_instance_cannot_be_checked():
     assert left_behind({A: host("10.0.0.1:80"), D: host("10.0.0.4:80", instance="")}, {A}, A) == {}
 
 
+@pytest.mark.slow
 def test_facts_of_any_host():
     """A later version may know other load balancers; what is unreadable counts as nothing."""
     said = host("10.0.0.4:80")

@@ -170,6 +170,7 @@ def test_after_an_unexpected_error_the_authority_is_not_asked_at_once(
     assert 2 <= len(authority.orders) <= 6
 
 
+@pytest.mark.slow
 def test_supervisors_that_end_while_they_ask_do_so_later_each_time(with_authority: Simulated, authority: Authority) -> None:
     host, authority.hangs = with_authority, True
     typed(host, "add", "web", NAME, "--wait", "10")
@@ -235,6 +236,7 @@ def test_another_authority_is_asked_at_a_command_that_is_named(with_authority: S
     assert "stead certificate renew" not in typed(host, "authority", "web", "letsencrypt", "--agree-tos")
 
 
+@pytest.mark.slow
 def test_a_certificate_that_nobody_renews_does_not_say_that_it_is_renewed(with_authority: Simulated, authority: Authority) -> None:
     host, authority.term_s = with_authority, 600.0
     typed(host, "add", "web", NAME)
@@ -262,6 +264,7 @@ def test_an_operator_can_give_a_certificate_of_his_own(host: Simulated, authorit
     assert authority.orders == []
 
 
+@pytest.mark.slow
 def test_a_request_under_way_keeps_the_certificate_that_an_operator_gives(
     with_authority: Simulated, authority: Authority, tmp_path: Path
 ) -> None:
@@ -304,6 +307,7 @@ def shaken_hands(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> b
     return ours.version() == theirs.version() == "TLSv1.3"
 
 
+@pytest.mark.slow
 def test_the_web_server_in_front_gets_certificates_for_the_domains_of_all_services(root: Root, authority: Authority) -> None:
     """As long as a service has the domain, and no operator has removed the certificate."""
     lay_package(root, "t/web/1.0/20260101000000", files={"service.toml": f"routes = true\n{SERVICE_TOML}"})

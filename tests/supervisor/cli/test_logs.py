@@ -56,6 +56,7 @@ def test_a_log_cannot_control_the_terminal(tmp_path: Path, options: list[str]) -
     assert "grün red \\x1b]0;owned\\x07 \\x1b[2J\\x9b1A back\\rslash\r\n" in shown
 
 
+@pytest.mark.slow
 def test_a_program_gets_the_bytes_of_the_log(tmp_path: Path) -> None:
     """Nothing is changed in a pipe; as JSON it is one object a line."""
     write(Root(tmp_path), "web", stamped(NASTY))
@@ -80,6 +81,7 @@ def test_since_shows_every_line_however_many(tmp_path: Path) -> None:
     assert stead(root, "svc", "logs", "web", "--since", "2026-01-31", "-n", "2").stdout.splitlines() == shown[-2:]
 
 
+@pytest.mark.slow
 def test_a_missing_log_has_a_command_that_shows_another_one(tmp_path: Path) -> None:
     """An option always has its value, and the suggested log exists."""
     root = Root(tmp_path)

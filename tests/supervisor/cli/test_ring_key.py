@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 
 def stead(root: Path, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
@@ -14,6 +16,7 @@ def stead(root: Path, *words: str, stdin: str = "") -> subprocess.CompletedProce
     )
 
 
+@pytest.mark.slow
 def test_a_key_goes_from_host_to_host(tmp_path: Path) -> None:
     """generate, export, import, list: the same fingerprint on both, and the file is private."""
     made = json.loads(stead(tmp_path / "a", "ring", "key", "generate", "prod", "--json").stdout)

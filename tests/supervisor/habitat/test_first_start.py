@@ -5,6 +5,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
 from hart.root import Root
 from tests.supervisor.real_supervisor import DEFAULT, config, lay_package
 from tests.supervisor.simulated_supervisor import simulated
@@ -56,6 +58,7 @@ def test_one_service_that_cannot_be_taken_over_does_not_hinder_the_others(tmp_pa
         assert "what Habitat has run is not taken over: " in host.log()
 
 
+@pytest.mark.slow
 def test_a_rollout_of_this_host_alone_is_not_repeated(tmp_path: Path) -> None:
     """The group's last good state is older than what Habitat has run since."""
     root = Root(tmp_path)

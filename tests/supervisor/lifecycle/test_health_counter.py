@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -37,6 +38,7 @@ def test_so_many_good_ones_in_a_row_make_it_healthy_again() -> None:
 
 
 @given(st.lists(st.sampled_from(Check), max_size=30), st.integers(1, 4), st.integers(1, 4))
+@pytest.mark.slow
 def test_it_is_what_the_whole_row_says(checks: list[Check], failures: int, successes: int) -> None:
     """The obviously right twin: look at the tails of the whole row, each time from its begin."""
     health = ServiceHealth.UNKNOWN

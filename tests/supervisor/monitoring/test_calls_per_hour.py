@@ -135,6 +135,7 @@ def test_an_event_is_one_call(time: Time) -> None:
     assert (host.calls, host.said) == (1, [])
 
 
+@pytest.mark.slow
 def test_a_refused_event_is_sent_every_30_seconds_and_given_up_after_an_hour(time: Time) -> None:
     """Both is reported once, with the next command."""
     host = Watched(DeniedError("AWS events:PutEvents", "this host's role may not call it", next="allow events:PutEvents"))

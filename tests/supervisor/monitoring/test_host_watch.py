@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from types import SimpleNamespace
 
+import pytest
+
 from hart.limits import GIB, MIB
 from hart.root import Root
 from supervisor import clock
@@ -26,6 +28,7 @@ def test_a_trouble_ends_at_twice_of_its_limit():
     assert memory_reason(available=20 * MIB, size=GIB, was=False) == "20 MiB of 1 GiB are available"
 
 
+@pytest.mark.slow
 def test_each_is_one_message_within_a_minute_and_can_be_silenced(tmp_path, monkeypatch):
     sent, disk = [], SimpleNamespace(f_bavail=10 * GIB, f_blocks=20 * GIB, f_frsize=1, f_files=0, f_flag=0)
 

@@ -18,6 +18,7 @@ from tests.supervisor.simulated_programs import fails
 from tests.supervisor.simulated_supervisor import simulated
 
 
+@pytest.mark.slow
 def test_a_new_address_gets_the_incidents_that_go_on_and_a_removed_one_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     root, sent = Root(tmp_path), list[tuple[str, str]]()
 

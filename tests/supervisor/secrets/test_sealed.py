@@ -84,6 +84,7 @@ def test_a_document_that_is_none_is_refused(body: bytes) -> None:
         parse(body)
 
 
+@pytest.mark.slow
 def test_a_thousand_hosts_are_possible_and_a_limit_is_told() -> None:
     keys = [MemberKey(number.to_bytes(32, "big")).public for number in range(1000)]
     assert len(parse(seal(*WHERE, "hunter2", keys).body()).readers) == 1000

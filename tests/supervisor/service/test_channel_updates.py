@@ -139,6 +139,7 @@ def test_a_disk_that_refuses_an_update_stops_nobody(store: SimulatedDepot, root:
         host.until("it is updated", lambda: (host.row("web")["release"], host.row("web")["state"]) == (TWO, "ready"))
 
 
+@pytest.mark.slow
 def test_a_release_that_is_promoted_again_is_tried_again(store: SimulatedDepot, root: Root) -> None:
     """The channel had another one in between; an explicit load ends a quarantine too."""
     store.publish(ONE)

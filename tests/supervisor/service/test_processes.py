@@ -240,6 +240,7 @@ def test_a_process_that_the_next_release_does_not_have_ends(root: Root) -> None:
         assert [str(run.outcome) for run in job.read(host.settings.jobs, "app.nightly").runs] == ["ok"]
 
 
+@pytest.mark.slow
 def test_a_process_may_be_a_job_in_one_release_and_none_in_the_next(root: Root) -> None:
     """A job that has not run before is started as a worker. A worker whose main process has failed becomes a job all the same."""
     with simulated(root) as host:

@@ -104,6 +104,7 @@ def test_a_schedule_says_itself() -> None:
     assert (read({}, "it"), table(None)) == (None, {})
 
 
+@pytest.mark.slow
 def test_the_library_is_loaded_only_for_a_cron_expression() -> None:
     act = "from supervisor.spec.schedule import Schedule, due_after; due_after(Schedule(every_s=5), 0)"
     code = f"import sys, supervisor.run; {act}; print('cronsim' in sys.modules)"

@@ -57,6 +57,7 @@ def test_what_cannot_be_read_is_not_written_to_run(tmp_path: Path) -> None:
     assert not specs.need("web").wanted
 
 
+@pytest.mark.slow
 def test_one_service_too_many_is_refused_before_it_is_written(tmp_path: Path) -> None:
     """Also where its name comes before the others'. What was put there by hand costs none that has run before."""
     specs = SpecDir(tmp_path / "specs")

@@ -50,6 +50,7 @@ async def test_a_token_reads_no_more_than_its_scopes(tmp_path: Path) -> None:
             }, scope
 
 
+@pytest.mark.slow
 async def test_a_token_that_reads_changes_nothing(tmp_path: Path) -> None:
     """By no route and no form, though its account owns the origin."""
     async with running_depot(tmp_path / "depot") as depot:

@@ -53,6 +53,7 @@ async def accounts(depot: RunningDepot) -> list[str]:
     return [row["name"] for row in await depot.store.read(lambda reader: reader.rows("SELECT name FROM accounts ORDER BY name"))]
 
 
+@pytest.mark.slow
 async def test_a_person_signs_in_and_keeps_the_account(tmp_path: Path, issuer: str) -> None:
     """By the provider's subject, also when the name there has changed."""
     async with running_depot(tmp_path, openid=provider(issuer, "stead", "secret")) as depot:
@@ -113,6 +114,7 @@ async def test_the_provider_is_asked_for_a_name_only_for_a_new_account(tmp_path:
             assert told.asked.count("userinfo") == 1
 
 
+@pytest.mark.slow
 async def test_an_account_with_a_password_is_connected_only_by_its_own_form(tmp_path: Path, issuer: str) -> None:
     """A link of another site could bring somebody else's sign-in at the provider into the account."""
     async with running_depot(tmp_path, openid=provider(issuer, "stead", "secret")) as depot:

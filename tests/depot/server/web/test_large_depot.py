@@ -74,6 +74,7 @@ async def test_a_long_list_is_the_same_json_as_a_short_one() -> None:
         assert json.loads(encoded(data)) == data
 
 
+@pytest.mark.slow
 async def test_the_files_of_a_release_have_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("depot.server.web.pages.FILES", 2)
     async with running_depot(tmp_path) as depot:

@@ -127,6 +127,7 @@ async def test_programs_get_no_page(tmp_path: Path) -> None:
         assert (answer.status, answer.data) == (404, b"origin none: does not exist")
 
 
+@pytest.mark.slow
 async def test_pages_are_beside_the_prefix(tmp_path: Path) -> None:
     async with running_depot(tmp_path, prefix="/bldr/v1") as depot:
         assert 'href="/bldr/static/stead.css' in await page(depot, "/bldr/")

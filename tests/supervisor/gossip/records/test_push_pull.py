@@ -492,6 +492,7 @@ VALUES = st.recursive(
     st.sampled_from(STATES),
     st.lists(st.builds(lambda word, rest: [word, *rest], st.integers(0, 10), st.lists(VALUES, max_size=6)), max_size=5),
 )
+@pytest.mark.slow
 def test_no_value_makes_an_exception(where: tuple[bool, SyncState], values: list[Any]) -> None:
     """Anything that msgpack can carry, in every state: an answer or an end, and after the end only the end."""
     sync, ended = conversation(*where), False
