@@ -148,7 +148,7 @@ def commands(ring: Ring, role: OperatorRole, least: OperatorRole) -> Seen:
     assert unread == set(), "they were refused for all services: `fields` lacks what they need"
 
 
-NOTHING_TO_READ = {"deploy rehearse", "certificate root"}  # need a depot, and an authority of the group
+NOTHING_TO_READ = {"deploy rehearse", "certificate root", "deploy restore status"}  # need a depot, an authority of the group, a restore
 
 
 def fields(host: str, name: str) -> dict[str, Any]:
@@ -164,6 +164,8 @@ def forms(command: str, name: str) -> list[dict[str, Any]]:
     match command:
         case "config show":
             return [{"target": target, "why": "url"} for target in (name, f"{name}.default", f"t/{name}")]
+        case "deploy restore difference":
+            return [{"at": ago, "groups": f"{name}.default"} for ago in ("1s", "1h")]
         case "logs":
             return [{"query": to_wire(LogQuery(hook=hook, every=hook is None))} for hook in (None, "init")]
         case "config apply":
