@@ -63,7 +63,7 @@ class HostWatch(HostPart):
         offset_s = clock.wall() - clock.now()
         because = host_troubles.clock_reason(offset_s - self._offset_s)
         if not because or (await load("supervisor.maintenance.doctor_probes")).synchronised():
-            self._offset_s, because = offset_s if because or CLOCK not in self._troubles else self._offset_s, ""
+            self._offset_s, because = offset_s, ""
         return because
 
     def _killed(self) -> dict[str, str]:
