@@ -31,6 +31,7 @@ class Alert:
     """`told`: the incidents whose end is still to be told, by key. Times in seconds since 1970; `told_at` None: it had no message."""
 
     told_at: float | None = None
+    ended_at: float = 0.0  # of the last message that some have ended
     told: Mapping[str, Sign] = field(default_factory=dict)
 
     def may_speak(self, rules: IncidentRules, now: float) -> bool:
@@ -59,11 +60,12 @@ def advance(
         if signs and before is not None:
             detail = described(signs) | ({"repeated": "yes"} if signs[0].key in alert.told else {})
             events.append(Event(kind=EventKind(str(signs[0].kind)), subject=key.partition(": ")[2], at=now, detail=detail))
+        over = [sign for name, sign in alert.told.items() if name not in incidents]
         if signs:
             alert = replace(alert, told_at=now, told={**alert.told, **{sign.key: sign for sign in signs}})
-        elif (over := [sign for name, sign in alert.told.items() if name not in incidents]) and alert.may_speak(rules, now):
-            events.append(resolved(key, over, now))
-            alert = replace(alert, told={name: sign for name, sign in alert.told.items() if name in incidents})
+        elif over and alert.may_speak(rules, now) and abs(now - alert.ended_at) >= rules.group_interval_s:
+            events.append(resolved(f"{key}, in part", over, now))  # else the sender would take the last end for a copy
+            alert = replace(alert, ended_at=now, told={name: sign for name, sign in alert.told.items() if name in incidents})
         alerts[key] = alert
     for key, alert in (before or {}).items():
         if key not in alerts and alert.told and not alert.told.keys() & incidents.keys():  # else they are only grouped otherwise

@@ -179,3 +179,9 @@ def test_rules_are_read_as_written_and_damaged_ones_silence_nothing():
     rules = replace(DEFAULT, group_by=GroupBy.HOST, inhibit=False, silences=(Silence(id="1", matchers=["host=a"], until=9.0, by="ann"),))
     assert incident_rules.read(SimpleNamespace(body=rules.body())) == rules
     assert incident_rules.read(SimpleNamespace(body=rules.body()[:-3])) == DEFAULT
+
+
+def test_hosts_that_recover_one_by_one_are_few_messages_and_the_last_is_not_taken_for_a_copy():
+    _, partly, last = sent(lambda now: [lost(f"h{at}") for at in range(500, 600, 10) if now < at])
+    assert (partly.at, last.at) == (500, 590)
+    assert partly.key != last.key
