@@ -52,11 +52,6 @@ def pace(project: Project, overlaps: Sequence[bool]) -> list[str]:
     return [f"--max-unavailable={project.hosts_at_once or len(overlaps)}", f"--min-healthy-time={trial_s:.3f}s"]
 
 
-def migrates_at_start(project: Project, package: Mapping[str, Any]) -> bool:
-    """Whether the init hooks of several hosts may change the same database. Few tools for migrations take a lock."""
-    return bool(package["has_init"] and needed(project, package)) and len(project.hosts) > 1
-
-
 def changed_options(before: Sequence[str], now: Sequence[str]) -> list[str]:
     """For `svc load --force`, which keeps what it is not given: sizes that are gone are the plan's again."""
     sizes = [each.rpartition("=")[0] + "=" for each in before if each.count("=") == 2]

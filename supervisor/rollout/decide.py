@@ -9,6 +9,7 @@ Forward
   an older revision, and none lacks anything later.
 - It also needs that failures are within the budget, that no member has stopped, and that every member k or more places before is at rest.
   So all members that are active forward lie within k places.
+- The first member runs the init and release hooks of a new release alone: they may migrate a database, and few tools take a lock for that.
 
 Back
 - After too many failures, a stop or the command to go back, no further turn begins. A member that still has the base is settled at once.
@@ -37,12 +38,13 @@ from enum import StrEnum
 from itertools import islice
 
 from hart.dataclass import dataclass
+from hart.ident import Ident
 from hart.limits import CHANGE_NAMED, CHANGE_PROOFS, CHANGE_REBOOT_S
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.rollout import alarms
 from supervisor.rollout.document import ABSENT, Mode, Result, Rollout, RosterEntry
 from supervisor.rollout.places import Places, before, first_of, only
-from supervisor.rollout.progress import RolloutProgress, View, has_withdrawn, is_at_risk, is_prepared, is_unprepared
+from supervisor.rollout.progress import RolloutProgress, View, has_withdrawn, is_at_risk, is_initialized, is_prepared, is_unprepared
 from supervisor.rollout.steps import ACTIVE, At, LocalState, RolloutStep
 from supervisor.rollout.target import RolloutTarget
 from supervisor.spec.update_policy import Policy
@@ -129,7 +131,8 @@ class Me:
     held: str = ""
     wall_s: float = 0.0  # since the epoch
     refused: bool = False  # a load balancer has found it unhealthy
-    first_alone: bool = False  # the target has a release hook, which one member runs before the others begin
+    first_alone: bool = False  # the target has an init or release hook, which one member runs before the others begin
+    started: Ident | None = None  # the release of its newest process, if that runs
 
     @property
     def carries(self) -> bool:
@@ -379,11 +382,13 @@ def waits_for(board: RolloutProgress, place: int, me: Me) -> str:
         return f"{board.why_failed()}; auto-rollback is off"
     if (seat := board.first(board.without(me.id, board.where(is_unprepared)))) is not None:
         return _not_prepared(board, seat)
-    restless, canaries = board.where_not(RolloutProgress.at_rest), max(change.policy.canary, int(me.first_alone))
+    restless, canaries = board.where_not(RolloutProgress.at_rest), change.policy.canary
     if (seat := board.first(restless & before(place - board.k + 1))) is not None:
         return f"{seat.name} is before it and {board.step(seat)}"
     if canaries <= place and (seat := board.first(restless & before(canaries))) is not None:
         return f"canary {seat.name} is {board.step(seat)}"
+    if me.first_alone and place and (seat := board.first(restless & only(0) & board.where_not(is_initialized))) is not None:
+        return f"{seat.name} runs the hooks of the new release first, and is {board.step(seat)}"
     return ""
 
 

@@ -6,9 +6,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hart.errors import SteadError
+from hart.ident import Ident
 from hart.limits import CHANGE_LOOK_S, CHANGE_WRITE_S
 from supervisor import clock
-from supervisor.lifecycle.events import ServiceState
+from supervisor.lifecycle.events import UP, ServiceState
 from supervisor.lifecycle.health_counter import GOOD
 from supervisor.rollout import member_store
 from supervisor.rollout.alarms import obstacle
@@ -27,6 +28,8 @@ from supervisor.text import one_line
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
     from supervisor.service.instance import Service
+
+BEFORE_START = ("hooks/init", "hooks/release")
 
 
 class LocalMember:
@@ -93,6 +96,13 @@ class LocalMember:
             config = service.configuration.state.in_force
         return RolloutTarget(record.choice.release if record.choice is not None else None, config)
 
+    def started(self) -> Ident | None:
+        """The release of the service's newest process, if that runs."""
+        service = self.service
+        if service is None or service.run.prepared is None or service.machine.state not in UP:
+            return None
+        return service.run.prepared.package.ident
+
     def serves(self) -> bool:
         """Whether the service serves with exactly the state that it is to have."""
         service = self.service
@@ -149,7 +159,8 @@ class LocalMember:
             closed=self.closed(change),
             held=service.registration.unreached if service is not None else "",
             refused=service is not None and service.registration.refused,
-            first_alone=release is not None and (self.host.root.package(release) / "hooks" / "release").is_file(),
+            first_alone=release is not None and any((self.host.root.package(release) / hook).is_file() for hook in BEFORE_START),
+            started=self.started(),
             wall_s=clock.wall(),
         )
 

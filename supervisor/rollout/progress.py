@@ -226,6 +226,10 @@ def is_prepared(board: RolloutProgress, seat: RosterEntry) -> bool:
     return board.step(seat) is RolloutStep.PREPARED
 
 
+def is_initialized(board: RolloutProgress, seat: RosterEntry) -> bool:
+    return (report := board.report(seat)) is not None and report.step is RolloutStep.SWITCHING and report.initialized
+
+
 def is_at_risk(board: RolloutProgress, seat: RosterEntry) -> bool:
     return seat.id in board.view.at_risk
 

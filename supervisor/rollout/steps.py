@@ -1,6 +1,6 @@
 """The steps of one member in a rollout, and its published report. Pure.
 
-    member/<id>/change/<service.group>    {mark, change, attempt, step, at, serving, failed, because, began, inherited, bad}
+    member/<id>/change/<service.group>    {mark, change, attempt, step, at, serving, failed, because, began, inherited, bad, initialized}
 
 A report is a fact: only the member itself writes it, and stores it on disk before it publishes it or acts on it. So readers may see an
 older report, but never one that is ahead of the member.
@@ -13,6 +13,7 @@ older report, but never one that is ahead of the member.
 
 `failed` stays set once something has failed here, whatever comes after it in this attempt. It is `inherited` if that had come with a
 rollout which this one replaced. `bad` is a release of such a rollout that has failed here, with the reason; this one does not have it.
+`initialized`: in its turn, the init and release hooks of the target have succeeded, and its process runs.
 """
 
 from __future__ import annotations
@@ -97,6 +98,7 @@ class MemberReport:
     began: float = 0.0  # when its turn began, in seconds since the epoch; 0: it has not
     inherited: bool = False
     bad: tuple[str, str] | None = None
+    initialized: bool = False
 
     @property
     def settled(self) -> bool:
@@ -117,6 +119,7 @@ class MemberReport:
                 **({"began": self.began} if self.began else {}),
                 **({"inherited": True} if self.inherited else {}),
                 **({"bad": [self.bad[0], one_line(self.bad[1], CHANGE_BECAUSE_MAX)]} if self.bad is not None else {}),
+                **({"initialized": True} if self.initialized else {}),
             }
         )
 
@@ -146,6 +149,7 @@ class MemberReport:
             began=moment(value.get("began")),
             inherited=value.get("inherited") is True,
             bad=_bad(value.get("bad")),
+            initialized=value.get("initialized") is True,
         )
 
 

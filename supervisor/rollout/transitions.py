@@ -100,7 +100,8 @@ def refreshed(mine: LocalState, me: Me, change: Rollout | None) -> LocalState:
         RolloutStep.PREPARED: me.trouble or ("" if change is not None and change.urgent else me.closed),
         RolloutStep.SWITCHING: me.trouble or me.lacks or ("health-check period" if me.serving else report.because),
     }.get(report.step, report.because)
-    return replace(mine, report=replace(report, at=mine.place(me.runs), serving=me.carries, because=because))
+    initialized = report.step is RolloutStep.SWITCHING and me.started is not None and me.started == mine.target.release
+    return replace(mine, report=replace(report, at=mine.place(me.runs), serving=me.carries, because=because, initialized=initialized))
 
 
 def left(mine: LocalState, because: str) -> LocalState:

@@ -3,7 +3,7 @@
 Rules
 - It runs after the init hook, before the first start of a release on this host. If it fails, the start has failed.
 - In a group with rollouts it runs on one host, and the others wait for that (groups/release_hooks.py). In a rollout they begin when the
-  release runs there, since the first member changes alone (rollout/decide.py).
+  process of the release has started on the first member (rollout/decide.py).
 - Beside one that an earlier supervisor has started nothing of the service starts: neither its init hook nor another release.
 - After a crash it may run again. A return to an earlier release runs nothing.
 """
@@ -61,7 +61,8 @@ class ReleaseHook(InitHook):
             return None
         if self._step is HookStep.RUNS or service.host.inits.awaits(service.name, HOOK):
             return HookReport(HookStep.RUNS)
-        if self._step is not None or service.serving or prepared is None or HOOK not in prepared.templates.hooks:
+        serves = service.serving and service.overlap.stands_in is None  # an earlier copy says nothing about this release
+        if self._step is not None or serves or prepared is None or HOOK not in prepared.templates.hooks:
             return HookReport(self._step) if self._step is not None else None
         release = prepared.package.ident
         return HookReport(HookStep.DONE, mark_of(release)) if str(release) in service.records.current.released else None

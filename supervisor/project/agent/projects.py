@@ -74,7 +74,7 @@ def package(_: Channel, ident: str) -> dict[str, Any]:
         "overlap": service.flag("overlap", False),
         "user": metadata.svc_user,
         "reconfigures": any((found.path / "hooks" / name).exists() for name in ("reconfigure", "reload")),
-        "has_init": (found.path / "hooks/init").exists(),
+        "has_init": (found.path / "hooks/init").exists(),  # laptops with an earlier version read it
         "exports": dict(metadata.exports),
         "defaults": json.loads(json.dumps(loads(metadata.default_config, thing=ident), default=str)),
         "variables": list(schema.inner("env").inner("properties").table),

@@ -174,8 +174,6 @@ def roll_out(hosts: Hosts, release: str, table: Mapping[str, Any], why: str) -> 
     words += [f"--wait={settings.WAIT_S}", *(["--apply=-"] if table else [f"--config={in_force}"] * bool(in_force))]
     say(f"rolling out {short(release)}")
     options = pace(hosts, release)
-    if wishes.migrates_at_start(project, host.call("package", ident=release)):
-        options.append("--canary=1")
     told = progress(hosts, options)
     request = partial(host.stead, *words, *options, given=dumps(table).encode(), told=told, env=settings.signed(hosts))
     settings.with_values(hosts, host, request)
@@ -216,7 +214,7 @@ def refuse_other_binds(hosts: Hosts, host: Host, release: str) -> None:
 def progress(hosts: Hosts, options: Collection[str]) -> Callable[[str], None]:
     """Shows a line for each host of a rollout with these options, or one for all that go together, and details of one that takes long.
     Not the reasons of a rollback: the error has them."""
-    together = len(hosts.running) > 1 and f"--max-unavailable={len(hosts.running)}" in options and "--canary=1" not in options
+    together = len(hosts.running) > 1 and f"--max-unavailable={len(hosts.running)}" in options
     began: dict[str, float] = {}
 
     def show(line: str) -> None:

@@ -107,11 +107,3 @@ def test_only_what_exists_needs_consent() -> None:
     assert changes("") == changes("release 2") == changes("release 3") == ""
     assert changes("release 1").startswith("upgrade Stead")
     assert changes("program /opt/stead/bin/stead").startswith("replace its Stead")
-
-
-def test_an_init_hook_goes_first_alone_only_where_hosts_share_a_database() -> None:
-    package, shared = {**PACKAGE, "has_init": True}, Project(name="s", hosts=TWO, database="postgresql")
-    assert wishes.migrates_at_start(shared, package)
-    assert not wishes.migrates_at_start(shared, package | {"has_init": False})
-    assert not wishes.migrates_at_start(Project(name="s", hosts=TWO), package)
-    assert not wishes.migrates_at_start(Project(name="s", hosts=ONE, database="postgresql"), package)

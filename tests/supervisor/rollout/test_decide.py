@@ -13,7 +13,7 @@ from supervisor.rollout.document import Mode, Result, RolloutOutcome, RosterEntr
 from supervisor.rollout.progress import RolloutProgress, View
 from supervisor.rollout.steps import At, LocalState, MemberReport, RevisionId, RolloutStep
 from supervisor.rollout.target import RolloutTarget
-from supervisor.rollout.transitions import acknowledged, after
+from supervisor.rollout.transitions import acknowledged, after, refreshed
 from supervisor.spec.update_policy import Absent, Amount
 from tests.supervisor.rollout.situations import ALL_PREPARED, CHANGE, DONE, IDS, NEW, OLD, OTHER, PREPARED, decided, me, report, view
 
@@ -53,12 +53,29 @@ def test_a_turn_waits_for_those_before_it() -> None:
     assert decided(second, policy=replace(two, canary=1)).action is RolloutAction.WAIT
 
 
-def test_the_first_member_runs_a_release_hook_alone() -> None:
-    """However many may be away: the others then find the release running."""
+def test_the_first_member_runs_the_hooks_of_a_new_release_alone() -> None:
+    """However many may be away. The others do not wait for its health-check period, unless it is a canary."""
     two = replace(CHANGE.policy, max_unavailable=Amount(2))
-    second = replace(me(RolloutStep.PREPARED, number=1), first_alone=True)
-    assert decided(second, policy=two).action is RolloutAction.WAIT
-    assert decided(second, view(DONE, PREPARED, PREPARED), policy=two).action is RolloutAction.BEGIN
+    first, second = (replace(me(RolloutStep.PREPARED, number=number), first_alone=True) for number in (0, 1))
+    migrates, started = report(RolloutStep.SWITCHING), replace(report(RolloutStep.SWITCHING), initialized=True)
+    assert decided(first, policy=two).action is RolloutAction.BEGIN
+    for waited_for in (PREPARED, migrates, replace(started, step=RolloutStep.FAILING)):
+        assert decided(second, view(waited_for, PREPARED, PREPARED), policy=two).action is RolloutAction.WAIT
+    for enough in (started, DONE):
+        assert decided(second, view(enough, PREPARED, PREPARED), policy=two).action is RolloutAction.BEGIN
+    assert decided(second, view(started, PREPARED, PREPARED), policy=replace(two, canary=1)).action is RolloutAction.WAIT
+    assert decided(second, view(started, PREPARED, PREPARED)).action is RolloutAction.WAIT
+
+
+def test_a_member_is_initialized_while_the_target_runs_in_its_turn() -> None:
+    def published(step, started):
+        member = replace(me(step), started=started)
+        return MemberReport.parse(refreshed(member.mine, member, CHANGE).report.body(), "report").initialized
+
+    assert published(RolloutStep.SWITCHING, NEW.release)
+    assert not published(RolloutStep.SWITCHING, OLD.release)
+    assert not published(RolloutStep.SWITCHING, None)
+    assert not published(RolloutStep.FAILING, NEW.release)
 
 
 def test_nobody_who_serves_begins_while_others_do_not() -> None:

@@ -1,4 +1,4 @@
-"""The first load of a group with rollouts on two hosts at once: one of them runs the release hook."""
+"""A group with rollouts on two hosts at once, at its first load and in a rollout: one of them runs the release hook."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from hart.ident import Ident
+from tests.ports import free_port
 from tests.supervisor.pair import two_hosts
 from tests.supervisor.real_supervisor import Supervised, lay_package
+from tests.supervisor.test_overlap import release
 
 pytestmark = pytest.mark.slow
 HOOK = """#!/bin/sh
@@ -49,3 +52,26 @@ def test_one_host_runs_it_and_the_other_waits(hosts: tuple[Supervised, Supervise
     told = [line.split() for line in notes.read_text().splitlines()]
     assert [word for word, _ in told] == ["begins", "ends"] * (2 if fails else 1)
     assert all(begin[1] == end[1] for begin, end in zip(told[::2], told[1::2], strict=True))
+
+
+@pytest.mark.parametrize(("hook", "runs"), [("release", 1), ("init", 2)])
+def test_in_a_rollout_the_second_host_waits_for_the_hook_only(tmp_path: Path, hook: str, runs: int) -> None:
+    """Not for the health-check period of the first, and not for the end of its warm-up."""
+    notes = tmp_path / "notes"
+    with two_hosts(tmp_path, lambda _: None) as hosts:
+        for host in hosts:
+            release(host.root, 0, "one", port := free_port(), slow=0)
+            host.load("t/web", strategy="rolling", warm_up_s=200)
+            new = release(host.root, 1, "two", port, slow=0)
+            (host.root.package(Ident.parse(new)) / "hooks" / hook).write_text(HOOK.replace("{{cfg.notes}}", str(notes)))
+        policy = {"max_unavailable": "2", "min_healthy_time": "200s", "deadline": "20m"}
+        hosts[0].ask("deploy start", group="web.default", release=new, policy=policy)
+
+        def awaited() -> bool:
+            return "runs the hooks of the new release first" in str([host.ask("deploy status", group="web.default") for host in hosts])
+
+        hosts[0].until("one runs the hook, and the other waits", lambda: notes.exists() and awaited())
+        notes.with_name("notes.go").touch()
+        for host in hosts:
+            host.until("its next copy runs", lambda host=host: host.row("web").get("next", {}).get("pid"))
+        assert [line.split()[0] for line in notes.read_text().splitlines()] == ["begins", "ends"] * runs
