@@ -9,7 +9,7 @@ INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check --req
 # with byte code on disk each process of the tests and of the demo starts in two thirds of the time; some machines disable it
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-systems test-projects test-long test-postgres depot-faults plans check types fast-tests kill-loops change-seeds rollouts fix lock release clean
+.PHONY: help demo test test-systems test-projects test-long test-postgres depot-faults plans check types fast-tests kill-loops change-seeds rollouts benchmarks fix lock release clean
 
 help:
 	@echo "make demo    run a first service, build redis and a web application, and change three hosts under load (about 5 minutes)"
@@ -24,6 +24,7 @@ help:
 	@echo "make kill-loops    kill supervisor, holder and services for hours, with LOOPS='--minutes 60' or other options"
 	@echo "make change-seeds  simulate rollouts and leases with random faults, 5,000 seeds or COUNT=…"
 	@echo "make rollouts COUNT=100   rollouts of real processes with a random fault each"
+	@echo "make benchmarks    measure, compare with the last commit, and write docs/performance.md; or only NAMES='commands depot'"
 	@echo "make fix     format the code, and apply the linter's fixes"
 	@echo "make lock    pin the dependencies again (needs uv)"
 	@echo "make release dist/: Stead for laptops and for hosts without Python, with install.sh; SIGNING_KEY=FILE signs it"
@@ -107,6 +108,9 @@ change-seeds: $(READY)
 
 rollouts: $(READY)
 	@$(BIN)/python benchmarks/rollouts.py --count $(COUNT)
+
+benchmarks: $(READY)
+	@$(BIN)/python benchmarks/report/run.py $(NAMES)
 
 fix: $(READY)
 	@$(BIN)/ruff format .

@@ -23,6 +23,7 @@ from urllib.request import urlopen
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import record
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 DEADLINE_S = 120.0
@@ -158,6 +159,7 @@ def main() -> None:
                     print(f"{kind}: {NEEDS[kind]} is not installed")
                     continue
                 results[kind] = found = measure(bench, kind, given.changes)
+                record(kind, found, "s", at_most=GOALS_S[kind])
                 spread = f"{min(found):.2f} to {max(found):.2f}"
                 print(f"{kind:8} {statistics.median(found):5.2f} s   {spread}   goal: {GOALS_S[kind]:g} s", flush=True)
     if given.json:

@@ -39,6 +39,7 @@ from urllib.request import urlopen
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import RATIO, record
 from depot import routes
 from depot.server.sqlite_writer import SqliteWriter
 from depot.server.store import open_store
@@ -54,6 +55,7 @@ MIB = 1 << 20
 RELEASE = "20260101000000"
 SMALL, MIDDLE, LARGE = (Ident("bench", name, "1.0", RELEASE) for name in ("small", "middle", "large"))
 CONNECTIONS = 16
+GOALS = {"lookup of a package": 0.15, "newest of a channel": 0.15, "download of 10 KB": 0.1, "download of 1 MB": 0.75}
 ASKED = 1000  # different packages
 TURNS = itertools.count()  # no two of them send the same request with --new
 REQUESTS = """\
@@ -200,6 +202,7 @@ def compare(what: str, ours: str, theirs: str, paths: Sequence[str], directory: 
     pairs = [(rate(ours, paths, directory, options), rate(theirs, copies, directory, options)) for _ in range(options.rounds)]
     ratios = sorted(a / b for a, b in pairs)
     names = names_of(options)
+    record(f"{what}: requests a second, to {names[1]}", ratios, RATIO, at_least=GOALS[what])
     return {
         "what": what,
         f"{names[0]}_per_s": round(statistics.median(a for a, _ in pairs)),

@@ -26,6 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.packages import SIZE, STEAD, Bench, fill, seconds
 from benchmarks.quick import arguments
+from benchmarks.report.figure import RATIO, record
 
 PIECE = 65536
 BURST_S = 0.02  # how late the proxy may be without losing time
@@ -116,6 +117,7 @@ def main() -> int:
             found = [measure(bench, proxy, artifact) for _ in range(given.pairs + 1)][1:]  # Python writes its bytecode in the first
     ratios = sorted(both / max(installed, downloaded) for installed, downloaded, both in found)
     installed, downloaded, both = (statistics.median(column) for column in zip(*found, strict=True))
+    record("download and installation of 100 MB together, to the longer one alone", ratios, RATIO, at_most=1.15)
     print(f"install while downloading {statistics.median(ratios):.2f} x  ({ratios[0]:.2f} to {ratios[-1]:.2f})")
     print(f"install {installed:.2f} s, download {downloaded:.2f} s, both {both:.2f} s")
     return 0

@@ -26,6 +26,7 @@ import aiohttp
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import record
 from supervisor.figures.spans import SAMPLE_S
 from supervisor.gateway.pages.context import COOKIE
 from tests.supervisor.fake_host import FakeHost
@@ -73,10 +74,17 @@ async def measure(members: int, services: int, *, profile: bool) -> None:
                         size = len(body)
                     elapsed, busy = statistics.median(times) * 1000, statistics.median(processor) * 1000
                     print(f"{path:23} median {elapsed:5.0f} ms, of them {busy:4.0f} ms of processor time; {size / 1000:4.0f} kB")
+                    if path == "/":
+                        first_page(times, size, busy, members)
                     if profile:
                         pstats.Stats(profiler).sort_stats("cumulative").print_stats(35)
             print(f"memory: {resident_mib() - before:.1f} MiB more than before the first page")
             await measure_sample(house, min(SAMPLED, members))
+
+
+def first_page(times_s: list[float], size: int, processor_ms: float, members: int) -> None:
+    record("first page with its graphs", times_s, "s", at_most=0.3 if members <= 1000 else 0.5, processor=f"{processor_ms:.0f} ms")
+    record("its size", [size / 1000], "kB", at_most=200)
 
 
 async def measure_sample(house: FakeHost, count: int) -> None:

@@ -23,6 +23,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import record
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 GOAL = 100  # MB
@@ -81,6 +82,7 @@ class Measured:
             sys.exit(f"error: {process.args} ended with {process.returncode}")
         if step:
             self.peaks[step] = megabytes = used.ru_maxrss * 1024 / 1e6
+            record(step, [megabytes], "MB", at_most=GOAL)
             print(f"{self.name:8} {step:22} {megabytes:5.0f} MB{'' if megabytes <= GOAL else '   more than ' + str(GOAL)}", flush=True)
 
     @contextmanager

@@ -31,6 +31,7 @@ from typing import Final, NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import record
 from benchmarks.ring_hosts import Host, Ring, ring_of, until
 from hart.errors import SteadError
 from supervisor.gossip.records.digest import hash16
@@ -79,6 +80,7 @@ def spread(ring: Ring, options: argparse.Namespace) -> Row:
     loss = options.loss or 0.0
     goal = 5.0 if loss else 1.0
     took.sort()
+    record(f"one document is on the disks of {len(ring.hosts)} hosts", took, "s", at_most=goal)
     what = f"one document of {options.size + 30} bytes reaches {len(ring.hosts)} supervisors' disks, {loss:g} % of packets lost"
     measured = f"{len(took)} times: median {took[len(took) // 2]:.2f} s, max {took[-1]:.2f} s"
     return Row(what, f"all in ≤ {goal:g} s", measured, took[-1] <= goal)
@@ -112,6 +114,7 @@ def crash(ring: Ring, options: argparse.Namespace) -> Row:
         ring.together()
     wrong = false_deaths(ring, begun) - options.crashes * (len(ring.hosts) - 1) + missing
     declared.sort()
+    record("another host declares a killed one dead", declared, "s", at_most=8)
     p99 = declared[int(len(declared) * 0.99)]
     measured = (
         f"{options.crashes} crashes: first suspected after {sum(suspected) / len(suspected):.2f} s on average; declared: "
@@ -187,6 +190,8 @@ def idle(ring: Ring, options: argparse.Namespace) -> Row:
     shares = sorted((cpu_s(host.pid) - before[host.number]) / spent * 100 for host in ring.hosts)
     resident = sorted(rss_mb(host.pid) for host in ring.hosts)
     holders = max(rss_mb(host.process.pid) for host in ring.hosts if host.process is not None)
+    record("an idle supervisor, of a core", shares, "%", at_most=1)
+    record("its resident memory", resident, "MB", at_most=60)
     measured = (
         f"over {spent:.0f} s: {sum(shares) / len(shares):.2f} % of a core on average, {shares[-1]:.2f} % at most; "
         f"RSS {resident[len(resident) // 2]:.1f} MB, at most {resident[-1]:.1f} MB (and a holder's {holders:.1f} MB)"

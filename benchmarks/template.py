@@ -15,12 +15,14 @@ import statistics
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import RATIO, record
 from hart.template.engine import compile_template
 
 RENDER_GOAL = 1.5
@@ -123,19 +125,20 @@ def seconds(work: Callable[[], object], repeat: int) -> float:
     return (time.perf_counter() - start) / repeat
 
 
-def compare(ours: Callable[[], object], theirs: Callable[[], object], rounds: int, repeat: int) -> tuple[float, float]:
-    """The medians of both, in seconds, from rounds in which each takes its turn."""
+def compare(what: str, goal: float, ours: Callable[[], object], theirs: Callable[[], object], rounds: int, repeat: int) -> dict[str, Any]:
+    """A row with the medians of both, from rounds in which each takes its turn."""
     pairs = [(seconds(ours, repeat), seconds(theirs, repeat)) for _ in range(rounds)]
-    return statistics.median(a for a, _ in pairs), statistics.median(b for _, b in pairs)
+    record(f"{what}, to Jinja2", (a / b for a, b in pairs), RATIO, at_most=goal)
+    ours_s, theirs_s = (statistics.median(column) for column in zip(*pairs, strict=True))
+    return {"what": what, "ours_us": ours_s * 1e6, "jinja2_us": theirs_s * 1e6, "ratio": ours_s / theirs_s, "goal": goal}
 
 
 def measure(rounds: int) -> list[dict[str, Any]]:
     import jinja2
 
     environment = jinja2.Environment(trim_blocks=True, lstrip_blocks=True, keep_trailing_newline=True, cache_size=0)  # noqa: S701  no HTML
-    rows = []
-    a, b = compare(lambda: compile_template(OURS, name="ours", strict=True), lambda: environment.from_string(THEIRS), rounds, repeat=20)
-    rows.append({"what": "compile", "ours_us": a * 1e6, "jinja2_us": b * 1e6, "ratio": a / b, "goal": COMPILE_GOAL})
+    compiled = partial(compile_template, OURS, name="ours", strict=True)
+    rows = [compare("compile", COMPILE_GOAL, compiled, partial(environment.from_string, THEIRS), rounds, repeat=20)]
     theirs = environment.from_string(THEIRS)
     for strict in (True, False):
         ours = compile_template(OURS, name="ours", strict=strict)
@@ -144,9 +147,8 @@ def measure(rounds: int) -> list[dict[str, Any]]:
             if ours.render(data) != theirs.render(data):
                 raise SystemExit(f"the two results differ:\n{ours.render(data)}\n---\n{theirs.render(data)}")
             repeat = 2000 // (members + 5)
-            a, b = compare(lambda ours=ours, data=data: ours.render(data), lambda data=data: theirs.render(data), rounds, repeat)
             what = f"render, {members} members, {'strict' if strict else 'lenient'}"
-            rows.append({"what": what, "ours_us": a * 1e6, "jinja2_us": b * 1e6, "ratio": a / b, "goal": RENDER_GOAL})
+            rows.append(compare(what, RENDER_GOAL, partial(ours.render, data), partial(theirs.render, data), rounds, repeat))
     return rows
 
 

@@ -6,6 +6,7 @@ Hosts, name server and authority are on this machine, so they share its processo
 from __future__ import annotations
 
 import argparse
+import statistics
 import sys
 import tempfile
 import time
@@ -14,6 +15,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import record
 from tests import debian
 from tests.paths import PROJECT
 from tests.supervisor.project.lab import PACKAGES, impossible, lab
@@ -39,7 +41,7 @@ def timed(laptop: Laptop, *words: str) -> tuple[float, float]:
     return build_s, time.monotonic() - began - build_s
 
 
-def measure(name: str, release: Path, system: Path, folder: Path, count: int) -> str:
+def measure(name: str, release: Path, system: Path, folder: Path, count: int, repeated: int) -> str:
     options, domain = APPLICATIONS[name][1], f"{name}.test"
     (folder / "lab").mkdir(parents=True)
     with lab(folder / "lab", system) as made:
@@ -47,7 +49,12 @@ def measure(name: str, release: Path, system: Path, folder: Path, count: int) ->
         made.point(domain, *hosts)
         first = timed(laptop, "up", *naming(hosts), f"--domain={domain}", *options)
         assert all(made.get(host, domain).startswith(f"{name} 1") for host in hosts)
-        changed = change(laptop, hosts, name, 2)
+        changes = [change(laptop, hosts, name, number) for number in range(2, 2 + repeated)]
+    record(f"{name}: first build", [first[0]], "s")
+    record(f"{name}: set-up of {count} hosts, until HTTPS answers", [first[1]], "s", at_most=90)
+    record(f"{name}: build of a change", (each[0] for each in changes), "s")
+    record(f"{name}: the change, with 10 s of health checks", (each[1] for each in changes), "s", at_most=20)
+    changed = [statistics.median(column) for column in zip(*changes, strict=True)]
     return f"| {name} | {first[0]:.0f} s | {first[1]:.0f} s | {changed[0]:.0f} s | {changed[1]:.1f} s |"
 
 
@@ -63,8 +70,9 @@ def main() -> None:
     parser.add_argument("--release", type=Path, default=PROJECT / "dist")
     parser.add_argument("applications", nargs="*", default=list(APPLICATIONS), help=", ".join(APPLICATIONS))
     parser.add_argument("--hosts", type=int, default=3)
+    parser.add_argument("--changes", type=int, default=3)
     parser.add_argument("--system", type=Path, help="the root directory of a minimal Debian, if there is one already")
-    given = arguments(parser, hosts=1, applications=["quotes"])
+    given = arguments(parser, hosts=1, changes=1, applications=["quotes"])
     if reason := impossible() or ("" if (given.release / "SHA256SUMS").exists() else f"needs a release in {given.release}: make release"):
         print(reason, file=sys.stderr)
         sys.exit(0 if given.quick else 1)
@@ -72,7 +80,7 @@ def main() -> None:
         system = given.system or debian.minimal_system(Path(name), *PACKAGES)
         print("| | First build | Set-up and start | Build of a change | Change, with 10 s of health checks |\n" + "|---" * 5 + "|")
         for each in given.applications:
-            print(measure(each, given.release.absolute(), system, Path(name, each), given.hosts), flush=True)
+            print(measure(each, given.release.absolute(), system, Path(name, each), given.hosts, given.changes), flush=True)
 
 
 if __name__ == "__main__":

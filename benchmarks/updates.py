@@ -22,6 +22,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.depot import first_json, running
 from benchmarks.packages import MB, SIZE, STEAD, Bench, fill
 from benchmarks.quick import arguments
+from benchmarks.report.figure import record
 
 
 def hundredth(tree: Path) -> None:
@@ -70,6 +71,7 @@ def measure(bench: Bench, row: str, data: Path, url: str, depot: int, most: int)
     patch = max((data / "patches").iterdir(), key=lambda path: path.stat().st_mtime_ns).stat().st_size
     package = Path(bench.newest(name)).stat().st_size
     peak = next(line for line in Path(f"/proc/{depot}/status").read_text().splitlines() if line.startswith("VmHWM"))
+    record(f"{row}: downloaded, of the package", [100 * patch / package], "%", at_most=5 if change is hundredth else 2)
     print(
         f"{row:24} {patch / package:8.2%} of {package / MB:.0f} MB   memory: host {memory} MB, depot {int(peak.split()[1]) // 1024} MB",
         flush=True,

@@ -25,6 +25,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import RATIO, record
 from hart.dataclass import dataclass
 from hart.errors import NotFoundError
 from hart.ident import Ident
@@ -230,6 +231,8 @@ def main() -> None:
     print(f"{'':20} {'requests/s':>10} {'to nginx':>9} {'p99':>9} {'processor/request':>18}")
     for name, rows in results.items():
         rate, late_s, used_s = (statistics.median(column) for column in zip(*map(astuple, rows), strict=True))
+        ratios = (each.rate / base for each in rows)
+        record(f"{name}: requests a second, to nginx", ratios, RATIO, at_least=0, processor=f"{used_s * 1e6:.0f} µs")
         print(f"{name:20} {rate:10.0f} {rate / base:9.2f} {late_s * 1000:6.1f} ms {used_s * 1e6:15.0f} us")
 
 

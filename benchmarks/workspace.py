@@ -24,6 +24,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import RATIO, record
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 LAYERS = 8
@@ -131,6 +132,8 @@ def main() -> None:
         print(f"{'unchanged':<10} {again:7.1f} s", flush=True)
         with cluster(home, given.workers) as address:
             dask = measure("Dask", "--on", address)
+        record(f"speed of {workers} builds at once, to one after the other", [serial / parallel], RATIO, at_least=0.8 * given.workers)
+        record("the same on a Dask cluster of this host", [serial / dask], RATIO, at_least=0.8 * given.workers)
         print(f"parallel is {serial / parallel:.2f} times as fast as serial, Dask {serial / dask:.2f} times")
         if given.kill:
             bench.clean()

@@ -22,6 +22,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import record
 from hart.wire import decode_map, encode
 from supervisor.control.client import LENGTH
 from supervisor.remote.client import TOKEN, URL
@@ -56,7 +57,7 @@ class Answer(BaseHTTPRequestHandler):
         pass
 
 
-def measure(names: list[str], hung: list[str], delay_s: float) -> str:
+def measure(place: str, names: list[str], hung: list[str], delay_s: float) -> str:
     """The cells of a row. SystemExit if a host is missing in the output."""
     with StandIns(names, hung, delay_s) as hosts, tempfile.TemporaryDirectory() as root:
         threading.Thread(target=hosts.serve_forever, daemon=True).start()
@@ -70,6 +71,7 @@ def measure(names: list[str], hung: list[str], delay_s: float) -> str:
     named, answered = re.findall(r"host (\S+): has not answered", done.stderr), re.findall(r"^member.id +(\S+)", done.stdout, re.MULTILINE)
     if sorted(named) != hung or sorted([*named, *answered]) != names:
         sys.exit(f"{len(answered)} have answered, and {named} are named:\n{done.stdout[-500:]}{done.stderr[-2000:]}")
+    record(f"`--on all sup status`; hosts that hang: {place}", [took_s], "s", at_most=10, processor=f"{used:.1f} s")
     return f"{took_s:.1f} s | {used:.1f} s | {len(answered)} | {len(named)}"
 
 
@@ -85,7 +87,7 @@ def main() -> None:
     )
     print("| Hosts that hang | Elapsed | Processor time | Answered | Named |\n|---|---|---|---|---|")
     for place, chosen in places.items():
-        print(f"| {place} | {measure(names, chosen, asked.delay)} |", flush=True)
+        print(f"| {place} | {measure(place, names, chosen, asked.delay)} |", flush=True)
 
 
 if __name__ == "__main__":
