@@ -1,7 +1,8 @@
 """The `stead` command: finds the component that implements a command and loads only that.
 
-Rules: nothing is imported before the command is known; `--version` and `--help` load no component; a `SteadError` is printed as
-thing, cause and next command, and sets the exit code (`hart/errors.py`). Every other exception is a bug of Stead: exit 70.
+Rules: nothing is imported before the command is known; `--version` and `--help` load no component; a plain, valid command line is read
+without click (`hart/cli/declare.py`); a `SteadError` is printed as thing, cause and next command, and sets the exit code
+(`hart/errors.py`). Every other exception is a bug of Stead: exit 70.
 """
 
 from __future__ import annotations
@@ -9,15 +10,18 @@ from __future__ import annotations
 import atexit
 import gc
 import io
+import os
 import sys
-from typing import TYPE_CHECKING
 
+TYPE_CHECKING = False
 if TYPE_CHECKING:
     import click
 
+    from hart.cli.declare import Command
+
 __version__ = "0.1.0"
 
-# verb path: (module, attribute, one line for --help). The attribute is a click command.
+# verb path: (module, attribute, one line for --help). The attribute is a command of hart/cli/declare.py.
 VERBS: dict[str, tuple[str, str, str]] = {
     "up": ("supervisor.project.cli.up", "up", "Deploy the application of this folder to its hosts, over SSH"),
     "status": ("supervisor.project.cli.operate", "status", "Show this project on all its hosts"),
@@ -277,11 +281,14 @@ GROUPS = {
     "aws": "Hosts on Amazon EC2",
 }
 
+HELP_OPTIONS = ["-h", "--help"]
+ON_HELP = "Command the supervisor of another host: a name, `all`, or https://HOST:9631. Needs STEAD_SUP_TOKEN."
+
 
 def main(argv: list[str] | None = None) -> None:
     """Run the command line; never returns. `argv` without the program's name."""
     args = sys.argv[1:] if argv is None else argv
-    if args == ["--version"]:  # the fast path: it does not even import click
+    if args == ["--version"]:
         print(f"stead {__version__}")
         sys.exit(0)
     gc.set_threshold(50_000)  # imports make many objects and no garbage: searching for it took a tenth of the time of a short command,
@@ -337,14 +344,50 @@ def print_anything() -> None:
 
 
 def run(args: list[str]) -> int:
-    """Parse and run one command line, and translate click's errors."""
-    import click
-
+    """Read and run one command line; returns the exit code."""
     args = host_first(args)
     if args[:2] == ["--on", "all"]:
         from supervisor.cli.fleet.all_hosts import run_on_all
 
         return run_on_all(args[2:], lambda rest: run(["--on", *rest]), ON_ONE)
+    try:
+        exit_code = None if os.environ.get("_STEAD_COMPLETE") else run_plain(args)
+    except (EOFError, KeyboardInterrupt):  # these end as they do under click
+        from hart.cli.console import to_stderr
+
+        to_stderr("")
+        return 130
+    except BrokenPipeError:
+        sys.stdout = sys.stderr = io.StringIO()  # else Python tries again at exit and prints an error
+        sys.exit(1)
+    return run_by_click(args) if exit_code is None else exit_code
+
+
+def run_plain(args: list[str]) -> int | None:
+    """Show the help of a group, or run a command with a plain, valid line. None: nothing was done, the line needs click."""
+    name, rest = "", args
+    while rest and rest[0].split() == rest[:1] and ((longer := f"{name} {rest[0]}".lstrip()) in VERBS or longer in GROUPS):
+        name, rest = longer, rest[1:]
+    if name in GROUPS:
+        if len(rest) != 1 or rest[0] not in HELP_OPTIONS:
+            return None
+        print(help_of(name), flush=True)
+        return 0
+    from hart.cli import plain_line
+    from hart.cli.invocation import Invocation
+
+    command = declared(name)
+    values = plain_line.read(command.parameters, rest, os.environ, passes_on=command.settings.get("passes_on", False))
+    if values is None:
+        return None
+    result = Invocation(f"stead {name}", "", run).call(command.function, values)
+    return result if isinstance(result, int) else 0
+
+
+def run_by_click(args: list[str]) -> int:
+    """Let click read and run the line, and translate its errors."""
+    import click
+
     root = command_tree()
     try:
         result = root.main(args, prog_name="stead", standalone_mode=False)
@@ -399,8 +442,6 @@ def explain(error: click.ClickException, args: list[str]) -> None:
 
 def variable_of(error: click.BadParameter, context: click.Context) -> str | None:
     """The environment variable that a wrong value comes from; None if it was typed."""
-    import os
-
     from click.core import ParameterSource
 
     if error.param is None or context.get_parameter_source(error.param.name or "") is not ParameterSource.ENVIRONMENT:
@@ -429,7 +470,7 @@ def command_tree() -> click.Group:
         """A group whose commands come from VERBS and are imported only when one is chosen."""
 
         def list_commands(self, ctx: click.Context) -> list[str]:
-            return [name for name in children(self.path) if f"{self.path} {name}".strip() not in HIDDEN]
+            return list(listed(self.path))
 
         def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
             name = f"{self.path} {cmd_name}".strip()
@@ -445,10 +486,8 @@ def command_tree() -> click.Group:
                 raise click.UsageError(f"no such command: {args[0]}{hint(self.path, args)}", ctx)
             return super().resolve_command(ctx, args)
 
-        def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-            rows = [(name, help_line(f"{self.path} {name}".strip())) for name in self.list_commands(ctx)]
-            with formatter.section("Commands"):
-                formatter.write_dl(rows)
+        def get_help(self, ctx: click.Context) -> str:
+            return help_of(self.path)
 
         path = ""
 
@@ -457,14 +496,13 @@ def command_tree() -> click.Group:
             name=name.rsplit(maxsplit=1)[-1] if name else "stead",
             help=GROUPS[name],
             no_args_is_help=True,
-            context_settings={"help_option_names": ["-h", "--help"]},
+            context_settings={"help_option_names": HELP_OPTIONS},
         )
         made.path = name
         return made
 
     root = group("")
-    help_text = "Command the supervisor of another host: a name, `all`, or https://HOST:9631. Needs STEAD_SUP_TOKEN."
-    root.params.append(click.Option(["--on"], metavar="HOST", help=help_text))
+    root.params.append(click.Option(["--on"], metavar="HOST", help=ON_HELP))
     return click.version_option(__version__, prog_name="stead", message="%(prog)s %(version)s")(root)
 
 
@@ -489,21 +527,31 @@ def children(path: str) -> dict[str, None]:
     return dict.fromkeys(parts[len(prefix)] for parts in names if len(parts) > len(prefix) and parts[: len(prefix)] == prefix)
 
 
-def help_line(name: str) -> str:
-    """The one line that a parent's --help shows for a group or a verb."""
-    return GROUPS[name] if name in GROUPS else VERBS[name][2]
+def listed(path: str) -> dict[str, str]:
+    """The names that a group's help and completion show, each with its line."""
+    names = {word: f"{path} {word}".strip() for word in children(path)}
+    return {word: GROUPS[name] if name in GROUPS else VERBS[name][2] for word, name in names.items() if name not in HIDDEN}
+
+
+def help_of(path: str) -> str:
+    """The help of a group."""
+    from hart.cli.group_help import group_help, terminal_columns
+
+    options = {} if path else {"--on HOST": ON_HELP, "--version": "Show the version and exit."}
+    options[", ".join(HELP_OPTIONS)] = "Show this message and exit."
+    return group_help(f"stead {path}".strip(), GROUPS[path], options, listed(path), terminal_columns())
+
+
+def declared(name: str) -> Command:
+    """Import the component that implements a command."""
+    module, attribute, _ = VERBS[name]
+    command: Command = getattr(__import__(module, fromlist=[attribute]), attribute)
+    return command
 
 
 def load(name: str) -> click.Command:
-    """Import the component that implements a command."""
-    import importlib
-
-    import click
-
-    module, attribute, _ = VERBS[name]
-    command = getattr(importlib.import_module(module), attribute)
-    assert isinstance(command, click.Command), f"{module}.{attribute} is not a click command"
-    return command
+    """A command as click knows it."""
+    return declared(name).for_click()
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ import click
 import pytest
 
 import stead
+from hart.cli import declare
 from hart.errors import EXIT_BUG, NotFoundError, SteadError
 from tests import forked
 from tests.paths import PROJECT
@@ -270,11 +271,12 @@ def test_errors_of_the_file_system_are_no_bugs(
 
 
 def refuse(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
+    @declare.command()
+    @declare.option("--json", is_flag=True, expose_value=False)
     def planted() -> None:
         raise error
 
-    command = click.Command("list", callback=planted, params=[click.Option(["--json"], is_flag=True, expose_value=False)])
-    monkeypatch.setattr(stead, "load", lambda _name: command)
+    monkeypatch.setattr(stead, "declared", lambda _name: planted)
 
 
 def test_exit_codes_are_documented_and_distinct() -> None:

@@ -11,11 +11,10 @@ from contextlib import nullcontext, redirect_stdout
 from io import StringIO
 from pathlib import Path
 
-import click
-
 from builder.build import Built
 from builder.options import Options
 from hart.archive.package_format import PackageFormat
+from hart.cli import invocation
 from hart.errors import ConflictError
 from hart.installed.tree import InstalledTree
 
@@ -55,5 +54,6 @@ def quickest(built: Built) -> Path:
 
 
 def stead(*arguments: str) -> None:
-    """Run another command."""
-    click.get_current_context().find_root().command.main(list(arguments), prog_name="stead", standalone_mode=False, obj="goes on")
+    """Run another command; if it fails, this one ends with it."""
+    if exit_code := invocation.current().run(list(arguments)):
+        sys.exit(exit_code)

@@ -6,33 +6,32 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
-
+from hart.cli import declare
 from hart.cli.options import json_option, keys_option, root_option
-from hart.cli.seconds import Seconds
+from hart.cli.value_types import PathType, Seconds
 from hart.root import Root
 
 if TYPE_CHECKING:
     from builder.options import Options
     from builder.plan_test.run import PlanTestReport
 
-FILE = click.Path(dir_okay=False, path_type=Path)
+FILE = PathType(dir_okay=False, path_type=Path)
 
 
-@click.command("test")
-@click.argument("context", metavar="[DIR]", default=".", type=click.Path(path_type=Path))
+@declare.command("test")
+@declare.argument("context", metavar="[DIR]", default=".", type=PathType(path_type=Path))
 @root_option
-@click.option("--origin", metavar="ORIGIN", help="Build for this origin; default STEAD_ORIGIN, HAB_ORIGIN, else the plan's.")
+@declare.option("--origin", metavar="ORIGIN", help="Build for this origin; default STEAD_ORIGIN, HAB_ORIGIN, else the plan's.")
 @keys_option
-@click.option("-s", "--suite", "suites", multiple=True, metavar="NAME", help="Run only this suite; may be repeated.")
-@click.option(
-    "--package", type=click.Path(exists=True, dir_okay=False, path_type=Path), metavar="FILE", help="Test this .hart, build nothing."
+@declare.option("-s", "--suite", "suites", multiple=True, metavar="NAME", help="Run only this suite; may be repeated.")
+@declare.option(
+    "--package", type=PathType(exists=True, dir_okay=False, path_type=Path), metavar="FILE", help="Test this .hart, build nothing."
 )
-@click.option("--render-only", is_flag=True, help="Only check rendered files; build and start nothing.")
-@click.option("--keep", is_flag=True, help="Leave the supervisor with its services running.")
-@click.option("--wait", "wait_s", type=Seconds(min=1), default=120.0, metavar="SECONDS", help="For a service to become ready [120].")
-@click.option("--junit", type=FILE, metavar="FILE", help="Write a report in JUnit's format, too.")
-@click.option("-v", "--verbose", is_flag=True, help="Print the output of the build's steps.")
+@declare.option("--render-only", is_flag=True, help="Only check rendered files; build and start nothing.")
+@declare.option("--keep", is_flag=True, help="Leave the supervisor with its services running.")
+@declare.option("--wait", "wait_s", type=Seconds(min=1), default=120.0, metavar="SECONDS", help="For a service to become ready [120].")
+@declare.option("--junit", type=FILE, metavar="FILE", help="Write a report in JUnit's format, too.")
+@declare.option("-v", "--verbose", is_flag=True, help="Print the output of the build's steps.")
 @json_option
 def plan_test(context: Path, root: str | None, cache_key_path: str | None, as_json: bool, verbose: bool, **given: Any) -> int:
     """Build the plan in DIR, run its service in a temporary root on free ports, and run the checks and programs in its folder `tests`.

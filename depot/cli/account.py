@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import click
-
 from depot.cli.server import administer, data_directory, data_option, demand
+from hart.cli import declare
 from hart.cli.console import say, show_answer, show_json, show_rows, warn
 from hart.cli.options import json_option, root_option
 
-_account = click.argument("account", metavar="NAME")
+_account = declare.argument("account", metavar="NAME")
 
 
-@click.command("list")
+@declare.command("list")
 @root_option
 @data_option
 @json_option
@@ -24,11 +23,11 @@ def list_(root: str | None, data: str | None, *, as_json: bool) -> None:
     show_rows(rows, columns, as_json=as_json, empty="there are no accounts")
 
 
-@click.command()
+@declare.command()
 @root_option
 @data_option
 @_account
-@click.option(
+@declare.option(
     "--openid", "person", required=True, metavar="PERSON", help="The e-mail address that the provider has confirmed, or the subject there."
 )
 @json_option
@@ -41,11 +40,11 @@ def connect(root: str | None, data: str | None, account: str, person: str, *, as
     show_answer(done, f"{person} signs in as {account} from now on", as_json=as_json)
 
 
-@click.command()
+@declare.command()
 @root_option
 @data_option
 @_account
-@click.option("--heir", metavar="ACCOUNT", help="Give its origins to this account.")
+@declare.option("--heir", metavar="ACCOUNT", help="Give its origins to this account.")
 @json_option
 def disable(root: str | None, data: str | None, account: str, heir: str | None, *, as_json: bool) -> None:
     """End all that the account NAME can do, for example when a person leaves.
@@ -64,7 +63,7 @@ def disable(root: str | None, data: str | None, account: str, heir: str | None, 
         say(f"disabled {account}: ended {done['tokens']} tokens and sessions, its password and every sign-in{given}")
 
 
-@click.command()
+@declare.command()
 @root_option
 @data_option
 @_account

@@ -4,23 +4,25 @@ from __future__ import annotations
 
 from importlib.util import find_spec
 
-import click
-
 from depot.cli.server import administer, data_directory, data_option, demand
+from hart.cli import declare
 from hart.cli.console import show_answer, show_rows, warn
 from hart.cli.options import json_option, root_option
+from hart.cli.value_types import IntRange
 
 
-@click.command("add")
+@declare.command("add")
 @root_option
 @data_option
-@click.argument("role", metavar="ROLE")
-@click.option("--account", metavar="NAME", required=True, help="The depot's account whose rights the hosts get, to read; created if new.")
-@click.option("--origin", "origins", multiple=True, metavar="NAME", help="Make the account a read-only member of this origin. Repeatable.")
-@click.option(
+@declare.argument("role", metavar="ROLE")
+@declare.option("--account", metavar="NAME", required=True, help="The depot's account whose rights the hosts get, to read; created if new.")
+@declare.option(
+    "--origin", "origins", multiple=True, metavar="NAME", help="Make the account a read-only member of this origin. Repeatable."
+)
+@declare.option(
     "--region", "regions", multiple=True, required=True, metavar="REGION", help="Where the hosts are, such as eu-west-1. Repeatable."
 )
-@click.option("-u", "--url", metavar="URL", required=True, help="This depot's URL as the hosts have it.")
+@declare.option("-u", "--url", metavar="URL", required=True, help="This depot's URL as the hosts have it.")
 @json_option
 def add(
     root: str | None,
@@ -62,7 +64,7 @@ def add(
     )
 
 
-@click.command("list")
+@declare.command("list")
 @root_option
 @data_option
 @json_option
@@ -72,10 +74,10 @@ def list_(root: str | None, data: str | None, *, as_json: bool) -> None:
     show_rows(rows, ["id", "role", "account", "regions", "depot"], as_json=as_json, empty="no AWS role has access")
 
 
-@click.command("remove")
+@declare.command("remove")
 @root_option
 @data_option
-@click.argument("number", metavar="ID", type=int)
+@declare.argument("number", metavar="ID", type=IntRange())
 @json_option
 def remove(root: str | None, data: str | None, number: int, *, as_json: bool) -> None:
     """Remove the rule with this ID. Tokens that it has given end at once."""

@@ -6,10 +6,9 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import click
-
 from depot.cli.options import chosen
 from depot.client.binlink import DEFAULT_DIR
+from hart.cli import declare
 from hart.cli.console import say, show_json, warn
 from hart.cli.options import json_option, root_option
 from hart.errors import ConflictError, StorageError
@@ -20,13 +19,13 @@ if TYPE_CHECKING:
     from hart.installed.tree import InstalledPackage
 
 
-@click.command("binlink")
-@click.argument("ident")
-@click.argument("binary", required=False)
-@click.option(
+@declare.command("binlink")
+@declare.argument("ident")
+@declare.argument("binary", required=False)
+@declare.option(
     "-d", "--dest", metavar="DIR", help=f"Directory for the links; default STEAD_BINLINK_DIR, HAB_BINLINK_DIR, else {DEFAULT_DIR}."
 )
-@click.option("-f", "--force", is_flag=True, help="Replace existing links to other targets.")
+@declare.option("-f", "--force", is_flag=True, help="Replace existing links to other targets.")
 @root_option
 @json_option
 def binlink(ident: str, binary: str | None, dest: str | None, root: str | None, *, force: bool, as_json: bool) -> None:

@@ -9,9 +9,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-import click
-
 from depot.cli.options import chosen, target_text
+from hart.cli import declare
 from hart.cli.console import say, show_json, warn
 from hart.cli.keys import chosen_origin, key_cache
 from hart.cli.options import cache_options, json_option
@@ -34,13 +33,13 @@ class Fetched(NamedTuple):
     left_behind: Sequence[Ident] = ()
 
 
-@click.command("copy")
-@click.argument("source", metavar="FROM")
-@click.argument("target", metavar="TO")
-@click.argument("packages", nargs=-1, metavar="[PACKAGE|ORIGIN]...")
-@click.option("-c", "--channel", metavar="CHANNEL", help="Default STEAD_CHANNEL, HAB_BLDR_CHANNEL, else stable.")
-@click.option("-t", "--platform", metavar="TARGET", help="Platform of the packages; default this host's.")
-@click.option("--origin", metavar="ORIGIN", help="Whose key signs the file; default STEAD_ORIGIN.")
+@declare.command("copy")
+@declare.argument("source", metavar="FROM")
+@declare.argument("target", metavar="TO")
+@declare.argument("packages", nargs=-1, metavar="[PACKAGE|ORIGIN]...")
+@declare.option("-c", "--channel", metavar="CHANNEL", help="Default STEAD_CHANNEL, HAB_BLDR_CHANNEL, else stable.")
+@declare.option("-t", "--platform", metavar="TARGET", help="Platform of the packages; default this host's.")
+@declare.option("--origin", metavar="ORIGIN", help="Whose key signs the file; default STEAD_ORIGIN.")
 @cache_options
 @json_option
 def copy(

@@ -10,9 +10,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, TypeAlias
 
-import click
-
 from depot.cli.options import ask, chosen, depot_options, make_depot, target_text
+from hart.cli import declare
 from hart.errors import FormatError, InputError, NotFoundError
 from hart.limits import CHUNK
 
@@ -27,12 +26,12 @@ PackageFacts: TypeAlias = "tuple[Header, Metadata, list[PackagedFile]]"
 COLUMNS = ("mode", "size", "path", "link")
 
 
-@click.command("info")
-@click.argument("source", metavar="FILE|IDENT")
-@click.option("-f", "--files", is_flag=True, help="List the package's files; with --json also their checksums.")
-@click.option("-c", "--channel", metavar="CHANNEL", help="Default STEAD_CHANNEL, HAB_BLDR_CHANNEL, else stable.")
+@declare.command("info")
+@declare.argument("source", metavar="FILE|IDENT")
+@declare.option("-f", "--files", is_flag=True, help="List the package's files; with --json also their checksums.")
+@declare.option("-c", "--channel", metavar="CHANNEL", help="Default STEAD_CHANNEL, HAB_BLDR_CHANNEL, else stable.")
 @depot_options
-@click.option("-j", "--json", "as_json", is_flag=True, help="Print JSON.")
+@declare.option("-j", "--json", "as_json", is_flag=True, help="Print JSON.")
 def info(source: str, channel: str | None, url: str | None, auth: str | None, *, files: bool, as_json: bool) -> None:
     """Show the metadata of a package without verifying it: of a .hart FILE, or of the newest release in a depot."""
     from hart.cli.artifact import artifact_facts

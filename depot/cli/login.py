@@ -10,11 +10,10 @@ import asyncio
 import sys
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from depot.cli.options import ask, chosen
 from depot.cli.server import administer, data_directory, data_option
 from depot.routes import DEFAULT_URL
+from hart.cli import declare, questions
 from hart.cli.console import say, show_answer, show_json, show_lines, standard_input
 from hart.cli.options import json_option, root_option
 from hart.cli.text_layout import cell
@@ -24,9 +23,9 @@ if TYPE_CHECKING:
     from depot.client.api import Depot
 
 
-@click.command()
-@click.option("-u", "--url", metavar="URL", help=f"The depot; default STEAD_DEPOT_URL, HAB_BLDR_URL, else {DEFAULT_URL}.")
-@click.option("--account", metavar="NAME", help="Sign in with this account's password instead of a browser.")
+@declare.command()
+@declare.option("-u", "--url", metavar="URL", help=f"The depot; default STEAD_DEPOT_URL, HAB_BLDR_URL, else {DEFAULT_URL}.")
+@declare.option("--account", metavar="NAME", help="Sign in with this account's password instead of a browser.")
 @json_option
 def login(url: str | None, account: str | None, *, as_json: bool) -> None:
     """Sign in to a depot and print an access token.
@@ -67,10 +66,10 @@ async def _with_browser(depot: Depot) -> dict[str, Any]:
             return made
 
 
-@click.command()
+@declare.command()
 @root_option
 @data_option
-@click.argument("account", metavar="ACCOUNT")
+@declare.argument("account", metavar="ACCOUNT")
 @json_option
 def password(root: str | None, data: str | None, account: str, *, as_json: bool) -> None:
     """Set the password with which ACCOUNT signs in, on the depot's host. The account is created if it is new.
@@ -89,5 +88,5 @@ def password(root: str | None, data: str | None, account: str, *, as_json: bool)
 def typed_password(prompt: str, *, twice: bool = False) -> str:
     """A password from the terminal, which does not show it, or the first line of standard input."""
     if sys.stdin.isatty():
-        return str(click.prompt(prompt.removesuffix(": "), hide_input=True, confirmation_prompt=twice, err=True))
+        return questions.ask_secret(prompt.removesuffix(": "), twice=twice)
     return secret_text(standard_input().readline(4096), "the password on standard input")

@@ -7,10 +7,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
-
+from hart.cli import declare
 from hart.cli.keys import chosen_origin, key_cache
 from hart.cli.options import cache_options, json_option
+from hart.cli.value_types import PathType
 
 if TYPE_CHECKING:
     from hart.artifact import Header
@@ -18,29 +18,26 @@ if TYPE_CHECKING:
     from hart.metafiles import Metadata
 
 
-class _Source(click.Path):
-    """An existing file. For a package's name, the error suggests the command that accepts one."""
+def _refuse_packages(_context: object, _parameter: object, given: Path | tuple[Path, ...]) -> Path | tuple[Path, ...]:
+    """For a package's name in place of a file, the error suggests the command that accepts one."""
+    from hart.errors import FormatError, NotFoundError
+    from hart.ident import Ident
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from hart.errors import FormatError, NotFoundError
-        from hart.ident import Ident
-
-        path = super().convert(value, param, ctx)
-        if isinstance(path, Path) and path.suffix != ".hart" and not os.path.lexists(path):
+    for path in given if isinstance(given, tuple) else (given,):
+        if path.suffix != ".hart" and not os.path.lexists(path):
             with suppress(FormatError):
                 ident = Ident.parse(str(path))
                 advice = f"give a .hart file; for an installed package: stead pkg path {ident}"
                 raise NotFoundError(str(path), "no such file or directory", next=advice)
-        return path
+    return given
 
 
-_FILE = click.Path(path_type=Path)
-_SOURCE = _Source(path_type=Path)
+_FILE = PathType(path_type=Path)
 _XZ_MAGIC = b"\xfd7zXZ\x00"
 
 
-@click.command("header")
-@click.argument("source", type=_SOURCE)
+@declare.command("header")
+@declare.argument("source", type=_FILE, callback=_refuse_packages)
 @json_option
 def header(source: Path, *, as_json: bool) -> None:
     """Show the signature header of SOURCE without verifying it."""
@@ -53,8 +50,8 @@ def header(source: Path, *, as_json: bool) -> None:
     show_facts({"package": str(source)} | _header_facts(found), as_json=as_json)
 
 
-@click.command("hash")
-@click.argument("sources", nargs=-1, type=_SOURCE, metavar="[SOURCE]...")
+@declare.command("hash")
+@declare.argument("sources", nargs=-1, type=_FILE, callback=_refuse_packages, metavar="[SOURCE]...")
 @json_option
 def hash_files(sources: tuple[Path, ...], *, as_json: bool) -> None:
     """Print the BLAKE2b checksum of each SOURCE, or of the files listed on standard input, one per line."""
@@ -76,10 +73,10 @@ def hash_files(sources: tuple[Path, ...], *, as_json: bool) -> None:
             out.buffer.write(f"{digest}  ".encode() + os.fsencode(path) + b"\n")  # a name need not be UTF-8
 
 
-@click.command("sign")
-@click.option("--origin", metavar="ORIGIN", help="Sign with this origin's latest secret key; default STEAD_ORIGIN.")
-@click.argument("source", type=_SOURCE)
-@click.argument("dest", type=_FILE)
+@declare.command("sign")
+@declare.option("--origin", metavar="ORIGIN", help="Sign with this origin's latest secret key; default STEAD_ORIGIN.")
+@declare.argument("source", type=_FILE, callback=_refuse_packages)
+@declare.argument("dest", type=_FILE)
 @cache_options
 def sign(origin: str | None, source: Path, dest: Path, root: str | None, cache_key_path: str | None) -> None:
     """Sign the file SOURCE and write the result to DEST."""
@@ -92,8 +89,8 @@ def sign(origin: str | None, source: Path, dest: Path, root: str | None, cache_k
     say(f"signed {dest} with {key.key} ({key.fingerprint})")
 
 
-@click.command("verify")
-@click.argument("source", metavar="FILE|IDENT")
+@declare.command("verify")
+@declare.argument("source", metavar="FILE|IDENT")
 @cache_options
 @json_option
 def verify(source: str, root: str | None, cache_key_path: str | None, *, as_json: bool) -> None:

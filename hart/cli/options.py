@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-import click
+from hart.cli import declare
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
-root_option = click.option("--root", metavar="DIR", help="Root of packages, services and state [STEAD_ROOT, else /hab].")
-keys_option = click.option("--cache-key-path", metavar="DIR", help="Key cache [STEAD_KEYS, else cache/keys under the root].")
-json_option = click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+root_option = declare.option("--root", metavar="DIR", help="Root of packages, services and state [STEAD_ROOT, else /hab].")
+keys_option = declare.option("--cache-key-path", metavar="DIR", help="Key cache [STEAD_KEYS, else cache/keys under the root].")
+json_option = declare.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 
 
 def cache_options(command: Command) -> Command:

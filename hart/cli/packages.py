@@ -7,8 +7,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-import click
-
+from hart.cli import declare
 from hart.cli.options import json_option, root_option
 
 if TYPE_CHECKING:
@@ -30,10 +29,10 @@ def parse_ident(text: str) -> Ident:
     return Ident.parse(text)
 
 
-@click.command("list")
-@click.argument("ident", required=False, metavar="[IDENT]")
-@click.option("-a", "--all", "everything", is_flag=True, help="All installed packages.")
-@click.option("-o", "--origin", metavar="ORIGIN", help="The packages of one origin.")
+@declare.command("list")
+@declare.argument("ident", required=False, metavar="[IDENT]")
+@declare.option("-a", "--all", "everything", is_flag=True, help="All installed packages.")
+@declare.option("-o", "--origin", metavar="ORIGIN", help="The packages of one origin.")
 @root_option
 @json_option
 def list_installed(ident: str | None, origin: str | None, root: str | None, *, everything: bool, as_json: bool) -> None:
@@ -56,8 +55,8 @@ def list_installed(ident: str | None, origin: str | None, root: str | None, *, e
     show_rows(rows, ["ident"], as_json=as_json, empty=empty)
 
 
-@click.command("path")
-@click.argument("ident")
+@declare.command("path")
+@declare.argument("ident")
 @root_option
 @json_option
 def path(ident: str, root: str | None, *, as_json: bool) -> None:
@@ -71,8 +70,8 @@ def path(ident: str, root: str | None, *, as_json: bool) -> None:
         show_lines([str(package.path)])
 
 
-@click.command("env")
-@click.argument("ident")
+@declare.command("env")
+@declare.argument("ident")
 @root_option
 @json_option
 def env(ident: str, root: str | None, *, as_json: bool) -> None:
@@ -94,10 +93,10 @@ def env(ident: str, root: str | None, *, as_json: bool) -> None:
     show_lines(f"export {name}={shlex.quote(variables[name])}" for name in names)
 
 
-@click.command("exec", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
-@click.argument("ident")
-@click.argument("command")
-@click.argument("args", nargs=-1, type=click.UNPROCESSED)
+@declare.command("exec", passes_on=True)
+@declare.argument("ident")
+@declare.argument("command")
+@declare.argument("args", nargs=-1)
 @root_option
 def exec_command(ident: str, command: str, args: tuple[str, ...], root: str | None) -> None:
     """Run COMMAND with ARGS in a package's runtime environment. Options of `stead` come before IDENT."""
@@ -117,10 +116,10 @@ def exec_command(ident: str, command: str, args: tuple[str, ...], root: str | No
         raise UsageError(f"command {command}", f"cannot be run: {error}") from error
 
 
-@click.command("dependencies")
-@click.argument("ident")
-@click.option("-t", "--transitive", is_flag=True, help="Include indirect dependencies.")
-@click.option("-r", "--reverse", is_flag=True, help="Show the packages that depend on IDENT.")
+@declare.command("dependencies")
+@declare.argument("ident")
+@declare.option("-t", "--transitive", is_flag=True, help="Include indirect dependencies.")
+@declare.option("-r", "--reverse", is_flag=True, help="Show the packages that depend on IDENT.")
 @root_option
 @json_option
 def dependencies(ident: str, root: str | None, *, transitive: bool, reverse: bool, as_json: bool) -> None:
@@ -138,10 +137,10 @@ def dependencies(ident: str, root: str | None, *, transitive: bool, reverse: boo
     show_rows([{"ident": str(member)} for member in found], ["ident"], as_json=as_json, empty=empty)
 
 
-@click.command("provides")
-@click.argument("file")
-@click.option("-r", "--full-releases", is_flag=True, help="Show version and release too.")
-@click.option("-p", "--full-paths", is_flag=True, help="Show the path of the file.")
+@declare.command("provides")
+@declare.argument("file")
+@declare.option("-r", "--full-releases", is_flag=True, help="Show version and release too.")
+@declare.option("-p", "--full-paths", is_flag=True, help="Show the path of the file.")
 @root_option
 @json_option
 def provides(file: str, root: str | None, *, full_releases: bool, full_paths: bool, as_json: bool) -> None:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
-import click
-
+from hart.cli import declare
 from hart.cli.options import json_option, root_option
+from hart.cli.value_types import IntRange
 from supervisor.cli.config import read_body
 from supervisor.cli.load_options import policy_options
 from supervisor.cli.options import ask, given, login, seconds
@@ -16,7 +17,7 @@ GROUPS = ("group", "members", "serving", "result", "to", "blocked_by", "because"
 HISTORY = ("at", "result", "to", "from", "by", "why", "members", "because")
 RESULTS = {"never changed": "no rollout yet", "turning back": "rolling back"}  # for people; --json keeps the released words
 LABELS = {"here": "this host", "said": "last command"}
-message_option = click.option("-m", "--message", metavar="TEXT", help="The reason, for the history.")
+message_option = declare.option("-m", "--message", metavar="TEXT", help="The reason, for the history.")
 wait_option = seconds("--wait", "wait_s", "Wait until the rollout is over, at most so long [0].")
 
 
@@ -32,10 +33,10 @@ def request(command: str, root: str | None, *, message: str | None = None, **fie
         raise
 
 
-@click.command("status")
-@click.argument("group", required=False)
+@declare.command("status")
+@declare.argument("group", required=False)
 @root_option
-@click.option("--watch", is_flag=True, help="Follow it until it is over; on a terminal as a live view.")
+@declare.option("--watch", is_flag=True, help="Follow it until it is over; on a terminal as a live view.")
 @json_option
 def status(group: str | None, root: str | None, watch: bool, as_json: bool) -> None:
     """Show the progress of a group's rollout, the host that blocks it, and the reason; without GROUP a line for each group.
@@ -95,8 +96,8 @@ def show_outcome(found: dict[str, Any], *, as_json: bool) -> None:
         say(f"it is not finished; to follow it: stead deploy status {found['group']} --watch")
 
 
-@click.command("history")
-@click.argument("group")
+@declare.command("history")
+@declare.argument("group")
 @root_option
 @json_option
 def history(group: str, root: str | None, as_json: bool) -> None:
@@ -110,14 +111,14 @@ def history(group: str, root: str | None, as_json: bool) -> None:
         show_rows(found["rows"], HISTORY, as_json=False, empty="")
 
 
-release_option = click.option(
+release_option = declare.option(
     "--release",
     "--to",
     metavar="IDENT",
     help="The release, or the number of a configuration version. An incomplete ident is looked up in the channel.",
 )
-config_option = click.option(
-    "--config", type=click.IntRange(min=0), metavar="VERSION", help="A version of the configuration, alone or with a release."
+config_option = declare.option(
+    "--config", type=IntRange(min=0), metavar="VERSION", help="A version of the configuration, alone or with a release."
 )
 
 
@@ -128,15 +129,15 @@ def target(release: str | None, config: int | None) -> dict[str, Any]:
     return {"release": release, "config": config}
 
 
-@click.command("start")
-@click.argument("group")
+@declare.command("start")
+@declare.argument("group")
 @root_option
 @release_option
 @config_option
-@click.option("--apply", "file", metavar="FILE|-", help="Configuration to roll out with it: TOML, merged into the current one.")
-@click.option("--channel", metavar="CHANNEL", help="The channel to look in [the service's].")
-@click.option("--now", is_flag=True, help="Do not wait for windows, nor for a freeze to end.")
-@click.option("--despite-quarantine", "despite", is_flag=True, help="Also a release in quarantine, because it failed in this group.")
+@declare.option("--apply", "file", metavar="FILE|-", help="Configuration to roll out with it: TOML, merged into the current one.")
+@declare.option("--channel", metavar="CHANNEL", help="The channel to look in [the service's].")
+@declare.option("--now", is_flag=True, help="Do not wait for windows, nor for a freeze to end.")
+@declare.option("--despite-quarantine", "despite", is_flag=True, help="Also a release in quarantine, because it failed in this group.")
 @policy_options
 @message_option
 @wait_option
@@ -161,28 +162,35 @@ def start(group: str, root: str | None, release: str | None, config: int | None,
     show_outcome(request("deploy start", root, group=group, body=body, **chosen, **given(options)), as_json=as_json)
 
 
-def command(name: str, help_text: str, *, waits: bool = False) -> Any:
+def command(name: str, help_text: str, *, waits: bool = False, last_option: Callable[[Any], Any] = lambda run: run) -> declare.Command:
     """A command whose only argument is the group."""
 
     def run(group: str, root: str | None, message: str | None, as_json: bool, wait_s: float | None = None, **more: Any) -> None:
         show_outcome(request(f"deploy {name}", root, message=message, group=group, wait_s=wait_s, **given(more)), as_json=as_json)
 
-    with_options: Any = json_option(message_option(root_option(click.argument("group")(run))))
-    return click.command(name, help=help_text)(wait_option(with_options) if waits else with_options)
+    with_options: Any = json_option(message_option(root_option(declare.argument("group")(last_option(run)))))
+    return declare.command(name, help=help_text)(wait_option(with_options) if waits else with_options)
 
 
 pause = command("pause", "Pause a rollout; a member that is being updated is finished.")
 resume = command("resume", "Resume a paused rollout.")
 abort = command("abort", "Cancel a rollout, and roll back the members that it has updated.", waits=True)
-rollback = click.option(
-    "--max-unavailable", metavar="N|N%", help="After a rollout that is done: members that may be unavailable at once [as in that rollout]."
-)(command("rollback", "Roll back the last rollout, also when it is done.", waits=True))
+rollback = command(
+    "rollback",
+    "Roll back the last rollout, also when it is done.",
+    waits=True,
+    last_option=declare.option(
+        "--max-unavailable",
+        metavar="N|N%",
+        help="After a rollout that is done: members that may be unavailable at once [as in that rollout].",
+    ),
+)
 retry = command("retry", "Retry a rollout that halted, failed or was rolled back; its release leaves quarantine.", waits=True)
 
 
-@click.command("skip")
-@click.argument("group")
-@click.argument("host")
+@declare.command("skip")
+@declare.argument("group")
+@declare.argument("host")
 @root_option
 @message_option
 @json_option
@@ -191,10 +199,10 @@ def skip(group: str, host: str, root: str | None, message: str | None, as_json: 
     show_outcome(request("deploy skip", root, message=message, group=group, host=host), as_json=as_json)
 
 
-@click.command("freeze")
-@click.argument("group", required=False)
+@declare.command("freeze")
+@declare.argument("group", required=False)
 @root_option
-@click.option("--until", metavar="SPAN|TIME", help="For so long, as 2h or 3d, or until 2026-01-31T03:00 (UTC) [until it is unfrozen].")
+@declare.option("--until", metavar="SPAN|TIME", help="For so long, as 2h or 3d, or until 2026-01-31T03:00 (UTC) [until it is unfrozen].")
 @message_option
 @json_option
 def freeze(group: str | None, root: str | None, until: str | None, message: str | None, as_json: bool) -> None:
@@ -210,8 +218,8 @@ def freeze(group: str | None, root: str | None, until: str | None, message: str 
     show_freeze(request("deploy hold", root, message=message, group=group, until=moment(until) if until else None), as_json=as_json)
 
 
-@click.command("unfreeze")
-@click.argument("group", required=False)
+@declare.command("unfreeze")
+@declare.argument("group", required=False)
 @root_option
 @message_option
 @json_option

@@ -6,10 +6,10 @@ import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-import click
-
+from hart.cli import declare
+from hart.cli.invocation import remote_host
 from hart.cli.options import json_option, root_option
-from supervisor.cli.options import ask, choose_root, remote_host
+from supervisor.cli.options import ask, choose_root
 
 if TYPE_CHECKING:
     from supervisor.finding import HostFinding
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 WIDE = 1 << 20  # line length without a terminal
 
 
-@click.command("doctor")
+@declare.command("doctor")
 @root_option
-@click.option("-q", "--quiet", is_flag=True, help="Show problems only.")
+@declare.option("-q", "--quiet", is_flag=True, help="Show problems only.")
 @json_option
 def doctor(root: str | None, quiet: bool, as_json: bool) -> int:
     """Check this host for problems: clock, disk, limits, kernel, ports, keys, depot, supervisor. Each has its fix; nothing is changed.

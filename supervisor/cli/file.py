@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import click
-
+from hart.cli import declare
 from hart.cli.options import json_option, root_option
 from supervisor.cli.config import version_and_file
 from supervisor.cli.options import ask, login, seconds
 
 
-@click.command("upload")
-@click.argument("group")
-@click.argument("version", metavar="[VERSION]")
-@click.argument("file", metavar="FILE", required=False)
+@declare.command("upload")
+@declare.argument("group")
+@declare.argument("version", metavar="[VERSION]")
+@declare.argument("file", metavar="FILE", required=False)
 @root_option
-@click.option("--name", metavar="NAME", help="Name under which services see it [the file's name].")
-@click.option("--no-wait", is_flag=True, help="Return when it is stored, not when the services use it.")
+@declare.option("--name", metavar="NAME", help="Name under which services see it [the file's name].")
+@declare.option("--no-wait", is_flag=True, help="Return when it is stored, not when the services use it.")
 @seconds("--wait", "wait_s", "How long to wait until the services use it [120].")
 @json_option
 def file_upload(
@@ -52,8 +51,8 @@ def file_upload(
         say(f"nothing to change: {result['name']} of {group} is version {result['version']} already")
 
 
-@click.command("list")
-@click.argument("group")
+@declare.command("list")
+@declare.argument("group")
 @root_option
 @json_option
 def file_list(group: str, root: str | None, as_json: bool) -> None:
@@ -69,9 +68,9 @@ def file_list(group: str, root: str | None, as_json: bool) -> None:
     show_rows(result["rows"], ("name", "version", "size", "at", "by"), as_json=False, empty=f"{group} has no files")
 
 
-@click.command("remove")
-@click.argument("group")
-@click.argument("name")
+@declare.command("remove")
+@declare.argument("group")
+@declare.argument("name")
 @root_option
 @json_option
 def file_remove(group: str, name: str, root: str | None, as_json: bool) -> None:

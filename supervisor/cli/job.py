@@ -9,45 +9,31 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-import click
-
+from hart.cli import declare
+from hart.cli.invocation import remote_host
 from hart.cli.options import json_option, root_option
 from hart.limits import HOLDER_REPLY_S, JOB_AWAY_S, JOB_NO_RESULT
-from supervisor.cli.options import ask, choose_root, given, remote_host, seconds
+from supervisor.cli.options import ask, choose_root, given, seconds
 from supervisor.control.request import service_named
 
 
-class JobCommand(click.Command):
-    """A command that reports its own errors with one exit code, so that all others are the job's."""
-
-    def make_context(self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any) -> click.Context:
-        try:
-            return super().make_context(info_name, args, parent, **extra)
-        except click.UsageError as error:
-            raise WrongUseError(error.format_message(), error.ctx) from None
-
-
-class WrongUseError(click.UsageError):
-    exit_code = JOB_NO_RESULT
-
-
-@click.command("run-once", cls=JobCommand)
-@click.argument("ident", metavar="ORIGIN/NAME")
-@click.argument("args", nargs=-1, type=click.UNPROCESSED, metavar="[-- ARGS]...")
-@click.option("--name", metavar="NAME", help="Name of the job [the package's].")
-@click.option("--process", metavar="PROCESS", help="Run this job among the processes of a loaded service.")
+@declare.command("run-once", usage_exit_code=JOB_NO_RESULT)  # one exit code for its own errors, so that all others are the job's
+@declare.argument("ident", metavar="ORIGIN/NAME")
+@declare.argument("args", nargs=-1, metavar="[-- ARGS]...")
+@declare.option("--name", metavar="NAME", help="Name of the job [the package's].")
+@declare.option("--process", metavar="PROCESS", help="Run this job among the processes of a loaded service.")
 @seconds("--timeout", "timeout_s", "Stop it after this time, which includes the wait for its start [no limit].", minimum=0.1)
-@click.option("--channel", metavar="CHANNEL", help="Channel to install from [stable].")
-@click.option("-u", "--url", metavar="URL", help="The depot [STEAD_DEPOT_URL].")
-@click.option("--group", metavar="GROUP", help="Service group [default].")
-@click.option(
+@declare.option("--channel", metavar="CHANNEL", help="Channel to install from [stable].")
+@declare.option("-u", "--url", metavar="URL", help="The depot [STEAD_DEPOT_URL].")
+@declare.option("--group", metavar="GROUP", help="Service group [default].")
+@declare.option(
     "--share-data",
     is_flag=True,
     default=None,
     help="With --name: let it write into the data of the service that links of its package lead to.",
 )
-@click.option("--bind", "binds", multiple=True, metavar="NAME:SERVICE.GROUP", help="Connect a bind to a service group; may be repeated.")
-@click.option("--requires-ready", multiple=True, metavar="SERVICE", help="Start when this service of the host is ready; may be repeated.")
+@declare.option("--bind", "binds", multiple=True, metavar="NAME:SERVICE.GROUP", help="Connect a bind to a service group; may be repeated.")
+@declare.option("--requires-ready", multiple=True, metavar="SERVICE", help="Start when this service of the host is ready; may be repeated.")
 @root_option
 @json_option
 def run_once(

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-import click
-
+from hart.cli import declare
 from hart.cli.options import json_option, root_option
 from supervisor.cli.options import ask, seconds
 
@@ -14,8 +13,8 @@ GROUPS = ("group", "leader", "token", "because")
 wait_option = seconds("--wait", "wait_s", "How long to wait for the next leader [60; with leases of 8 s: 24].")
 
 
-@click.command("status")
-@click.argument("group", required=False)
+@declare.command("status")
+@declare.argument("group", required=False)
 @root_option
 @json_option
 def status(group: str | None, root: str | None, as_json: bool) -> None:
@@ -45,9 +44,9 @@ def show(found: dict[str, Any], *, as_json: bool) -> None:
         show_rows(found["electors"], ELECTORS, as_json=False, empty="")
 
 
-@click.command("electorate")
-@click.argument("group")
-@click.argument("hosts", nargs=-1, required=True)
+@declare.command("electorate")
+@declare.argument("group")
+@declare.argument("hosts", nargs=-1, required=True)
 @root_option
 @json_option
 def electorate(group: str, hosts: tuple[str, ...], root: str | None, as_json: bool) -> None:
@@ -58,8 +57,8 @@ def electorate(group: str, hosts: tuple[str, ...], root: str | None, as_json: bo
     show(ask(root, "lease electorate", group=group, hosts=list(hosts)), as_json=as_json)
 
 
-@click.command("step-down")
-@click.argument("group")
+@declare.command("step-down")
+@declare.argument("group")
 @root_option
 @wait_option
 @json_option
@@ -68,9 +67,9 @@ def step_down(group: str, root: str | None, wait_s: float | None, as_json: bool)
     show(ask(root, "lease step-down", group=group, wait_s=wait_s), as_json=as_json)
 
 
-@click.command("promote")
-@click.argument("group")
-@click.argument("host")
+@declare.command("promote")
+@declare.argument("group")
+@declare.argument("host")
 @root_option
 @wait_option
 @json_option
@@ -79,11 +78,11 @@ def promote(group: str, host: str, root: str | None, wait_s: float | None, as_js
     show(ask(root, "lease promote", group=group, host=host, wait_s=wait_s), as_json=as_json)
 
 
-@click.command("pin")
-@click.argument("group")
-@click.argument("host", required=False)
+@declare.command("pin")
+@declare.argument("group")
+@declare.argument("host", required=False)
 @root_option
-@click.option("--none", "remove", is_flag=True, help="Remove the pin: every member may lead again.")
+@declare.option("--none", "remove", is_flag=True, help="Remove the pin: every member may lead again.")
 @wait_option
 @json_option
 def pin(group: str, host: str | None, root: str | None, remove: bool, wait_s: float | None, as_json: bool) -> None:

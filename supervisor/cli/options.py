@@ -8,9 +8,9 @@ import re
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-import click
-
-from hart.cli.seconds import Seconds
+from hart.cli import declare
+from hart.cli.invocation import remote_host
+from hart.cli.value_types import Seconds
 from hart.root import Root
 from supervisor.cli.load_options import POLICY
 from supervisor.cli.sections import OTHER, names_in, option
@@ -24,7 +24,7 @@ def seconds(name: str, field: str, help_text: str, *, minimum: float = 0) -> Cal
     return option(OTHER, name, field, type=Seconds(min=minimum), metavar="SECONDS", help=help_text)
 
 
-no_wait_option = click.option("--no-wait", is_flag=True, help="Return when the request is recorded, not when it is done.")
+no_wait_option = declare.option("--no-wait", is_flag=True, help="Return when the request is recorded, not when it is done.")
 
 
 def given(options: dict[str, Any]) -> dict[str, Any]:
@@ -62,12 +62,6 @@ def perhaps_elsewhere(root: str | None, following: str) -> tuple[str, str]:
     looked_at = choose_root(root).path
     others = [each for each in running_roots() if each != str(looked_at)]
     return f"; STEAD_ROOT is not set, so {looked_at} was searched", elsewhere(others) if others else following
-
-
-def remote_host() -> str:
-    """The host that the command is for, as `stead --on` or `--remote-sup` names it; empty: this one."""
-    context = click.get_current_context(silent=True)
-    return str(context.find_root().params.get("on") or "") if context is not None else ""
 
 
 def ask_started(root: str | None, command: str, wait_s: float | None, **fields: Any) -> Any:

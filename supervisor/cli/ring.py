@@ -6,8 +6,7 @@ import os
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-import click
-
+from hart.cli import declare
 from hart.cli.options import json_option, root_option
 from supervisor.cli.options import ask, seconds
 
@@ -15,7 +14,7 @@ COUNTED = ("alive", "suspect", "dead", "departed")
 AWAY_SHOWN = 20  # members that are not alive, on the screen of `ring status`
 
 
-@click.command("status")
+@declare.command("status")
 @root_option
 @json_option
 def ring_status(root: str | None, *, as_json: bool) -> None:
@@ -93,7 +92,7 @@ def refused_lines(each: Mapping[str, Any], while_up: str) -> Iterator[str]:
         yield f"  next: {each['next']}"
 
 
-@click.command("members")
+@declare.command("members")
 @root_option
 @json_option
 def ring_members(root: str | None, *, as_json: bool) -> None:
@@ -120,10 +119,10 @@ def listed_members(answer: Callable[[str], Mapping[str, Any]]) -> tuple[list[dic
     return sorted(rows.values(), key=lambda row: (row["name"], row["member"])), max(0, left_out)
 
 
-@click.command("records")
-@click.argument("prefix", required=False, default="")
+@declare.command("records")
+@declare.argument("prefix", required=False, default="")
 @root_option
-@click.option("--reveal", is_flag=True, help="Show their contents, which may be secret.")
+@declare.option("--reveal", is_flag=True, help="Show their contents, which may be secret.")
 @json_option
 def ring_records(prefix: str, root: str | None, *, reveal: bool, as_json: bool) -> None:
     """List the records of the ring whose key begins with PREFIX, such as group/ or member/."""
@@ -140,9 +139,9 @@ def ring_records(prefix: str, root: str | None, *, reveal: bool, as_json: bool) 
         warn(f"{found['left_out']} more records are not shown: give a longer PREFIX")
 
 
-@click.command("join")
-@click.argument("addresses", nargs=-1, metavar="ADDRESS…")
-@click.option("--explain", is_flag=True, help="Do not join: list the hosts that discovery finds, and why each is tried or not.")
+@declare.command("join")
+@declare.argument("addresses", nargs=-1, metavar="ADDRESS…")
+@declare.option("--explain", is_flag=True, help="Do not join: list the hosts that discovery finds, and why each is tried or not.")
 @root_option
 @seconds("--wait", "wait_s", "How long to wait for an answer [10].")
 @json_option
@@ -198,10 +197,10 @@ def show_candidates(sources: list[dict[str, Any]], *, as_json: bool) -> int:
     return UnavailableError.exit_code if any(source["trouble"] for source in sources) else 0
 
 
-@click.command("depart")
-@click.argument("member", required=False)
+@declare.command("depart")
+@declare.argument("member", required=False)
 @root_option
-@click.option("--why", metavar="TEXT", help="The reason, which other hosts show.")
+@declare.option("--why", metavar="TEXT", help="The reason, which other hosts show.")
 @json_option
 def ring_depart(member: str | None, root: str | None, why: str | None, *, as_json: bool) -> None:
     """Leave the ring with this host; its services keep running. With MEMBER: remove a host that will not come back.

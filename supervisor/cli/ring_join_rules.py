@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import click
-
+from hart.cli import declare
 from hart.cli.options import json_option, root_option
+from hart.cli.value_types import PathType
 from supervisor.cli.options import ask, login
 
 
@@ -19,8 +19,8 @@ def read_rules_file(path: str) -> str:
     return text
 
 
-@click.command("apply")
-@click.argument("file", type=click.Path(exists=True, dir_okay=False))
+@declare.command("apply")
+@declare.argument("file", type=PathType(exists=True, dir_okay=False))
 @root_option
 @json_option
 def apply(file: str, root: str | None, *, as_json: bool) -> None:
@@ -46,7 +46,7 @@ def apply(file: str, root: str | None, *, as_json: bool) -> None:
     say(f"on new hosts: stead sup run --ring {found['ring']} --ring-fingerprint {found['fingerprint']} --join-with aws-sts")
 
 
-@click.command("show")
+@declare.command("show")
 @root_option
 @json_option
 def show(root: str | None, *, as_json: bool) -> None:

@@ -7,20 +7,20 @@ import sys
 import time
 from typing import Any
 
-import click
-
+from hart.cli import declare
+from hart.cli.invocation import remote_host
 from hart.cli.options import json_option, root_option
 from supervisor.cli.load_options import hidden_load_options
-from supervisor.cli.options import ask, ask_started, choose_root, given, no_wait_option, remote_host, seconds
-from supervisor.cli.sections import Sections
+from supervisor.cli.options import ask, ask_started, choose_root, given, no_wait_option, seconds
+from supervisor.cli.sections import OTHER
 from supervisor.cli.sup_options import NAMES, run_options, run_settings
 
 TERM_S = 30.0  # from "all services are down" to the holder's end
 RING_KEYS = ("STEAD_RING_KEY", "HAB_RING_KEY", "STEAD_JOIN_TOKEN")  # variables; the key is in the key cache after the start
 
 
-@click.command("run", cls=Sections)
-@click.argument("ident", metavar="[ORIGIN/NAME]", required=False)
+@declare.command("run", last_section=OTHER)
+@declare.argument("ident", metavar="[ORIGIN/NAME]", required=False)
 @run_options
 @hidden_load_options
 @root_option
@@ -94,7 +94,7 @@ def preload(settings: Any, ident: str, options: dict[str, Any], environ: dict[st
     say(f"{package.ident} is loaded as {spec.service_group}")
 
 
-@click.command("status")
+@declare.command("status")
 @root_option
 @seconds("--wait", "wait_s", "Wait so long for a supervisor that is starting [0].")
 @json_option
@@ -110,9 +110,9 @@ def sup_status(root: str | None, wait_s: float | None, as_json: bool) -> None:
     show_facts(facts, as_json=as_json)
 
 
-@click.command("upgrade")
+@declare.command("upgrade")
 @root_option
-@click.option("--python", metavar="PATH", help="The interpreter of the version to switch to [that of this command].")
+@declare.option("--python", metavar="PATH", help="The interpreter of the version to switch to [that of this command].")
 @seconds("--wait", "wait_s", "How long to wait until the new supervisor has taken over [60].")
 @json_option
 def upgrade(root: str | None, python: str | None, wait_s: float | None, as_json: bool) -> None:
@@ -136,7 +136,7 @@ def upgrade(root: str | None, python: str | None, wait_s: float | None, as_json:
             say(line)
 
 
-@click.command("term")
+@declare.command("term")
 @root_option
 @seconds("--wait", "wait_s", "How long to wait until all services are down [120].")
 @no_wait_option
@@ -169,10 +169,10 @@ def wait_for_end(pidfd: int, timeout_s: float) -> bool:
         os.close(pidfd)
 
 
-@click.command("unit")
+@declare.command("unit")
 @root_option
-@click.option("-u", "--url", metavar="URL", help="The depot of the supervisor [STEAD_DEPOT_URL].")
-@click.option("--depot", is_flag=True, help="Print the unit of a depot instead.")
+@declare.option("-u", "--url", metavar="URL", help="The depot of the supervisor [STEAD_DEPOT_URL].")
+@declare.option("--depot", is_flag=True, help="Print the unit of a depot instead.")
 def unit(root: str | None, url: str | None, depot: bool) -> None:
     """Print the unit file for systemd, for this program and root.
 

@@ -5,16 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-import click
-
-from hart.cli.seconds import Seconds
+from hart.cli.value_types import Choice, PathType, Seconds
 from supervisor.cli.sections import USED, names_in, row, with_options
 
 if TYPE_CHECKING:
     from hart.root import Root
     from supervisor.settings import HttpSettings, RingSettings, Settings
 
-FILE: Final = click.Path(exists=True, dir_okay=False, resolve_path=True)
+FILE: Final = PathType(exists=True, dir_okay=False, resolve_path=True)
 NUMBER: Final = {"type": Seconds(), "metavar": "SECONDS"}  # `Settings` checks the range
 RUN: Final = {
     USED: (
@@ -77,7 +75,7 @@ RUN: Final = {
         row("--local-gossip-mode", "local_gossip", is_flag=True, help="Listen for the ring on loopback only."),
         row(
             "--network",
-            type=click.Choice(["lan", "wan", "local"]),
+            type=Choice(["lan", "wan", "local"]),
             help="Time-outs of the ring, leases and updates; the same on all hosts [lan].",
         ),
         row("-I", "--permanent-peer", is_flag=True, hidden=True, help="Accepted from Habitat's command lines: all members are permanent."),

@@ -9,23 +9,24 @@ from __future__ import annotations
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
-import click
-
+from hart.cli import declare
+from hart.cli.invocation import remote_host
 from hart.cli.options import json_option, root_option
+from hart.cli.value_types import Choice
 from supervisor.cli.load_options import load_options
-from supervisor.cli.options import ask, ask_started, choose_root, given, no_wait_option, remote_host, seconds
-from supervisor.cli.sections import SECONDS, USED, Sections, option
+from supervisor.cli.options import ask, ask_started, choose_root, given, no_wait_option, seconds
+from supervisor.cli.sections import OTHER, SECONDS, USED, option
 
 if TYPE_CHECKING:
     from hart.errors import SteadError
 
-names_argument = click.argument("name", nargs=-1, required=True, metavar="NAME...")
+names_argument = declare.argument("name", nargs=-1, required=True, metavar="NAME...")
 wait_option = seconds("--wait", "wait_s", "How long to wait for the result [120].")
 timeout_option = seconds("--shutdown-timeout", "shutdown_timeout_s", "Between the stop signal and KILL, this time [as loaded].")
 
 
-@click.command("load", cls=Sections)
-@click.argument("ident", metavar="ORIGIN/NAME")
+@declare.command("load", last_section=OTHER)
+@declare.argument("ident", metavar="ORIGIN/NAME")
 @option(USED, "--wait", "wait_s", **SECONDS, help="Wait until it is ready, at most so long [0: do not wait].")
 @option(USED, "--no-wait", is_flag=True, help="Return when it is loaded, not when it is ready; the default.")
 @option(USED, "-f", "--force", is_flag=True, help="Change a service that is loaded already; options that are not given stay as they are.")
@@ -80,7 +81,7 @@ def load(
         warn(f"{row['service']} {row['data']}")
 
 
-def command(verb: str, help_text: str, *, stops: bool = True) -> click.Command:
+def command(verb: str, help_text: str, *, stops: bool = True) -> declare.Command:
     """A command that changes the state of services, and waits for the result."""
 
     @names_argument
@@ -91,7 +92,7 @@ def command(verb: str, help_text: str, *, stops: bool = True) -> click.Command:
     def run(name: tuple[str, ...], root: str | None, wait_s: float | None, no_wait: bool, as_json: bool, **fields: Any) -> int:
         return each(verb, name, root, as_json=as_json, wait_s=0 if no_wait else wait_s, **fields)
 
-    return click.command(verb, help=help_text)(timeout_option(run) if stops else run)
+    return declare.command(verb, help=help_text)(timeout_option(run) if stops else run)
 
 
 unload = command("unload", "Stop services and unload them; their data and logs stay.")
@@ -143,17 +144,17 @@ def failed(name: str, error: SteadError) -> dict[str, Any]:
     return {"service": name, "error": type(error).__name__, "cause": error.cause, "next": error.next, "exit_code": error.exit_code}
 
 
-@click.command("status")
-@click.argument("name", nargs=-1, metavar="[NAME]...")
+@declare.command("status")
+@declare.argument("name", nargs=-1, metavar="[NAME]...")
 @root_option
-@click.option(
+@declare.option(
     "--format",
     "layout",
-    type=click.Choice(["habitat"]),
+    type=Choice(["habitat"]),
     envvar="STEAD_FORMAT",
     help="The columns of Habitat, for scripts that cut them; also by STEAD_FORMAT=habitat.",
 )
-@click.option("--check", is_flag=True, help="For scripts: exit code 12 unless all services that should run are ready and healthy.")
+@declare.option("--check", is_flag=True, help="For scripts: exit code 12 unless all services that should run are ready and healthy.")
 @seconds("--wait", "wait_s", "Wait until they are ready, at most so long [0].")
 @json_option
 def status(name: tuple[str, ...], root: str | None, wait_s: float | None, layout: str | None, check: bool, as_json: bool) -> int:

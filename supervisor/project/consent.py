@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-import click
-
+from hart.cli import questions
 from hart.cli.console import say
 from hart.errors import ConflictError
 from supervisor.project.ssh import on_terminal
@@ -22,5 +21,5 @@ def agree(plan: Sequence[str], *, yes: bool) -> None:
         return
     if not on_terminal():
         raise ConflictError("the plan", "needs your consent, and this is no terminal", next="the same command with --yes")
-    if not click.confirm("carry it out?", err=True):
+    if not questions.confirm("carry it out?"):
         raise ConflictError("the plan", "was not confirmed")

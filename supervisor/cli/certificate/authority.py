@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-import click
-
+from hart.cli import declare
 from hart.cli.options import json_option, root_option
+from hart.cli.value_types import PathType
 from supervisor.cli.certificate.sealing import for_option, library, sealed_for
 from supervisor.cli.options import ask, login
 
@@ -18,21 +18,21 @@ AUTHORITIES: Final = {
     "google": "https://dv.acme-v02.api.pki.goog/directory",
 }
 WITH_BINDING: Final = ("zerossl", "google")  # they open no account without an external account binding
-KEY_FILE: Final = click.Path(exists=True, dir_okay=False, allow_dash=True)
+KEY_FILE: Final = PathType(exists=True, dir_okay=False, allow_dash=True)
 TRUST_MAX: Final = 32 * 1024  # bytes: some certificates; the ring's document has 66 KiB
 
 
-@click.command("authority")
-@click.argument("group")
-@click.argument("address", metavar="ADDRESS")
+@declare.command("authority")
+@declare.argument("group")
+@declare.argument("address", metavar="ADDRESS")
 @root_option
-@click.option("--agree-tos", is_flag=True, help="Accept the authority's terms of service.")
-@click.option("--email", metavar="ADDRESS", help="Where the authority reaches you.")
-@click.option(
-    "--trust", type=click.Path(exists=True, dir_okay=False), help="Certificate of the authority's own server, in a closed network."
+@declare.option("--agree-tos", is_flag=True, help="Accept the authority's terms of service.")
+@declare.option("--email", metavar="ADDRESS", help="Where the authority reaches you.")
+@declare.option(
+    "--trust", type=PathType(exists=True, dir_okay=False), help="Certificate of the authority's own server, in a closed network."
 )
-@click.option("--eab-kid", metavar="ID", help="Key id of an external account binding, if the authority needs one.")
-@click.option("--eab-key", type=KEY_FILE, help="A file with the HMAC key of that binding; - reads standard input.")
+@declare.option("--eab-kid", metavar="ID", help="Key id of an external account binding, if the authority needs one.")
+@declare.option("--eab-key", type=KEY_FILE, help="A file with the HMAC key of that binding; - reads standard input.")
 @for_option
 @json_option
 def authority(
@@ -113,11 +113,11 @@ def replaced(result: Mapping[str, Any]) -> str:
     return f"; present certificates stay until they are renewed; to replace them now: {result['next']}" if result.get("next") else ""
 
 
-@click.command("dns")
-@click.argument("group")
-@click.argument("provider")
+@declare.command("dns")
+@declare.argument("group")
+@declare.argument("provider")
 @root_option
-@click.option("--key", type=KEY_FILE, help="A file that tsig-keygen has written, or one with the API token; - reads standard input.")
+@declare.option("--key", type=KEY_FILE, help="A file that tsig-keygen has written, or one with the API token; - reads standard input.")
 @for_option
 @json_option
 def name_server(group: str, provider: str, root: str | None, key: str | None, hosts: str | None, *, as_json: bool) -> None:
@@ -156,8 +156,8 @@ def name_server(group: str, provider: str, root: str | None, key: str | None, ho
         say(f"each of them must allow it: stead sup run --allow-dns-program {shlex.quote(settings['program'])}")
 
 
-@click.command("root")
-@click.argument("group")
+@declare.command("root")
+@declare.argument("group")
 @root_option
 @json_option
 def show_root(group: str, root: str | None, *, as_json: bool) -> None:

@@ -9,8 +9,9 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from hart.cli.invocation import remote_host
 from supervisor.cli.needs.passwords import store
-from supervisor.cli.options import ask, choose_root, login, remote_host
+from supervisor.cli.options import ask, choose_root, login
 
 READY_S: Final = 120.0  # a database creates its files first
 STEAD: Final = (sys.executable, "-P", "-m", "stead")

@@ -6,8 +6,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-import click
-
+from hart.cli import declare
 from hart.errors import ConflictError, SteadError, StorageError
 from supervisor.control.client import error_to_wire
 from supervisor.project.agent import backups, commands, projects, system
@@ -47,10 +46,10 @@ OF_HOSTS = (
 OPERATIONS: dict[str, Callable[..., Any]] = {each.__name__: each for each in (*OF_BUILDERS, *OF_HOSTS)}
 
 
-@click.command("agent")
-@click.option("--builder", is_flag=True, help="Only build; that needs no root.")
-@click.option("--backup-job", metavar="SERVICE", help="Make one backup, as the job with this name.")
-@click.option("--test", is_flag=True, help="With --backup-job: restore it in a test, also if none is due.")
+@declare.command("agent")
+@declare.option("--builder", is_flag=True, help="Only build; that needs no root.")
+@declare.option("--backup-job", metavar="SERVICE", help="Make one backup, as the job with this name.")
+@declare.option("--test", is_flag=True, help="With --backup-job: restore it in a test, also if none is due.")
 def agent(backup_job: str | None, *, builder: bool, test: bool) -> None:
     """Carry out the operations of `stead up` and the other commands of a project. They start it by SSH."""
     if not builder:

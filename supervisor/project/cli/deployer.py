@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import click
-
+from hart.cli import declare
 from hart.cli.console import show_answer, show_rows
 from hart.cli.options import json_option
 from hart.errors import NotFoundError
@@ -13,7 +12,7 @@ from supervisor.project.cli.options import env_option
 from supervisor.project.hosts import each
 
 
-@click.command("list")
+@declare.command("list")
 @env_option
 @json_option
 def list_deployers(environment: str, *, as_json: bool) -> None:
@@ -23,8 +22,8 @@ def list_deployers(environment: str, *, as_json: bool) -> None:
         show_rows(rows, ("person", "key"), as_json=as_json, empty=f"the hosts have no key; next: {hosts.project.command('up')}")
 
 
-@click.command("remove")
-@click.argument("person", metavar="PERSON|KEY")
+@declare.command("remove")
+@declare.argument("person", metavar="PERSON|KEY")
 @env_option
 @json_option
 def remove(person: str, environment: str, *, as_json: bool) -> None:

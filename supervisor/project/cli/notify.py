@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 from urllib.parse import urlsplit
 
-import click
-
+from hart.cli import declare
 from hart.cli.console import show_answer
 from hart.cli.options import json_option
 from hart.config.secret_names import generated
@@ -19,8 +18,8 @@ from supervisor.project.hosts import Host, each
 from supervisor.project.steps import settings
 
 
-@click.command("notify")
-@click.option("--off", is_flag=True, help="Send no more notifications.")
+@declare.command("notify")
+@declare.option("--off", is_flag=True, help="Send no more notifications.")
 @env_option
 @yes_option
 @json_option

@@ -7,14 +7,14 @@ import re
 import threading
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-import click
-
+from hart.cli import declare
 from hart.cli.console import say, show_answer, show_facts, show_json, show_lines, show_rows, warn
 from hart.cli.duration import lasted
 from hart.cli.options import json_option
 from hart.cli.text_layout import harmless
+from hart.cli.value_types import IntRange
 from hart.errors import EXIT_DIFFERS, ConflictError, NotFoundError, UsageError
 from hart.spelling import did_you_mean
 from supervisor import clock
@@ -28,10 +28,13 @@ from supervisor.project.steps import application, backups, settings, web
 from supervisor.project.steps.removal import services_of
 from supervisor.project.survey import PROGRAM, WEB_SERVER
 
-host_option = click.option("--host", metavar="HOST", help="Only this host of the project.")
+if TYPE_CHECKING:
+    from click import Context
+
+host_option = declare.option("--host", metavar="HOST", help="Only this host of the project.")
 
 
-def refuse_service(context: click.Context, _: click.Parameter, name: str | None) -> None:
+def refuse_service(context: Context, _: object, name: str | None) -> None:
     """`stead logs web` means a service of this machine."""
     if name is not None:
         raise UsageError(
@@ -39,7 +42,7 @@ def refuse_service(context: click.Context, _: click.Parameter, name: str | None)
         )
 
 
-no_service = click.argument("service", required=False, metavar="", expose_value=False, callback=refuse_service)
+no_service = declare.argument("service", required=False, metavar="", expose_value=False, callback=refuse_service)
 
 
 def connected(environment: str, instead: str = "", host: str | None = None) -> Hosts:
@@ -59,7 +62,7 @@ def connected(environment: str, instead: str = "", host: str | None = None) -> H
     return hosts
 
 
-@click.command("status")
+@declare.command("status")
 @no_service
 @env_option
 @json_option
@@ -135,14 +138,14 @@ def overview(hosts: Hosts, host: Host) -> tuple[dict[str, Any], list[str]]:
     return facts, problems
 
 
-@click.command("logs")
+@declare.command("logs")
 @no_service
-@click.option("-f", "--follow", is_flag=True, help="Go on with new lines.")
-@click.option("-n", "--lines", type=click.IntRange(min=0), metavar="N", help="So many of the last lines of each host.")
-@click.option("--since", metavar="SPAN|TIME", help="As 10m, or 2026-01-31T23:00 (UTC).")
-@click.option("--failed", is_flag=True, help="The output of the last start that failed.")
-@click.option("--process", metavar="NAME", help="Of this process, such as worker.")
-@click.option("--web-server", is_flag=True, help="The requests, from the log of the web server.")
+@declare.option("-f", "--follow", is_flag=True, help="Go on with new lines.")
+@declare.option("-n", "--lines", type=IntRange(min=0), metavar="N", help="So many of the last lines of each host.")
+@declare.option("--since", metavar="SPAN|TIME", help="As 10m, or 2026-01-31T23:00 (UTC).")
+@declare.option("--failed", is_flag=True, help="The output of the last start that failed.")
+@declare.option("--process", metavar="NAME", help="Of this process, such as worker.")
+@declare.option("--web-server", is_flag=True, help="The requests, from the log of the web server.")
 @host_option
 @env_option
 @json_option
@@ -199,10 +202,10 @@ def by_lines(take: Callable[[str], None]) -> Callable[[bytes], None]:
     return feed
 
 
-@click.command("run", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
+@declare.command("run", passes_on=True)
 @host_option
 @env_option
-@click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
+@declare.argument("command", nargs=-1, required=True)
 def run(command: tuple[str, ...], host: str | None, environment: str) -> int:
     """Run COMMAND on one host, with the user, folder, variables and secrets of the application. The exit code is the command's.
 
@@ -216,7 +219,7 @@ def run(command: tuple[str, ...], host: str | None, environment: str) -> int:
         return chosen.ssh.attend([PROGRAM, *words])
 
 
-@click.command("rollback")
+@declare.command("rollback")
 @env_option
 @json_option
 def rollback(environment: str, *, as_json: bool) -> None:
@@ -264,7 +267,7 @@ def unnamed_database(hosts: Hosts, host: Host) -> list[str]:
     return [f"{project.service} has no DATABASE_URL, and does not use its PostgreSQL; next: {project.command('up')}"]
 
 
-@click.command("down")
+@declare.command("down")
 @env_option
 @yes_option
 @json_option

@@ -6,11 +6,10 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-import click
-
+from hart.cli import declare
 from supervisor.project.project_file import PRODUCTION
 
-env_option = click.option(
+env_option = declare.option(
     "-e",
     "--env",
     "environment",
@@ -19,8 +18,8 @@ env_option = click.option(
     metavar="NAME",
     help="Such as staging [STEAD_ENV, else production].",
 )
-yes_option = click.option("-y", "--yes", is_flag=True, help="Carry out a plan without asking.")
-hosts_option = click.option("--host", "hosts", multiple=True, metavar="USER@HOST", help="The hosts from now on; may be repeated.")
+yes_option = declare.option("-y", "--yes", is_flag=True, help="Carry out a plan without asking.")
+hosts_option = declare.option("--host", "hosts", multiple=True, metavar="USER@HOST", help="The hosts from now on; may be repeated.")
 
 
 def stands_for(words: Sequence[str], where: str) -> None:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from getpass import getpass
 
-import click
-
+from hart.cli import declare
 from hart.cli.console import show_answer, show_rows, warn
 from hart.cli.given_file import given_bytes
 from hart.cli.options import json_option
@@ -24,11 +23,11 @@ from supervisor.project.ssh import on_terminal
 from supervisor.project.steps import application, settings
 
 
-@click.command("set")
-@click.argument("assignments", nargs=-1, metavar="[KEY=VALUE | KEY]...")
-@click.option("--from", "file", metavar="FILE|-", help="Lines of KEY=VALUE, as in a file .env; all are stored as secrets.")
-@click.option("--generate", is_flag=True, help="Give each KEY without a value a random one.")
-@click.option("--unset", multiple=True, metavar="KEY", help="Remove it; may be repeated.")
+@declare.command("set")
+@declare.argument("assignments", nargs=-1, metavar="[KEY=VALUE | KEY]...")
+@declare.option("--from", "file", metavar="FILE|-", help="Lines of KEY=VALUE, as in a file .env; all are stored as secrets.")
+@declare.option("--generate", is_flag=True, help="Give each KEY without a value a random one.")
+@declare.option("--unset", multiple=True, metavar="KEY", help="Remove it; may be repeated.")
 @env_option
 @json_option
 def set_values(
