@@ -29,12 +29,14 @@ from hart.template.source import TemplateSource
 from hart.template.vocabulary import HELPERS, Helper, shell_word
 
 Render = Callable[[RenderBudget, Any], list[str]]
+Keys = tuple[str, ...]
 SAFE_IN_SHELL = regex(r"[A-Za-z0-9_@%+=:,./-]*")
 SECTION: Final = "#section"
 
 
-def compile_body(source: TemplateSource, body: Body, *, strict: bool, hook: bool) -> tuple[Render, list[Expression]]:
-    """The rendering function, and the expression of each site. TemplateError for unknown names and wrong argument counts."""
+def compile_body(source: TemplateSource, body: Body, *, strict: bool, hook: bool) -> tuple[Render, list[Expression], frozenset[Keys]]:
+    """The rendering function, the expression of each site, and the paths from the root below which it reads.
+    TemplateError for unknown names and wrong argument counts."""
     compiler = _Compiler(source, strict=strict, guarded=strict and hook)
     compiler.body(body, (ROOT,), 1)
     lines = ["def render(budget, c0):", " out = []", " add = out.append", *compiler.lines, " return out"]
@@ -42,7 +44,7 @@ def compile_body(source: TemplateSource, body: Body, *, strict: bool, hook: bool
     namespace: dict[str, Any] = compiler.constants
     namespace.update(RUNTIME)
     exec(code, namespace)  # noqa: S102  the source is made of our own words and numbers only, see above
-    return namespace["render"], compiler.sites
+    return namespace["render"], compiler.sites, frozenset(compiler.roots)
 
 
 def call(budget: RenderBudget, site: int, helper: Helper, *arguments: Any) -> Any:
@@ -116,6 +118,8 @@ class _Compiler:
         self.constants: dict[str, Any] = {}
         self.known: dict[tuple[type, Any], str] = {}
         self.sites: list[Expression] = []
+        self.roots: set[Keys] = set()
+        self.at_root = {0}  # the depths of the open scopes whose value may be the root
 
     def constant(self, value: Any) -> str:
         """The name of a constant. Equal values share one."""
@@ -200,6 +204,8 @@ class _Compiler:
                 path.at, f"{path.text} goes further out than the template is nested", next="@root starts at the outside"
             )
         depth = target.frame.depth
+        if depth in self.at_root:
+            self.roots.add(target.keys)
         first = 1 if target.frame.kind is FrameKind.ALIVE else 0
         match target.slot:
             case ScopeSlot.VALUE:
@@ -274,7 +280,10 @@ class _Compiler:
             f"{space} l{depth} = {last}",
             f"{space} for i{depth}, k{depth}, c{depth} in t{depth}:",
         ]
+        if block.helper is None and depth - 1 in self.at_root:  # a section with the value true keeps the value of its scope
+            self.at_root.add(depth)
         self.body(block.body, inner_scope(block, scope), indent + 2)
+        self.at_root.discard(depth)
 
     def current(self, scope: Scope) -> str:
         return f"c{scope[-1].depth}"

@@ -27,7 +27,7 @@ from hart.errors import LimitError
 from hart.limits import TEMPLATE_MAX, TEMPLATE_OUTPUT
 from hart.spelling import nearest
 from hart.template import leader, shell
-from hart.template.compiler import Render, compile_body
+from hart.template.compiler import Keys, Render, compile_body
 from hart.template.habitat import restore
 from hart.template.leader import leader_of
 from hart.template.nodes import Expression, HelperCall, Path
@@ -51,6 +51,11 @@ class Template:
     _source: TemplateSource = field(repr=False)
     _render: Render = field(repr=False)
     _sites: list[Expression] = field(repr=False)
+    _roots: frozenset[Keys] = field(repr=False)
+
+    def may_read(self, *keys: str) -> bool:
+        """Whether the result can depend on the value at this path of the context. False is certain."""
+        return any(root[: len(keys)] == keys[: len(root)] for root in self._roots)
 
     def render(self, context: Mapping[str, Any]) -> str:
         """Render with a context: nested mappings with str keys, lists, strings, numbers, booleans, None, dates.
@@ -94,10 +99,10 @@ def compile_template(text: str, *, name: str, strict: bool, hook: bool = False) 
     """
     source = checked(text, name)
     try:
-        render, sites = compile_body(source, parse(source), strict=strict, hook=hook)
+        render, sites, roots = compile_body(source, parse(source), strict=strict, hook=hook)
     except (RecursionError, MemoryError):
         raise source.limit("is too complex") from None
-    return Template(name, strict, hook, source, render, sites)
+    return Template(name, strict, hook, source, render, sites, roots)
 
 
 def unquoted_in_shell(text: str, *, name: str) -> list[Finding]:

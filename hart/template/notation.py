@@ -9,11 +9,11 @@ Source: RFC 8259, TOML 1.0, YAML 1.2.2 (5.1 printable characters, 7.3 flow scala
 
 from __future__ import annotations
 
-import json
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import date, datetime, time
+from json.encoder import encode_basestring
 from typing import Any, Final
 
 from hart.lazy_pattern import regex
@@ -32,10 +32,15 @@ def plain(value: Any, depth: int = TEMPLATE_DATA_DEPTH) -> Any:
     if isinstance(value, Mapping):
         return {scalar_key(key): plain(inner, depth - 1) for key, inner in value.items()}
     if isinstance(value, list | tuple):
-        return [plain(inner, depth - 1) for inner in value]
+        return list(value) if depth > 1 and only_texts(value) else [plain(inner, depth - 1) for inner in value]
     if value is MISSING:
         return None
     raise HelperError(f"cannot write {kind(value)}: only plain data")
+
+
+def only_texts(values: Iterable[Any]) -> bool:
+    """Such lists can be long, as the addresses of a group, and need no call for each entry."""
+    return set(map(type, values)) == {str}
 
 
 def scalar_key(key: Any) -> str:
@@ -46,17 +51,31 @@ def scalar_key(key: Any) -> str:
 
 def to_json(value: Any) -> str:
     """JSON with an indent of two."""
-    return json.dumps(_json(plain(value)), indent=2, ensure_ascii=False, allow_nan=False)
+    return _json(plain(value), "\n")
 
 
-def _json(value: Any) -> Any:
-    if isinstance(value, float) and not math.isfinite(value):
-        return None
-    if isinstance(value, datetime | date | time):
-        return moment(value)
+def _json(value: Any, line: str) -> str:
+    """As `json.dumps` with an indent, which takes ten times as long for a list of texts. `line`: a line break with the present indent."""
+    inner = f"{line}  "
+    if isinstance(value, str):
+        return encode_basestring(value)
     if isinstance(value, dict):
-        return {key: _json(inner) for key, inner in value.items()}
-    return [_json(inner) for inner in value] if isinstance(value, list) else value
+        pairs = f",{inner}".join([f"{encode_basestring(key)}: {_json(each, inner)}" for key, each in value.items()])
+        return f"{{{inner}{pairs}{line}}}" if value else "{}"
+    if isinstance(value, list):
+        entries = map(encode_basestring, value) if only_texts(value) else [_json(each, inner) for each in value]
+        return f"[{inner}{f',{inner}'.join(entries)}{line}]" if value else "[]"
+    return _json_scalar(value)
+
+
+def _json_scalar(value: Any) -> str:
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, int):
+        return int.__repr__(value)
+    if isinstance(value, float):
+        return float.__repr__(value) if math.isfinite(value) else "null"
+    return "null" if value is None else encode_basestring(moment(value))
 
 
 def to_toml(value: Any) -> str:

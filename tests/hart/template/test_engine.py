@@ -225,3 +225,30 @@ def test_attack_a_line_break_in_a_comment_runs_nothing() -> None:
     assert template.render({"cfg": {"x": "two words"}}) == "echo a # for 'two words'\n"
     with pytest.raises(TemplateError, match="line break"):
         template.render({"cfg": {"x": "a\ntouch /tmp/x #"}})
+
+
+@pytest.mark.parametrize(
+    ("text", "reads"),
+    [
+        ("{{svc.me.ip}} {{cfg.members}} svc.members", False),
+        ("{{#each cfg.list}}{{svc.members}}{{this}}{{/each}}", False),
+        ("{{#with cfg}}{{#on}}{{svc.members}}{{/on}}{{/with}}", False),
+        ("{{#cfg.on}}x{{/cfg.on}}{{#each cfg.list}}{{this}}{{/each}}", False),
+        ("{{svc.members.[0].ip}}", True),
+        ("{{#eachAlive svc.members}}{{ip}}{{/eachAlive}}", True),
+        ("{{#with svc as |s|}}{{s.members}}{{/with}}", True),
+        ('{{lookup svc "members"}}', True),
+        ("{{toJson this}}", True),
+        ("{{#each cfg.list}}{{../svc.members}}{{/each}}", True),
+        ("{{#each cfg.list}}{{toJson @root}}{{/each}}", True),
+        ("{{#cfg.on}}{{#cfg.on}}{{svc.members}}{{/cfg.on}}{{/cfg.on}}", True),
+        ("{{#if cfg.off}}{{else}}{{len svc.members}}{{/if}}", True),
+    ],
+)
+def test_a_template_knows_what_it_cannot_read(text: str, reads: bool) -> None:
+    """A service is not rendered again for such a value, so every way to it must count."""
+    template = compile_template(text, name="t", strict=False)
+    assert template.may_read("svc", "members") is reads
+    cfg = {"on": True, "off": False, "list": [1]}
+    one, two = ({"cfg": cfg, "svc": {"members": [{"ip": count, "alive": True}] * count}} for count in (1, 2))
+    assert reads or template.render(one) == template.render(two)

@@ -108,3 +108,9 @@ def test_what_is_no_data_is_refused() -> None:
     for write, value in ((to_json, object()), (to_json, {1: 2}), (to_toml, {"a": [None]}), (to_toml, None), (to_yaml, {"k" * 200: 1})):
         with pytest.raises(HelperError):
             write(value)
+
+
+@given(values | st.lists(text) | st.none())
+def test_json_is_that_of_the_standard_library(value: Any) -> None:
+    """Byte for byte: another form would change the files of running services."""
+    assert to_json(value) == json.dumps(value, indent=2, ensure_ascii=False)
