@@ -227,13 +227,10 @@ def by_seat(members: Iterable[GroupMember]) -> dict[Seat, GroupMember]:
 def revised(census: Census, changes: Mapping[Seat, GroupMember | None]) -> Census:
     """With other members in these seats; None: that one is gone. What stays equal stays the same object, also the census itself."""
     edited: dict[str, tuple[list[GroupMember], list[object]]] = {}
-    rerouted: set[str] = set()
     for (name, member_id), member in changes.items():
         members, looks = edited.get(name) or edited.setdefault(name, ([*census.members(name)], [*census.visible_state(name)]))
         start = bisect_left(members, member_id, key=ID)
         end = start + (start < len(members) and members[start].sys.member_id == member_id)
-        if (members[start].destination if end > start else None) != (member.destination if member is not None else None):
-            rerouted.add(name)
         members[start:end], looks[start:end] = ([member], [member.appearance]) if member is not None else ([], [])
     groups, states, differs = dict(census.groups), dict(census.visible_states), False
     for name, (members, looks) in edited.items():
@@ -246,7 +243,7 @@ def revised(census: Census, changes: Mapping[Seat, GroupMember | None]) -> Censu
     return Census(
         {name: groups[name] for name in names},
         {name: states[name] for name in names},
-        routing={name: known for name, known in census.routing.items() if name not in rerouted and groups.get(name)},
+        routing={name: known for name, known in census.routing.items() if groups.get(name)},
         shown={name: known for name, known in census.shown.items() if groups.get(name)},
         peers={seat: known for seat, known in census.peers.items() if groups.get(seat[0])},
     )

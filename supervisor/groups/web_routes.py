@@ -12,10 +12,13 @@ Rules
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from enum import IntEnum
 from functools import lru_cache
+from itertools import compress, count, product
+from operator import is_not
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -25,13 +28,15 @@ from hart.http.loopback import literal
 from hart.limits import GROUP_CONFIG_MAX
 from hart.toml import loads
 from supervisor.gossip.messages import MemberHealth
-from supervisor.groups.census import ID, REACHABLE, Census, GroupMember
+from supervisor.groups.census import ID, Census, GroupMember
 from supervisor.groups.config import Groups
 from supervisor.groups.web_table import TABLE, WebTable, has_web_table, read_web_table
 from supervisor.spec.spec import ServiceGroup
 
 HERE: Final = "127.0.0.1"
 Claim = tuple[str, str]  # a domain and a path
+Table = tuple[tuple[str, ...], tuple[str, ...]]  # domains and paths
+Earlier = tuple[Sequence[str], Mapping[Table, bytearray], Iterable[int]]  # addresses, standings, and the places that have changed since
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,57 +57,98 @@ class WebRoute:
         return {**shallow_dict(self), "domains": list(self.domains), "addresses": list(self.addresses), "assets": assets}
 
 
-class GroupRoutes:
-    """The domains and paths of one group's members. The census keeps it while no member's `destination` changes."""
+class Standing(IntEnum):
+    """Of the members with a domain and path, those with the best standing get the requests."""
 
-    def __init__(self, group: str, members: Sequence[GroupMember]) -> None:
-        self._group = group
-        by_table: dict[tuple[tuple[str, ...], tuple[str, ...]], list[GroupMember]] = {}
-        for member in members:
-            if member.web is not None:
-                by_table.setdefault((member.web.domains, member.web.paths), []).append(member)
-        self._alike = [*by_table.values()]  # members with the same domains and paths
-        self._claimed: dict[Claim, tuple[int, ...]] = {}  # by which of them
-        self._routes: dict[tuple[tuple[int, ...], str], WebRoute] = {}
+    SERVING = 0
+    PRESENT = 1
+    KNOWN = 2  # its host is unreachable
+    NONE = 3  # it has departed, or has other domains and paths
+
+
+MASKS: Final = {standing: bytes(value == standing for value in range(256)) for standing in Standing}  # for `bytes.translate`
+
+
+class GroupRoutes:
+    """The domains and paths of one group's members. A change of one member costs no call for each of the others."""
+
+    def __init__(self, group: str, members: Sequence[GroupMember], earlier: Earlier | None = None) -> None:
+        addresses, rows, places = earlier or ([""] * len(members), {}, range(len(members)))
+        self._group, self._members, self._addresses = group, members, [*addresses]
+        self._standings = {table: row.copy() for table, row in rows.items()}  # of all members, for each table that one of them has
+        for place in places:
+            member = self._members[place]
+            if (table := table_of(member)) is not None:
+                if table not in self._standings:
+                    self._standings[table] = bytearray([Standing.NONE]) * len(self._members)
+                self._standings[table][place], self._addresses[place] = standing_of(member), address_of(member.sys.ip, member)
+        self._claimed: dict[Claim, tuple[Table, ...]] = {}
+        self._routes: dict[tuple[tuple[Table, ...], str], WebRoute] = {}
         self.present: set[Claim] = set()
         self.known: set[Claim] = set()  # also of unreachable members
-        for number, alike in enumerate(self._alike):
-            claims = [*claims_of(alike[0])]
-            self._claimed |= {claim: (*self._claimed.get(claim, ()), number) for claim in claims}
-            self.present.update(claims if any(each.present for each in alike) else ())
-            self.known.update(claims if any(each.presence is not MemberHealth.DEPARTED for each in alike) else ())
+        for table, standings in self._standings.items():
+            claims, best = [*product(*table)], best_of(standings)
+            self._claimed |= {claim: (*self._claimed.get(claim, ()), table) for claim in claims}
+            self.present.update(claims if best <= Standing.PRESENT else ())
+            self.known.update(claims if best <= Standing.KNOWN else ())
+
+    def following(self, members: Sequence[GroupMember]) -> GroupRoutes:
+        """The routes of the same group with these members; the same object if no member's `destination` differs."""
+        before = self._members
+        if members is before:
+            return self
+        if len(members) != len(before):
+            return GroupRoutes(self._group, members)
+        other = [*compress(count(), map(is_not, before, members))]
+        if any((ID(before[place]), table_of(before[place])) != (ID(members[place]), table_of(members[place])) for place in other):
+            return GroupRoutes(self._group, members)
+        moved = [place for place in other if before[place].destination != members[place].destination]
+        if moved:
+            return GroupRoutes(self._group, members, (self._addresses, self._standings, moved))
+        self._members = members
+        return self
 
     def route(self, claim: Claim, member_id: str) -> WebRoute:
         """Without its domains, for the web server on the host `member_id`."""
         key = self._claimed.get(claim, ()), member_id
         if key not in self._routes:
-            members = [member for number in key[0] for member in self._alike[number]]
-            if len(key[0]) > 1:
-                members.sort(key=ID)
-            chosen, own = available(members), member_at(members, member_id)
-            local = member_at(chosen, member_id)
-            others = [address_of(each.sys.ip, each) for each in chosen if each is not local]
-            addresses = (address_of(HERE, local), *others) if local is not None else tuple(others)
-            assets = own.web.assets if own is not None and own.web is not None else ()
-            self._routes[key] = WebRoute(
-                group=self._group, domains=(), path="", addresses=addresses, local=local is not None, assets=assets
-            )
+            self._routes[key] = self._route(*key)
         return replace(self._routes[key], path=claim[1])
+
+    def _route(self, tables: Sequence[Table], member_id: str) -> WebRoute:
+        rows = [self._standings[table] for table in tables]
+        standings = bytearray(map(min, *rows)) if len(rows) > 1 else rows[0] if rows else bytearray()
+        best = best_of(standings)
+        chosen = standings.translate(MASKS[best]) if best is not Standing.NONE else bytearray(len(self._members))
+        place, local, assets = bisect_left(self._members, member_id, key=ID), list[str](), tuple[tuple[str, str], ...]()
+        own = self._members[place] if place < len(self._members) else None
+        if own is not None and own.web is not None and ID(own) == member_id and table_of(own) in tables:
+            local, assets, chosen[place] = [address_of(HERE, own)] if chosen[place] else [], own.web.assets, False
+        addresses = (*local, *compress(self._addresses, chosen))
+        return WebRoute(group=self._group, domains=(), path="", addresses=addresses, local=bool(local), assets=assets)
 
 
 def routes_by_group(census: Census) -> dict[str, GroupRoutes]:
-    for name in census.groups.keys() - census.routing.keys():
-        census.routing[name] = GroupRoutes(name, census.groups[name])
-    return {name: census.routing[name] for name in census.groups}
+    known = census.routing
+    for name, members in census.groups.items():
+        known[name] = known[name].following(members) if name in known else GroupRoutes(name, members)
+    return {name: known[name] for name in census.groups}
 
 
 def web_routes(census: Census, member_id: str, absent: Mapping[str, WebTable] = MappingProxyType({})) -> list[WebRoute]:
     """The routes for a web server on the host `member_id`, in the order in which they are to be tried. `absent`: of `absent_tables`."""
-    groups, claims = routes_by_group(census), dict[Claim, str]()
+    return [*_ordered_routes(tuple(routes_by_group(census).items()), member_id, tuple(absent.items()))]
+
+
+@lru_cache(maxsize=1)  # they are asked for after each change of the census, and again for the rendering
+def _ordered_routes(
+    by_group: tuple[tuple[str, GroupRoutes], ...], member_id: str, absent: tuple[tuple[str, WebTable], ...]
+) -> list[WebRoute]:
+    groups, claims = dict(by_group), dict[Claim, str]()
     for group, claimed in (
         *((name, each.present) for name, each in groups.items()),
         *((name, each.known) for name, each in groups.items()),  # a lost host keeps no domain from another group
-        *((name, set(pairs(table))) for name, table in absent.items()),
+        *((name, set(pairs(table))) for name, table in absent),
     ):
         for claim in claimed:
             claims.setdefault(claim, group)
@@ -159,19 +205,18 @@ def pairs(table: WebTable) -> Iterator[tuple[str, str]]:
     yield from ((domain, path) for domain in table.domains for path in table.paths)
 
 
-def available(members: Sequence[GroupMember]) -> list[GroupMember]:
-    """Those that get requests."""
-    return (
-        [member for member in members if member.serving and member.presence in REACHABLE]
-        or [member for member in members if member.present]
-        or [member for member in members if member.presence is not MemberHealth.DEPARTED]
-    )
+def table_of(member: GroupMember) -> Table | None:
+    return None if member.web is None else (member.web.domains, member.web.paths)
 
 
-def member_at(members: Sequence[GroupMember], member_id: str) -> GroupMember | None:
-    """The one of this host; `members` are ordered by id."""
-    place = bisect_left(members, member_id, key=ID)
-    return members[place] if place < len(members) and members[place].sys.member_id == member_id else None
+def standing_of(member: GroupMember) -> Standing:
+    if member.present:
+        return Standing.SERVING if member.serving else Standing.PRESENT
+    return Standing.NONE if member.presence is MemberHealth.DEPARTED else Standing.KNOWN
+
+
+def best_of(standings: bytearray) -> Standing:
+    return next((standing for standing in Standing if standing in standings), Standing.NONE)
 
 
 def address_of(host: str, member: GroupMember) -> str:

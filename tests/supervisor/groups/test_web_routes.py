@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import chain
+from typing import Any
+
+from hypothesis import given
+from hypothesis import strategies as st
 
 from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.census import Census, GroupMember, build_census, by_seat, revised
@@ -60,6 +65,22 @@ def test_the_routes_of_a_group_are_made_again_only_when_a_destination_changes() 
     for other in (*others, replace(there, web=replace(SHOP, port=1)), replace(there, web=replace(SHOP, paths=("/", "/api")))):
         assert web_routes(revised(census, by_seat([other])), HERE) == web_routes(build_census([here, other]), HERE) != [before]
     assert web_routes(revised(census, dict.fromkeys(by_seat([here, there]))), HERE) == []
+
+
+TABLES = (None, SHOP, replace(SHOP, port=1), replace(SHOP, paths=("/", "/api")))
+CHANGES = st.tuples(st.sampled_from((ME, PEER, THIRD)), st.sampled_from(TABLES), st.booleans(), st.sampled_from(MemberHealth))
+
+
+@given(st.lists(CHANGES, max_size=12))
+def test_routes_that_follow_changes_are_those_of_a_new_census(changes: list[tuple[Any, WebTable | None, bool, MemberHealth]]) -> None:
+    """Also those of an earlier census, from which files may still be rendered."""
+    history = [Census()]
+    for key, table, serving, presence in changes:
+        changed = at(f"10.0.0.{key.id[0]}", member(key, web=table, serving=serving, presence=presence))
+        history.append(revised(history[-1], by_seat([changed])))
+        web_routes(history[-1], HERE)
+    for census in history:
+        assert web_routes(census, HERE) == web_routes(build_census(chain(*census.groups.values())), HERE)
 
 
 def test_a_restart_of_the_only_member_changes_nothing() -> None:
