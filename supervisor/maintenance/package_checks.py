@@ -27,11 +27,12 @@ from hart.toml import loads
 from supervisor import clock
 from supervisor.holder.processtree import processes_of
 from supervisor.lifecycle.events import ServiceHealth, ServiceState
+from supervisor.render.rendering import present_context
 from supervisor.service.status import between_runs, status_reason
 
 if TYPE_CHECKING:
     from hart.checks.collect import CheckPlace
-    from supervisor.service.instance import Service
+from supervisor.service.instance import Service
 
 FILE: Final = "checks.toml"  # in a package
 READY: Final = "service ready"
@@ -88,8 +89,10 @@ def readiness(service: Service) -> CheckResult | None:
 
 
 def context_of(service: Service) -> Mapping[str, Any]:
-    assert service.run.rendering is not None
-    return service.run.rendering.context
+    prepared, rendering = service.run.prepared, service.run.rendering
+    assert prepared is not None
+    assert rendering is not None
+    return present_context(service.host, service.spec, prepared, rendering, service.host.census)
 
 
 def place_of(service: Service) -> CheckPlace:

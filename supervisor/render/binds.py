@@ -20,10 +20,11 @@ class NotFedError(ServiceError):
     """A bind has no serving member. The service itself has not failed."""
 
 
-def outlook(spec: ServiceSpec, census: Census, member_id: str) -> tuple[object, ...]:
-    """The part of the census that a service's templates can see on that host. While it is equal, they render the same files."""
+def outlook(spec: ServiceSpec, census: Census, member_id: str, *, with_peers: bool = True) -> tuple[object, ...]:
+    """The part of the census that a service's templates can see on that host. While it is equal, they render the same files.
+    `with_peers`: they can read the other members of the service's own group."""
     group = str(spec.service_group)
-    peers = census.visible_peers(group, member_id)
+    peers = census.visible_peers(group, member_id) if with_peers else ()
     led = [census.leaders.get(each) for each in (group, *(bind.group for bind in spec.binds))] if census.leaders else None
     return peers, led, *(census.visible_state(bind.group) for bind in spec.binds)
 

@@ -23,10 +23,12 @@ from hart.dataclass import shallow_dict
 from hart.metafiles import Metadata
 from hart.runtime.package_view import PackageView, ident_view, pkg_view
 from hart.template.absent_bind import AbsentBind
+from hart.template.engine import Template
 from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.census import ID, Census, GroupMember, Sys
 from supervisor.spec.spec import ServiceGroup
 
+OF_PEERS = ("members", "all_members", "first", "leader")  # the keys of `svc` with data of other members
 NO_ELECTION = {f"{prefix}election_is_{state}": False for prefix in ("", "update_") for state in ("running", "no_quorum", "finished")}
 
 
@@ -35,6 +37,21 @@ def render_context(
 ) -> dict[str, Any]:
     """The data of a service's templates. `binds` has the serving members of each bind that is satisfied. The others are false in strict
     templates, and undefined in Habitat's."""
+    return {
+        "sys": shallow_dict(me.sys),
+        "pkg": pkg_view(place),
+        "cfg": dict(cfg),
+        "svc": svc_view(census, me),
+        "bind": absent_binds(place.metadata) | {name: bind_view(found, census) for name, found in binds.items() if found},
+    }
+
+
+def reads_peers(template: Template) -> bool:
+    """Whether its result can depend on other members of the service's own group."""
+    return any(template.may_read("svc", key) for key in OF_PEERS)
+
+
+def svc_view(census: Census, me: GroupMember) -> dict[str, Any]:
     views, serving = group_views(census, me.group)
     place_of_me = bisect_left(census.members(me.group), me.sys.member_id, key=ID)
     own = slice(place_of_me, place_of_me + (census.place_of(me.group, me.sys.member_id) is not None))
@@ -43,23 +60,17 @@ def render_context(
     led = census.leaders.get(str(me.group))
     leader = member_view(me, census) if led is not None and led[0] == me.sys.member_id else leader_view(census, me.group)
     return {
-        "sys": shallow_dict(me.sys),
-        "pkg": pkg_view(place),
-        "cfg": dict(cfg),
-        "svc": {
-            "service": me.group.service,
-            "group": me.group.group,
-            "org": None,
-            **NO_ELECTION,
-            "me": member_view(me, census),
-            "members": members,
-            "all_members": views,
-            "leader": leader,
-            "leader_term": census.token(me.group) or 0,
-            "first": members[0],
-            "update_leader": None,
-        },
-        "bind": absent_binds(place.metadata) | {name: bind_view(found, census) for name, found in binds.items() if found},
+        "service": me.group.service,
+        "group": me.group.group,
+        "org": None,
+        **NO_ELECTION,
+        "me": member_view(me, census),
+        "members": members,
+        "all_members": views,
+        "leader": leader,
+        "leader_term": census.token(me.group) or 0,
+        "first": members[0],
+        "update_leader": None,
     }
 
 

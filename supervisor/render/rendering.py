@@ -45,7 +45,8 @@ def render_release(
     except InputError as error:
         raise for_everybody(host, error, prepared, cfg, secrets) from None
     marks = prepared.schema.reloads() if prepared.schema is not None else set[str]()
-    inputs = render_inputs_of(seen["cfg"], marks, (host.sys, outlook(spec, census, host.sys.member_id))) if marks else None
+    others = outlook(spec, census, host.sys.member_id, with_peers=prepared.templates.show_peers)
+    inputs = render_inputs_of(seen["cfg"], marks, (host.sys, others))
     term = seen["svc"]["leader_term"] if seen["svc"]["me"]["leader"] else 0
     digests = rendered_digests(files, term=term)
     hidden = secret_files(cfg, secrets, files, lambda other: prepared.templates.render({**seen, "cfg": other}))
@@ -89,6 +90,15 @@ def view(
     with_secrets = filled(f"service {spec.name}", own_cfg, secrets)
     seen = context.render_context(place, with_secrets, census, member_of(host, spec, prepared, cfg), binds)
     return seen | ({"routes": [route.view() for route in routes_of(host, census)]} if prepared.routes else {})
+
+
+def present_context(
+    host: RenderContext, spec: ServiceSpec, prepared: PreparedRelease, rendering: Rendering, census: Census
+) -> Mapping[str, Any]:
+    """The context of a rendering, for probes and checks. Files that show no peers are not rendered again when a peer changes."""
+    if prepared.templates.show_peers:
+        return rendering.context
+    return {**rendering.context, "svc": context.svc_view(census, member_of(host, spec, prepared, rendering.cfg))}
 
 
 def routes_of(host: RenderContext, census: Census) -> list[WebRoute]:

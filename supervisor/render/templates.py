@@ -22,6 +22,7 @@ from hart.runtime.processes import HOOK
 from hart.template.engine import Template, compile_template
 from hart.template.habitat import without_originals
 from supervisor.lifecycle.processes import term_of
+from supervisor.render.context import reads_peers
 from supervisor.render.hook_names import NAMES
 from supervisor.render.restart_or_reload import RUN
 
@@ -34,6 +35,7 @@ class Templates:
 
     templates: Mapping[str, Template]
     run_file: bytes | None
+    show_peers: bool = True  # one of them can read other members of the service's group
 
     @property
     def hooks(self) -> frozenset[str]:
@@ -69,7 +71,8 @@ def load_templates(package: Path, *, config_from: Path | None, strict: bool, tra
         path = f"config/{file.relative_to(source / 'config')}"
         templates[path] = compiled(file)
     run = package / "run"
-    return Templates(templates, run.read_bytes() if run.is_file() and run.stat().st_size <= TEMPLATE_FILE_MAX else None)
+    run_file = run.read_bytes() if run.is_file() and run.stat().st_size <= TEMPLATE_FILE_MAX else None
+    return Templates(templates, run_file, any(map(reads_peers, templates.values())))
 
 
 def template_paths(package: Path) -> set[str]:

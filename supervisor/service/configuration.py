@@ -54,7 +54,9 @@ class ServiceConfiguration:
         documents = host.groups.mark(group, service.records.current.pin)
         prepared, here = service.run.prepared, host.sys.member_id
         routes = routes_of(host, census) if prepared is not None and prepared.routes else None
-        before, now = self._watched, WatchedState(outlook(spec, census, here), documents, host.files.records(group), others, routes)
+        with_peers = prepared is None or prepared.templates.show_peers or service.machine.state not in UP or bool(self.degraded)
+        members = outlook(spec, census, here, with_peers=with_peers)
+        before, now = self._watched, WatchedState(members, documents, host.files.records(group), others, routes)
         self._watched = now
         return before, now
 
@@ -157,7 +159,7 @@ class ServiceConfiguration:
             service.machine.state,
             "; ".join([service.machine.because, *quoted_lines(service.start_log.shown[-1:])]),
             applied=service.records.current.run.revision,
-            acted_on=self.applied,
+            acted_on=self.applied or service.reconfiguration.keeps_configuration,
             blocked=service.preparation.blocked,
             trouble=service.reconfiguration.trouble,
         )

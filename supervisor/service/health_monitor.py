@@ -28,8 +28,9 @@ from supervisor.lifecycle.probes import (
     proving_pause_s,
 )
 from supervisor.port_owner_lookup import PortOwner
+from supervisor.render.context import reads_peers
 from supervisor.render.release import configure_newest, web_table_of
-from supervisor.render.rendering import view
+from supervisor.render.rendering import present_context, view
 from supervisor.service.overlap import NOT_YET
 from supervisor.service.ports import ServicePart, ServicePort
 from supervisor.service.run import probe
@@ -194,7 +195,12 @@ class Watch(ServicePart):
         service = self._service
         prepared, rendering = service.run.prepared, service.run.rendering
         assert prepared is not None
-        if rendering is not None:
+        strict = prepared.package.metadata.strict_templates
+        is_command = asked.kind is not None and PROBES[asked.kind].is_command
+        template = compile_template(asked.what, name=f"service.toml of {prepared.package.ident}", strict=strict, hook=is_command)
+        if rendering is not None and reads_peers(template):
+            context = present_context(service.host, service.spec, prepared, rendering, service.host.census)
+        elif rendering is not None:
             context = rendering.context
         else:  # taken over while a bind is lost: the probe needs only the service's own configuration
             cfg = service.run.cfg or configure_newest(service.host, service.spec, prepared, service.host.groups).result[0]
@@ -202,7 +208,4 @@ class Watch(ServicePart):
             context = view(
                 service.host, service.spec, prepared, cfg, census=service.host.census, binds=service.run.bound_members, secrets=secrets
             )
-        strict = prepared.package.metadata.strict_templates
-        is_command = asked.kind is not None and PROBES[asked.kind].is_command
-        template = compile_template(asked.what, name=f"service.toml of {prepared.package.ident}", strict=strict, hook=is_command)
         return template.render(context)

@@ -27,6 +27,15 @@ class Reconfiguration(ServicePart):
         self._hook_task: asyncio.Task[None] | None = None
         self.under_way = False
         self.trouble = ""
+        self._same_values = False  # the hook runs for changes of other members only
+        self._postponed = False  # a rendering was asked for while the hook ran
+        self._told: Rendering | None = None  # of the hook that has just ended, if no input has changed since
+
+    @property
+    def keeps_configuration(self) -> bool:
+        """Whether the hook is under way for a process that has its configuration already. Its report then stays as it is: otherwise
+        each change of one member would make all members that read it publish two facts."""
+        return self.under_way and self._same_values
 
     @property
     def led(self) -> bool:
@@ -45,18 +54,20 @@ class Reconfiguration(ServicePart):
 
     async def rerender(self) -> Happened | None:
         """Render the files again. Returns the restart or reconfigure that the difference asks for."""
-        service = self._service
+        service, told, self._told = self._service, self._told, None
         if service.machine.state not in UP or service.run.prepared is None:
             return None
         if self.under_way:
+            self._postponed = True
             if not self.leads_no_more or service.run.rendering is None or not service.run.rendering.term:
                 return None  # it looks again afterwards
             self.before_stop()  # this hook tells the process that it leads
         if service.run.taken_over and not service.host.sync.complete:
             return None  # what would be rendered now has lost what it knew of others; it looks again when that is back
         service.files.refresh(service.run.prepared)
+        before = service.run.rendering if service.configuration.applied else None
         try:
-            rendering, verdict = self._rendered(service.run.prepared)
+            rendering, verdict = self._rendered(service.run.prepared, told if told is before else None)
         except (SteadError, OSError) as error:
             if self.leads_no_more:
                 return Happened(event=Event.RESTART, because=self._stopped_leader(str(error)))
@@ -81,17 +92,19 @@ class Reconfiguration(ServicePart):
                 return Happened(event=Event.RESTART, because=verdict.because)
             case FileAction.RECONFIGURE:
                 service.config_trial.begins()
-                self.under_way = True
+                same_version = service.records.current.run.revision == service.configuration.state.in_force
+                self._same_values = same_version and before is not None and before.context["cfg"] == rendering.context["cfg"]
+                self.under_way, self._postponed = True, False
                 return Happened(event=Event.RECONFIGURE, because=verdict.because)
             case _:
                 assert_never(verdict.act)
         service.published.update()
         return None
 
-    def _rendered(self, prepared: PreparedRelease) -> tuple[Rendering, restart_or_reload.FileVerdict]:
-        """The new files, and the action. The files are on disk already, unless a restart writes them."""
+    def _rendered(self, prepared: PreparedRelease, known: Rendering | None) -> tuple[Rendering, restart_or_reload.FileVerdict]:
+        """The new files, and the action. The files are on disk already, unless a restart writes them. `known`: they are up to date."""
         service = self._service
-        rendering = service.configuration.render(prepared, waiting=False)
+        rendering = known or service.configuration.render(prepared, waiting=False)
         if service.run.taken_over:
             self._accept_files(prepared, rendering)
         record = service.records.current
@@ -131,6 +144,7 @@ class Reconfiguration(ServicePart):
                 service.send(Event.RESTART, self._stopped_leader(f"the reconfigure hook {outcome.because}"))
                 return
             service.records.save(applied=told.digests, basis=told.inputs, revision=revision, term=told.term)
+            self._told = None if self._postponed else told
             before, self.trouble = self.trouble, "" if outcome.ok else f"the reconfigure hook {outcome.because}"
             if self.trouble and self.trouble != before:
                 service.host.journal.write("hook", service.name, self.trouble, level="warning")

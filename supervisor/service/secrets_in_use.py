@@ -66,7 +66,7 @@ class SecretsInUse:
 
     def hide(self, text: str) -> str:
         """What the service or a hook says, without its secrets, and with names in place of values that only administrators see."""
-        return self.quoting()(text)
+        return text and self.quoting()(text)
 
     def quoting(self, former: Iterable[Mapping[str, Any]] = ()) -> Callable[[str], str]:
         """As `hide`, for many texts. `former`: configurations that the service may have had when it wrote them."""

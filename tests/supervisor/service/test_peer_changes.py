@@ -1,0 +1,81 @@
+"""What a change of another member makes a service do: no more than its templates need."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from hart.root import Root
+from supervisor.gossip.record_types import fact_prefix
+from supervisor.groups import facts
+from supervisor.groups.census import UpdateOutcome
+from supervisor.maintenance.package_checks import context_of
+from tests.supervisor.fleet.many import many_members
+from tests.supervisor.real_supervisor import lay_package
+from tests.supervisor.rollout.crowd import key_of, tell, without_gossip
+from tests.supervisor.simulated_programs import Program
+from tests.supervisor.simulated_supervisor import Simulated
+
+NAME, FACT = "app-0", f"{facts.SERVICE}app-0.default"
+COUNTS_PEERS = {"config/peers": "{{len svc.members}}", "hooks/reconfigure": "#!/bin/sh\n"}
+
+
+@pytest.fixture
+def host(tmp_path: Path) -> Iterator[Simulated]:
+    with without_gossip(Root(tmp_path)) as made:
+        many_members(made.inside, 2, 1)
+        yield made
+
+
+def load(host: Simulated, files: dict[str, str]) -> None:
+    lay_package(host.root, f"t/{NAME}/1.0/20260101000000", files=files)
+    host.load(f"t/{NAME}")
+    tell(host, "", [])
+
+
+def peers_serve(host: Simulated, *serving: bool) -> None:
+    peers = [facts.read(host.inside.records.get(f"{fact_prefix(key_of(number).id)}{FACT}")) for number in range(len(serving))]
+    tell(host, FACT, [facts.write(replace(peer, serving=serves)) for peer, serves in zip(peers, serving, strict=True)])
+
+
+def test_files_that_show_no_peers_are_not_rendered_again_and_checks_still_see_the_peers(host: Simulated) -> None:
+    load(host, {})
+    service = host.inside.services[NAME]
+    before = service.run.rendering
+    assert len(context_of(service)["svc"]["members"]) == 3
+    peers_serve(host, False)
+    assert service.run.rendering is before
+    assert len(context_of(service)["svc"]["members"]) == 2
+
+
+def test_a_reconfigure_for_a_peer_publishes_nothing(host: Simulated) -> None:
+    """Otherwise one change in a group of 1,000 would cause 2,000 more, and every host would read them."""
+    load(host, COUNTS_PEERS)
+    host.does(NAME, "reconfigure", Program(after_s=5))
+    before = host.member(NAME)
+    peers_serve(host, False)
+    assert host.inside.services[NAME].reconfiguration.under_way
+    host.wait(10)
+    assert host.member(NAME) is before
+
+
+def test_a_reconfigure_for_other_values_is_pending(host: Simulated) -> None:
+    load(host, COUNTS_PEERS)
+    host.does(NAME, "reconfigure", Program(after_s=5))
+    host.root.user_config(NAME).parent.mkdir(parents=True)
+    host.root.user_config(NAME).write_text('word = "second"')
+    host.until("the hook runs", lambda: host.started(NAME, "reconfigure"))
+    assert host.member(NAME).config.outcome is UpdateOutcome.PENDING
+
+
+def test_a_change_during_the_reconfigure_hook_is_rendered_after_it(host: Simulated) -> None:
+    load(host, COUNTS_PEERS)
+    host.does(NAME, "reconfigure", Program(after_s=5))
+    peers_serve(host, False)
+    peers_serve(host, False, False)
+    host.wait(20)
+    assert (host.root.service(NAME) / "config" / "peers").read_text() == "1"
+    assert len(host.started(NAME, "reconfigure")) == 2
