@@ -117,8 +117,10 @@ def read_text(path: Path, *, limit: int, thing: str = "", needs_content: bool = 
 
 def is_absent(path: Path) -> bool:
     """Whether this name does not exist, and its nearest existing parent is a directory."""
-    nearest = next(above for above in (path, *path.absolute().parents) if os.path.lexists(above))
-    return nearest != path and nearest.is_dir()
+    nearest = whole = str(path.absolute())
+    while not os.path.lexists(nearest):
+        nearest = os.path.dirname(nearest)  # noqa: PTH120  a tenth of the time of `parents`, in each rendering
+    return nearest != whole and Path(nearest).is_dir()
 
 
 def sees_dir(path: Path | str) -> bool:

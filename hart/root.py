@@ -68,10 +68,10 @@ class Root:
         """The directory of an installed release."""
         assert ident.version is not None, ident
         assert ident.release is not None, ident
-        return self.pkgs / ident.origin / ident.name / ident.version / ident.release
+        return self.path.joinpath("pkgs", ident.origin, ident.name, ident.version, ident.release)
 
     def service(self, name: str) -> Path:
         return self.path / "svc" / name
 
     def user_config(self, name: str) -> Path:
-        return self.path / "user" / name / "config" / "user.toml"
+        return self.path.joinpath("user", name, "config", "user.toml")

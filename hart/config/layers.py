@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -77,11 +78,16 @@ def host_layers(
     ident: Ident, default_config: str, name: str, environ: Mapping[str, str], user_file: Path
 ) -> list[tuple[str, Mapping[str, Any]]]:
     """What this host has for the configuration of the service `name` of a release: layers with their names; later ones win."""
-    layers: list[tuple[str, Mapping[str, Any]]] = [("package", loads(default_config, thing=f"default.toml of {ident}"))]
+    layers: list[tuple[str, Mapping[str, Any]]] = [("package", _defaults(default_config, f"default.toml of {ident}"))]
     layers.append(("environment", environment_layer(name, environ)))
     if (text := read_optional(user_file, limit=TOML_MAX)) is not None:
         layers.append((str(user_file), loads(text, thing=str(user_file))))
     return layers
+
+
+@lru_cache(maxsize=64)  # each rendering needs them; `layered` copies what it takes
+def _defaults(text: str, thing: str) -> Mapping[str, Any]:
+    return loads(text, thing=thing)
 
 
 def merge(*layers: Mapping[str, Any]) -> dict[str, Any]:

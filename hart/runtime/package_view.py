@@ -32,7 +32,7 @@ def ident_view(ident: Ident) -> dict[str, Any]:
 
 def pkg_view(place: PackageView) -> dict[str, Any]:
     """The data `pkg` for templates."""
-    metadata, svc = place.metadata, place.svc_path
+    metadata, svc = place.metadata, str(place.svc_path)
     return {
         "ident": str(metadata.ident),
         **ident_view(metadata.ident),
@@ -41,15 +41,15 @@ def pkg_view(place: PackageView) -> dict[str, Any]:
         "exposes": [str(port) for port in metadata.exposes],
         "exports": dict(metadata.exports),
         "path": str(place.path),
-        "svc_path": str(svc),
-        "svc_config_path": str(svc / "config"),
-        "svc_config_install_path": str(svc / "config_install"),
-        "svc_data_path": str(svc / "data"),
-        "svc_files_path": str(svc / "files"),
-        "svc_static_path": str(svc / "static"),
-        "svc_var_path": str(svc / "var"),
-        "svc_pid_file": str(svc / "PID"),
-        "svc_run": str(svc / "run"),
+        "svc_path": svc,
+        "svc_config_path": f"{svc}/config",
+        "svc_config_install_path": f"{svc}/config_install",
+        "svc_data_path": f"{svc}/data",
+        "svc_files_path": f"{svc}/files",
+        "svc_static_path": f"{svc}/static",
+        "svc_var_path": f"{svc}/var",
+        "svc_pid_file": f"{svc}/PID",
+        "svc_run": f"{svc}/run",
         "svc_user": place.user,
         "svc_group": place.group,
     }

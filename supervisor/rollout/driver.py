@@ -23,7 +23,7 @@ from supervisor.lifecycle.events import PAUSED, UP, ServiceState
 from supervisor.part import HostPart
 from supervisor.rollout import document, member_store
 from supervisor.rollout.closing import revised
-from supervisor.rollout.decide import RolloutAction, RolloutDecision, decide
+from supervisor.rollout.decide import Me, RolloutAction, RolloutDecision, decide
 from supervisor.rollout.document import Rollout
 from supervisor.rollout.member import LocalMember
 from supervisor.rollout.observed import FACT, NOBODY, ObservedRollouts
@@ -151,10 +151,9 @@ class RolloutDriver(HostPart):
     async def _decide(self, part: LocalMember) -> None:
         host = self.host
         if host.ring.departed:
-            gone = left(part.mine, "its host has left the ring")
-            if gone != part.mine:
-                part.save(gone)
+            self._leave(part)
             return
+        unchanged: Me | None = None  # as the last decision saw this member, if that did nothing
         for _ in range(DECISIONS):
             change, now = self.observed.change(part.group), clock.now()
             view = (
@@ -179,32 +178,39 @@ class RolloutDriver(HostPart):
                     self._write_journal(part, decision.because, state=str(new.report.step))
                 host.changed.notify_all()
                 continue
+            unchanged = me if decision.action is RolloutAction.WAIT else None
             if not await self._do(part, change, decision, view, now):
                 break
         if part.decision.action is not RolloutAction.PREPARE:
             part.prepared()
-        self._set_rotation(part, part.decision.because if part.decision.out_of_rotation else "")
-        self._refresh(part)
+        rotated = self._set_rotation(part, part.decision.because if part.decision.out_of_rotation else "")
+        self._refresh(part, None if rotated else unchanged)
 
-    def _set_rotation(self, part: LocalMember, because: str) -> None:
-        """Take the service out of rotation, for the reason `because`, or back in."""
+    def _leave(self, part: LocalMember) -> None:
+        gone = left(part.mine, "its host has left the ring")
+        if gone != part.mine:
+            part.save(gone)
+
+    def _set_rotation(self, part: LocalMember, because: str) -> bool:
+        """Take the service out of rotation, for the reason `because`, or back in. Returns whether that changes something."""
         service = part.service
-        if service is not None and bool(because) is not bool(service.out_of_rotation):
-            self._write_journal(part, f"out of rotation: {because}" if because else "back in rotation")
-            service.take_out_of_rotation(because)
-            self.host.sync.publish()
+        if service is None or bool(because) is bool(service.out_of_rotation):
+            return False
+        self._write_journal(part, f"out of rotation: {because}" if because else "back in rotation")
+        service.take_out_of_rotation(because)
+        self.host.sync.publish()
+        return True
 
     def _write_journal(self, part: LocalMember, because: str, state: str = "") -> None:
         said = {"state": state} if state else {}
         self.host.journal.write("change", part.group.service, because, level=None, group=str(part.group), **said)
 
-    def _refresh(self, part: LocalMember) -> None:
-        """Publish changes of the report other than its step."""
+    def _refresh(self, part: LocalMember, me: Me | None) -> None:
+        """Publish changes of the report other than its step. `me`: this member, if its present state is known."""
         if not part.mine.report.change:
             return
         change = self.observed.change(part.group)
-        me = part.me(change, clock.now())
-        fresh = refreshed(part.mine, me, change)
+        fresh = refreshed(part.mine, me or part.me(change, clock.now()), change)
         if fresh != part.mine:
             part.refresh(fresh)
             self.host.sync.publish()

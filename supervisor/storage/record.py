@@ -144,6 +144,8 @@ class ServiceRecord:
 
     def changed_by(self, changes: Mapping[str, Any]) -> ServiceRecord:
         """With other values of its fields, and of those of its run."""
+        if all(getattr(self.run if name in RUN_FIELDS else self, name) == value for name, value in changes.items()):
+            return self
         of_run = {name: value for name, value in changes.items() if name in RUN_FIELDS}
         return replace(self, run=replace(self.run, **of_run), **{name: changes[name] for name in changes.keys() - of_run.keys()})
 

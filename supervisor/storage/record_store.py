@@ -87,7 +87,7 @@ class RecordStore:
         if change := _change(self.current, changes):
             changes |= {"changed": change, "changed_at": clock.wall()}
         record = self.current.changed_by(changes)
-        if record != self.current or self.trouble:
+        if record is not self.current or self.trouble:
             self._write(record, durable=durable)
 
     def renew(self, rendered: Mapping[str, str]) -> None:
