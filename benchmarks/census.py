@@ -41,6 +41,8 @@ from tests.supervisor.simulated_supervisor import Simulated
 SERVICES, GROUP_MAX, ROUNDS = 5, 1000, 60
 GROUP = ServiceGroup("app-0", "default")
 SHOP = WebTable(("shop.example.org",), port=8080)
+PEER_LIST = {"config/peers": "{{#each svc.members}}{{sys.ip}}\n{{/each}}", "hooks/reconfigure": "#!/bin/sh\n"}
+MEMORY = "memory of the tables"
 
 
 def cost_ms(host: Simulated, fact: str, bodies: Sequence[bytes]) -> float:
@@ -104,10 +106,11 @@ def cases(host: Simulated, peers: int) -> Iterator[tuple[str, float]]:
     yield from rollout_cases(host, peers)
 
 
-def measure(count: int, *, profile: bool) -> dict[str, str]:
+def measure(count: int, *, profile: bool = False, list_peers: bool = False) -> dict[str, float]:
+    """Milliseconds by case, and MiB for MEMORY. `list_peers`: the services have a file with the address of each peer."""
     with tempfile.TemporaryDirectory() as folder, redirect_stderr(io.StringIO()), without_gossip(Root(Path(folder))) as host:
         for number in range(SERVICES):
-            lay_package(host.root, f"t/app-{number}/1.0/20260101000000")
+            lay_package(host.root, f"t/app-{number}/1.0/20260101000000", files=PEER_LIST if list_peers else {})
             host.load(f"t/app-{number}", strategy="rolling")
         before = resident_mib()
         many_members(host.inside, count, SERVICES, GROUP_MAX)
@@ -116,19 +119,20 @@ def measure(count: int, *, profile: bool) -> dict[str, str]:
         gc.freeze()
         if profile:
             profiler.enable()
-        found = {case: f"{used:.1f} ms" for case, used in cases(host, min(count, GROUP_MAX))}
+        found = dict(cases(host, min(count, GROUP_MAX)))
         profiler.disable()
     if profile:
         pstats.Stats(profiler).sort_stats("cumulative").print_stats(45)
-    return found | {"memory of the tables": f"{memory:.0f} MiB"}
+    return found | {MEMORY: memory}
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--hosts", type=int, nargs="+", default=[10, 1024, 5000])
     parser.add_argument("--profile", action="store_true")
+    parser.add_argument("--list-peers", action="store_true", help="the services have a file with the address of each peer")
     given = arguments(parser, hosts=[10])
-    columns = [measure(each, profile=given.profile) for each in given.hosts]
+    columns = [measure(each, profile=given.profile, list_peers=given.list_peers) for each in given.hosts]
     print("| Changed |", *(f"{each:,} hosts |" for each in given.hosts), "\n|---|" + "---|" * len(columns))
     for case in columns[0]:
-        print(f"| {case} |", *(f"{column[case]} |" for column in columns))
+        print(f"| {case} |", *(f"{column[case]:.0f} MiB |" if case == MEMORY else f"{column[case]:.1f} ms |" for column in columns))
