@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -35,7 +34,7 @@ from builder.sandbox.isolation import Isolation
 from builder.source.cache import sha256_of
 from builder.source.folder import digest as digest_folders
 from builder.source.scheme import FetchContext
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.errors import ConflictError, LimitError, NotFoundError, PlanError, UsageError
 from hart.ident import ORIGIN, RELEASE, Ident
 from hart.root import Root

@@ -6,12 +6,11 @@ supervisor (`hart/template/habitat.py`); those that cannot be translated are lis
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from builder.data.first_content import with_data
 from builder.metadata import run_hook
 from builder.plan.folder import Folder
 from builder.plan.model import Plan
+from hart.dataclass import replace
 from hart.runtime.processes import HOOK, hook_of
 from hart.template.habitat import translate
 

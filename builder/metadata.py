@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +16,7 @@ from builder.checks import is_port, look_up
 from builder.environment_merge import layer
 from builder.manifest import manifest
 from builder.plan.model import COUNTS, Plan, Probe, Process, Service, in_place
+from hart.dataclass import replace
 from hart.errors import BuildError
 from hart.files import storage
 from hart.metafiles import Metadata, merge_tdeps, runtime_path

@@ -15,7 +15,6 @@ import shutil
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
 from pathlib import Path, PurePath
 from typing import TypeAlias
 
@@ -49,7 +48,7 @@ from builder.sandbox.usage import ExceededError
 from builder.sandbox.view import BUILD
 from builder.source.fetch import obtain
 from builder.source.unpack import merge, unpack
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.errors import BuildError, NotFoundError, PlanError, SteadError
 from hart.files import storage
 from hart.ident import Ident

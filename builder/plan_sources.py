@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from dataclasses import replace
 from pathlib import Path
 
 from builder.build_state import Session
@@ -16,6 +15,7 @@ from builder.source.fetch import Obtained, obtain
 from builder.source.lock import locked
 from builder.source.scheme import FetchContext
 from builder.source.unpack import unpack
+from hart.dataclass import replace
 from hart.errors import ConflictError, PlanError, TrustError
 from hart.files import make_dirs, storage
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Sequence
-from dataclasses import fields
 from pathlib import Path
 
 from builder import process
@@ -26,6 +25,7 @@ from builder.sandbox.meter import Meter
 from builder.sandbox.passed_variables import Redacted
 from builder.sandbox.refusals import FOR_ROOT, named, refusal, wants_local_service
 from builder.sandbox.usage import ExceededError
+from hart.dataclass import fields
 from hart.errors import BuildError
 from hart.files import storage
 from hart.runtime.child_process import Ended

@@ -1,21 +1,25 @@
-"""`dataclass` as in the standard library, but a class takes a tenth of the time to define.
+"""`dataclass`, `field`, `fields` and `replace` as in the standard library, but without its import, and a class is defined much faster.
 
-The standard library compiles up to seven functions for each class, which was half of a supervisor's import time. Here only `__init__`
-is compiled, when it is first used. `fields`, `replace`, `asdict`, copies and type checkers see an ordinary dataclass. No `InitVar`.
+The standard library compiles up to seven functions for each class, which was half of a supervisor's import time, and it imports `inspect`,
+which is a tenth of a short command. Here only `__init__` is compiled, when it is first used. The functions of `dataclasses`, copies and
+type checkers see an ordinary dataclass. No `InitVar`; `ClassVar` and `KW_ONLY` are recognized by these names.
 """
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable
-from dataclasses import MISSING, FrozenInstanceError
 from operator import attrgetter
 from reprlib import recursive_repr
 from typing import TYPE_CHECKING, Any, Final
 
+__all__ = ["KW_ONLY", "dataclass", "field", "fields", "replace", "shallow_dict"]
+
+UNSET: Final[Any] = object()
+
 if TYPE_CHECKING:
-    from dataclasses import dataclass as dataclass  # noqa: PLC0414, TID251  mypy then exports the name
+    from dataclasses import KW_ONLY, dataclass, field, fields, replace  # noqa: TID251
 else:
+    KW_ONLY = "KW_ONLY"
 
     def dataclass(
         cls: type | None = None,
@@ -28,24 +32,132 @@ else:
         kw_only: bool = False,
     ) -> Any:
         def make(cls: type) -> type:
-            cls.__doc__ = cls.__doc__ or cls.__name__  # else the standard library writes the signature there, slowly
-            made = dataclasses.dataclass(init=False, repr=False, eq=False, slots=slots, kw_only=kw_only)(cls)  # noqa: TID251
+            declared = _declared(cls, kw_only=kw_only)
+            made = _with_slots(cls, declared) if slots else cls
+            made.__declared__ = declared
             for name, method in _methods(made, frozen=frozen, order=order, shown=repr).items():
-                if name not in cls.__dict__ or cls.__dict__[name] is None:
+                if cls.__dict__.get(name) is None:
                     setattr(made, name, method)
             return made
 
         return make if cls is None else make(cls)
 
+    def field(**settings: Any) -> _Field:
+        return _Field(**settings)
+
+    def fields(value: Any) -> tuple[_Field, ...]:
+        return _fields(value)
+
+    def replace(value: Any, /, **changes: Any) -> Any:
+        return _replace(value, **changes)
+
 
 def shallow_dict(value: Any) -> dict[str, Any]:
     """The fields by name, as `asdict` of the standard library, but not copied: a tenth of its time."""
-    return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    return {each.name: getattr(value, each.name) for each in _fields(value)}
+
+
+class _Field:
+    __slots__ = ("compare", "default", "default_factory", "init", "kw_only", "name", "repr", "type")
+
+    def __init__(
+        self,
+        *,
+        default: Any = UNSET,
+        default_factory: Any = UNSET,
+        init: bool = True,
+        repr: bool = True,  # noqa: A002  the name in the standard library
+        compare: bool = True,
+    ) -> None:
+        self.default, self.default_factory, self.init, self.repr, self.compare = default, default_factory, init, repr, compare
+        self.name, self.type, self.kw_only = "", "", False
+
+
+def _fields(value: Any) -> tuple[_Field, ...]:
+    declared: tuple[_Field, ...] = value.__declared__
+    return declared
+
+
+def _replace(value: Any, /, **changes: Any) -> Any:
+    for each in value.__declared__:
+        if each.init and each.name not in changes:
+            changes[each.name] = getattr(value, each.name)
+    return value.__class__(**changes)
+
+
+def _declared(cls: type, *, kw_only: bool) -> tuple[_Field, ...]:
+    """The fields of the bases, then those of the class. In the class, a default takes the place of its `field(…)`."""
+    found = {each.name: each for base in cls.__mro__[:0:-1] for each in getattr(base, "__declared__", ())}
+    for name, annotation in cls.__annotations__.items():
+        text = annotation if isinstance(annotation, str) else repr(annotation)
+        if "KW_ONLY" in text:
+            kw_only = True
+        elif not text.removeprefix("typing.").startswith("ClassVar"):
+            each = found[name] = _field_of(getattr(cls, name, UNSET))
+            each.name, each.type, each.kw_only = name, annotation, kw_only
+            if each.default.__class__.__hash__ is None:
+                raise ValueError(f"mutable default for field {name} of {cls.__name__}: use default_factory")
+            if each.default is not UNSET:
+                setattr(cls, name, each.default)
+            elif name in cls.__dict__:
+                delattr(cls, name)
+    return tuple(found.values())
+
+
+def _field_of(value: Any) -> _Field:
+    """The field for what a class has under its name."""
+    if isinstance(value, _Field):
+        return value
+    if type(value).__module__ == "dataclasses":  # of `dataclasses.field`, so the import costs nothing
+        from dataclasses import MISSING
+
+        return _Field(**{name: getattr(value, name) for name in _SETTINGS if getattr(value, name) is not MISSING})
+    return _Field() if type(value).__name__ == "member_descriptor" else _Field(default=value)  # the slot of a base is no default
+
+
+_SETTINGS: Final = ("default", "default_factory", "init", "repr", "compare")
+
+
+def _with_slots(cls: type, declared: tuple[_Field, ...]) -> type:
+    """A copy of the class: slots cannot be added to one that exists."""
+    names = [each.name for each in declared]
+    inherited = {slot for base in cls.__mro__[1:] for slot in base.__dict__.get("__slots__", ())}
+    body = {name: value for name, value in cls.__dict__.items() if name not in (*names, "__dict__", "__weakref__")}
+    body |= {"__slots__": tuple(name for name in names if name not in inherited), "__qualname__": cls.__qualname__}
+    made: type = type(cls)(cls.__name__, cls.__bases__, body)
+    return made
+
+
+class _Standard:
+    """An attribute that `dataclasses` reads, until it is needed: the standard library then makes it, for a class with the same fields."""
+
+    __slots__ = ("cls", "name")
+
+    def __init__(self, cls: type, name: str) -> None:
+        self.cls, self.name = cls, name
+
+    def __get__(self, instance: Any, owner: type) -> Any:
+        import dataclasses
+
+        body: dict[str, Any] = {"__doc__": "Else the standard library writes the signature here, slowly.", "__annotations__": {}}
+        for each in _fields(self.cls):
+            settings = {name: getattr(each, name) for name in _SETTINGS if getattr(each, name) is not UNSET}
+            body[each.name], body["__annotations__"][each.name] = dataclasses.field(**settings, kw_only=each.kw_only), each.type
+        twin: type = dataclasses.dataclass(init=False, repr=False, eq=False)(type(self.cls.__name__, (), body))  # noqa: TID251
+        setattr(self.cls, self.name, found := getattr(twin, self.name))
+        return found
 
 
 def _methods(cls: type, *, frozen: bool, order: bool, shown: bool) -> dict[str, Any]:
-    compared = _values([field.name for field in dataclasses.fields(cls) if field.compare])
-    methods: dict[str, Any] = {"__init__": _Init(cls, frozen=frozen), "__eq__": _comparison("__eq__", compared), "__hash__": None}
+    compared = _values([each.name for each in _fields(cls) if each.compare])
+    methods: dict[str, Any] = {
+        "__init__": _Init(cls, frozen=frozen),
+        "__eq__": _comparison("__eq__", compared),
+        "__hash__": None,
+        "__replace__": _replace,
+        "__match_args__": tuple(each.name for each in _fields(cls) if each.init and not each.kw_only),
+        **{name: _Standard(cls, name) for name in ("__dataclass_fields__", "__dataclass_params__")},
+    }
     if frozen:
         methods |= {"__hash__": lambda self: hash(compared(self)), "__setattr__": _set, "__delattr__": _delete, "__setstate__": _set_state}
     if order:
@@ -72,15 +184,19 @@ def _comparison(name: str, values: Callable[[Any], tuple[Any, ...]]) -> Callable
 
 @recursive_repr()
 def _repr(self: Any) -> str:
-    shown = (f"{field.name}={getattr(self, field.name)!r}" for field in dataclasses.fields(self) if field.repr)
+    shown = (f"{each.name}={getattr(self, each.name)!r}" for each in _fields(self) if each.repr)
     return f"{type(self).__qualname__}({', '.join(shown)})"
 
 
 def _set(self: Any, name: str, value: Any) -> None:
+    from dataclasses import FrozenInstanceError
+
     raise FrozenInstanceError(f"cannot assign to field {name!r}")
 
 
 def _delete(self: Any, name: str) -> None:
+    from dataclasses import FrozenInstanceError
+
     raise FrozenInstanceError(f"cannot delete field {name!r}")
 
 
@@ -89,9 +205,6 @@ def _set_state(self: Any, state: Any) -> None:
     for values in state if isinstance(state, tuple) else (state,):
         for name, value in (values or {}).items():
             object.__setattr__(self, name, value)
-
-
-UNSET: Final = object()
 
 
 class _Init:
@@ -110,20 +223,20 @@ def _compile_init(cls: type, *, frozen: bool) -> Any:
     scope: dict[str, Any] = {"_set": object.__setattr__, "_UNSET": UNSET}
     positional, by_name = ["self"], list[str]()
     body: list[str] = []
-    for field in dataclasses.fields(cls):
-        name, value = field.name, field.name
+    for each in _fields(cls):
+        name, value = each.name, each.name
         parameter = name
-        if field.default_factory is not MISSING:
-            scope[f"_new_{name}"] = field.default_factory
+        if each.default_factory is not UNSET:
+            scope[f"_new_{name}"] = each.default_factory
             parameter += "=_UNSET"
-            value = f"_new_{name}() if {name} is _UNSET else {name}" if field.init else f"_new_{name}()"
-        elif field.default is not MISSING:
-            scope[f"_default_{name}"] = field.default
+            value = f"_new_{name}() if {name} is _UNSET else {name}" if each.init else f"_new_{name}()"
+        elif each.default is not UNSET:
+            scope[f"_default_{name}"] = each.default
             parameter += f"=_default_{name}"
-            value = name if field.init else f"_default_{name}"
-        if field.init:
-            (by_name if field.kw_only else positional).append(parameter)
-        elif field.default is MISSING and field.default_factory is MISSING:
+            value = name if each.init else f"_default_{name}"
+        if each.init:
+            (by_name if each.kw_only else positional).append(parameter)
+        elif each.default is UNSET and each.default_factory is UNSET:
             continue
         body.append(f" _set(self, {name!r}, {value})" if frozen else f" self.{name} = {value}")
     if hasattr(cls, "__post_init__"):

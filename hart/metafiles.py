@@ -12,12 +12,11 @@ import errno
 import os
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import field, replace
 from pathlib import Path
 from typing import Any
 
 from hart.closure import environment, merge_tdeps, runtime_environment, runtime_path, transitive
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.errors import FormatError, LimitError, NotFoundError
 from hart.file_list import files_list
 from hart.files import storage

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import field
 from pathlib import PurePosixPath
 from typing import Any
 
 from hart import toml
 from hart.config import json_text
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.errors import FormatError, SteadError
 from hart.lazy_pattern import regex
 from hart.limits import LOCK_FILE_MAX

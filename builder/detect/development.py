@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Sequence
-from dataclasses import field, replace
 from itertools import pairwise
 from typing import Final
 
 from builder.detect.application import Application, Start
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.lazy_pattern import regex
 
 QUOTED: Final = r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|\$\((?:[^()]|\([^()]*\))*\)"""

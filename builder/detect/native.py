@@ -6,7 +6,6 @@ Rules: the project's own installation is used if it has one. Without a server am
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from pathlib import PurePosixPath
 
 from builder.detect import program
@@ -14,6 +13,7 @@ from builder.detect.application import Application, Detected, Start
 from builder.detect.choice import chosen
 from builder.detect.port import port_of
 from builder.detect.release import release
+from hart.dataclass import replace
 from hart.lazy_pattern import regex
 
 SUFFIXES = (".c", ".cc", ".cpp", ".cxx", ".h", ".hpp")

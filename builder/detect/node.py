@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import shlex
-from dataclasses import replace
 from typing import Any
 
 from builder.detect import declared, workspace
@@ -19,6 +18,7 @@ from builder.detect.port import port_of
 from builder.detect.runtime.named import runtime
 from builder.detect.servers import FILE_SERVER
 from builder.detect.static import SERVER, page_server, served
+from hart.dataclass import replace
 from hart.lazy_pattern import regex
 
 SUFFIXES = (".js", ".mjs", ".cjs", ".ts", ".mts", ".tsx")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +9,7 @@ from builder.detect import declared
 from builder.detect.application import Application, Detected, Finding, Port, Start
 from builder.detect.configuration import assets
 from builder.detect.runtime.named import runtime
+from hart.dataclass import replace
 from hart.lazy_pattern import regex
 
 ROUTER = "router.php"  # beside the plan, and in the package: what PHP's web server publishes

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import replace
 
 from builder.detect import declared, health, workspace, writes
 from builder.detect.application import Application, Detected, Finding, Port, Seen, Start
@@ -23,7 +22,7 @@ from builder.detect.repository.former_plan import FormerPlan
 from builder.detect.servers import completed, with_sockets
 from builder.detect.writes import DATABASES, Written
 from builder.plan.accepted_version import in_words
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.lazy_pattern import regex
 
 READS_FILE = regex(r"\.env\b|\benv-|dotenv")

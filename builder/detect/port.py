@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import posixpath
 import re
-from dataclasses import replace
 
 from builder.detect import declared, programs
 from builder.detect.application import Application, Hit, Port, language
+from hart.dataclass import replace
 from hart.lazy_pattern import regex
 
 NUMBER = r"(?<![\w.])(\d{2,5})(?![\w.])"

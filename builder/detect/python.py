@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 import shlex
-from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -18,6 +17,7 @@ from builder.detect.configuration.variables import read_by
 from builder.detect.port import port_of
 from builder.detect.runtime.named import of_pylock, of_python, runtime
 from builder.source.uv_sources import normalized, refuse_for_pip
+from hart.dataclass import replace
 from hart.errors import LimitError, PlanError
 from hart.lazy_pattern import regex
 

@@ -6,9 +6,9 @@ Rules: what a command says itself stays; a number in it becomes the configured p
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 
 from builder.detect.application import Port, Start
+from hart.dataclass import replace
 from hart.lazy_pattern import regex
 
 # a command begins with → its port without options, and (options that say it, what is added without them)

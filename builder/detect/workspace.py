@@ -10,7 +10,6 @@ import posixpath
 import re
 import shlex
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Any, Final
 
@@ -18,6 +17,7 @@ from builder.detect import declared
 from builder.detect.application import Application, Detected, Finding, Workspace
 from builder.source import maven_project
 from builder.source.uv_sources import normalized
+from hart.dataclass import replace
 from hart.errors import PlanError
 from hart.lazy_pattern import regex
 

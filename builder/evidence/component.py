@@ -7,11 +7,10 @@ becomes one component.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import field, replace
 from typing import Final
 from urllib.parse import quote
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.lazy_pattern import regex
 
 MANY_DASHES: Final = regex(r"[-_.]+")

@@ -10,7 +10,6 @@ import re
 import shutil
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import replace
 from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -21,7 +20,7 @@ from builder.plan.accepted_version import alternatives, condition, in_words, is_
 from builder.source import deb, npm
 from builder.source.scheme import FetchContext
 from builder.source.tool import error_of, run_tool
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.errors import NotFoundError, UnavailableError
 from hart.files import make_dirs
 from hart.ident import Ident

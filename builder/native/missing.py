@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Callable, Mapping
-from dataclasses import field
 from typing import Final
 
 from builder.native.elf import Binary
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.lazy_pattern import regex
 
 OF_HOST: Final = regex(r"(?:ld-linux[\w-]*|linux-vdso|lib(?:c|m|dl|rt|pthread|util|resolv|nsl|anl|gcc_s|stdc\+\+))\.so(?:\.\d+)*")

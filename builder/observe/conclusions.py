@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import field
 from typing import Any, Final
 
 from builder.detect.application import Seen
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.lazy_pattern import regex
 from hart.runtime.needed_services import NEEDED_SERVICES
 

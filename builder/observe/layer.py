@@ -10,13 +10,12 @@ import os
 import shutil
 import stat
 from collections.abc import Iterator
-from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import Final
 
 from builder.sandbox.gate import Sandbox
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.files import make_dirs, storage
 from hart.runtime.program import run_program
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import field
-
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.limits import SERVICE_PIDS, STEP_DEADLINE_S, STEP_OUTPUT_MAX
 
 

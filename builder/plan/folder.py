@@ -12,11 +12,10 @@ import codecs
 import os
 import shlex
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import field
 from pathlib import Path
 
 import hart.files
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.editor_files import is_leftover
 from hart.errors import FormatError, LimitError, NotFoundError, PlanError
 from hart.files import is_absent, sees_dir, storage

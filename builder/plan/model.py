@@ -6,13 +6,12 @@ Not here: reading a plan (plan_toml.py, plan_sh.py), its folder (folder.py), bui
 
 from __future__ import annotations
 
-from dataclasses import field
 from typing import Any
 
 from builder.plan.accepted_version import INCLUDED
 from builder.plan.build_settings import BuildSettings
 from builder.plan.source import FolderSource, LockSource, Source
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.former_paths import offered_by
 from hart.ident import Ident
 from hart.lazy_pattern import regex

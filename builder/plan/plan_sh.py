@@ -6,12 +6,11 @@ Rules: names, defaults and meanings are Habitat's; an error names the variable. 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import field, replace
 
 from builder.plan.model import SIGNALS, Plan, Problem, Service, cross_check
 from builder.plan.plan_toml import plan_error, read_service_toml
 from builder.plan.source import SHA256, Source, pin_of_address
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.errors import FormatError
 from hart.ident import NAME, ORIGIN, VERSION, Ident
 from hart.lazy_pattern import regex

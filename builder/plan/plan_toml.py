@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any, TypeVar
 
 from builder.plan.build_settings import BuildSettings
@@ -21,6 +20,7 @@ from builder.plan.source import RELATIVE, SOURCE_TYPES, Scheme
 from builder.plan.source_table import read_sources
 from builder.plan.table_reader import TableReader
 from hart import bundle
+from hart.dataclass import replace
 from hart.errors import FormatError, LimitError, PlanError
 from hart.former_paths import offered_by
 from hart.ident import NAME, ORIGIN, VERSION

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import field
 from enum import StrEnum
 from pathlib import PurePosixPath
 from typing import Final
 from urllib.parse import urlsplit
 
 from builder.plan.private_content import without_credentials
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.lazy_pattern import regex
 
 SHA256 = re.compile(r"[0-9a-f]{64}")

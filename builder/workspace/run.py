@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from dataclasses import field, replace
 from pathlib import Path
 from typing import Protocol
 
@@ -17,7 +16,7 @@ from builder.workspace.progress import Running
 from builder.workspace.schedule import Schedule
 from builder.workspace.screen import Screen
 from builder.workspace.task import Message, Result, Task
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.ident import Ident
 from hart.target import Target
 

@@ -14,7 +14,6 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import redirect_stderr
-from dataclasses import replace
 from multiprocessing.connection import Connection
 from queue import SimpleQueue
 
@@ -22,6 +21,7 @@ from builder.build import build
 from builder.reporter import Reporter
 from builder.workspace.installed import note
 from builder.workspace.task import Failure, Message, Result, Step, Task
+from hart.dataclass import replace
 from hart.errors import EXIT_BUG, SteadError
 
 

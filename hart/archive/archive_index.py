@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import field
 from typing import Any, Final, NamedTuple, NoReturn
 
 import msgpack  # type: ignore[import-untyped]  # it ships no types
@@ -16,7 +15,7 @@ import msgpack  # type: ignore[import-untyped]  # it ships no types
 from hart.archive import members
 from hart.archive.members import ArchiveCaps
 from hart.archive.tar_reader import LATEST_MTIME, MemberKind, TarMember
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.errors import FormatError, LimitError
 from hart.limits import ARCHIVE_INDEX_MAX, FILES_LIST_MAX, METAFILES_MAX, MIB
 

@@ -10,14 +10,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import field
 from enum import StrEnum
 from typing import NamedTuple
 
 from hart.archive import members
 from hart.archive.members import ArchiveCaps
 from hart.archive.xz_reader import XzReader
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.errors import FormatError, LimitError
 from hart.limits import ARCHIVE_PATH_MAX, ARCHIVE_PAX_MAX, CHUNK
 

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import field, replace
 from typing import Any, Final
 
 from hart.checks.kinds import COMMON, FILE_TYPES, KINDS, TEXT_WORDS, Check, CheckKind, ValueType
 from hart.config.regex_cost import safe_pattern
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.errors import FormatError, LimitError, PlanError, SteadError
 from hart.lazy_pattern import regex
 from hart.limits import CHECK_FILE_MAX, CHECK_WITHIN_MAX_S, CHECKS_MAX

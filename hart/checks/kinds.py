@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import field
 from enum import StrEnum, auto
 from typing import Any, Final
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 
 
 class ValueType(StrEnum):

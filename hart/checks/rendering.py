@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 from typing import Any, Final
 
 from hart.checks.kinds import KINDS, Check, ValueType
+from hart.dataclass import replace
 from hart.errors import FormatError
 from hart.lazy_pattern import regex
 from hart.template.engine import compile_template

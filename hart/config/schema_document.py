@@ -10,14 +10,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import field
 from typing import Any, Final
 
 from hart.config.json_text import syntax_fault
 from hart.config.regex_cost import safe_pattern
 from hart.config.schema_messages import explain, suggest
 from hart.config.schema_rules import FORMATS, Node, Violation, pointer, violations
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.errors import ConfigError, LimitError
 from hart.limits import SCHEMA_DEPTH, SCHEMA_MAX, SCHEMA_SIZE
 from hart.text import decode_text

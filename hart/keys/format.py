@@ -28,12 +28,11 @@ import binascii
 import hashlib
 import os
 import re
-from dataclasses import field
 from datetime import UTC, datetime
 from enum import StrEnum
 from typing import ClassVar, TypeAlias, assert_never
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.errors import FormatError, LimitError, TrustError
 from hart.limits import KEY_NAME_MAX, KEY_TEXT_MAX
 from hart.text import decode_text, plain_lines

@@ -12,11 +12,10 @@ import os
 import pwd
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from dataclasses import field, replace
 from pathlib import Path
 from typing import Any
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.errors import ServiceError
 
 HABITAT_USER = "hab"

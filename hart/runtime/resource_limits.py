@@ -9,10 +9,9 @@ Keys of service.toml: `new_privileges`, `private_tmp`, `[limits]` and `[logs]`. 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
 from typing import Any, Final
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.errors import FormatError
 from hart.fields import Fields
 from hart.lazy_pattern import regex

@@ -13,10 +13,9 @@ from __future__ import annotations
 import json
 import math
 import re
-from dataclasses import field
 from typing import Final
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.errors import SteadError
 from hart.lazy_pattern import regex
 from hart.limits import TEMPLATE_ARGUMENTS, TEMPLATE_BRANCHES, TEMPLATE_DEPTH, TEMPLATE_EXPRESSION_DEPTH, TEMPLATE_PATH_PARTS

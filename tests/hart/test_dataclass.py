@@ -6,15 +6,17 @@ import copy
 import dataclasses
 import inspect
 import pickle
-from dataclasses import FrozenInstanceError, field
+import subprocess
+import sys
+from dataclasses import FrozenInstanceError
 from typing import ClassVar
 
 import pytest
 
-from hart.dataclass import dataclass
+from hart.dataclass import KW_ONLY, dataclass, field, fields, replace
 
 
-def defined(decorator, **options):
+def defined(decorator, field, **options):
     @decorator(**options)
     class Point:
         """A place."""
@@ -57,15 +59,20 @@ class More(Kept):
 @pytest.mark.parametrize(
     "options", [{}, {"frozen": True}, {"slots": True}, {"frozen": True, "slots": True}, {"kw_only": True}, {"order": True}]
 )
-def test_it_behaves_as_the_standard_library_does(options):
-    ours, theirs = defined(dataclass, **options), defined(dataclasses.dataclass, **options)  # noqa: TID251
+@pytest.mark.parametrize("field", [field, dataclasses.field])
+def test_it_behaves_as_the_standard_library_does(options, field):
+    ours, theirs = defined(dataclass, field, **options), defined(dataclasses.dataclass, dataclasses.field, **options)  # noqa: TID251
     assert parameters(ours) == parameters(theirs)
     first, second = ours(x=1, tags=["a"]), theirs(x=1, tags=["a"])
     assert repr(first) == repr(second)
     assert dataclasses.asdict(first) == dataclasses.asdict(second)
     assert first == ours(x=1, tags=["a"], note="other") != ours(x=2, tags=["a"])
     assert first != second
-    assert dataclasses.replace(first, x=5).late == 6
+    assert dataclasses.replace(first, x=5).late == replace(first, x=5).late == 6
+    assert repr(replace(first, y=3)) == repr(dataclasses.replace(second, y=3))
+    assert [(each.name, each.type) for each in fields(ours)] == [(each.name, each.type) for each in dataclasses.fields(theirs)]
+    assert list(map(repr, dataclasses.fields(ours))) == list(map(repr, dataclasses.fields(theirs)))
+    assert [hasattr(ours, each.name) for each in fields(ours)] == [hasattr(theirs, each.name) for each in fields(ours)]
     assert ours(x=1).tags is not ours(x=1).tags
     assert ours.__match_args__ == theirs.__match_args__
     assert hasattr(first, "__dict__") == hasattr(second, "__dict__")
@@ -112,3 +119,28 @@ def test_methods_of_the_class_are_kept():
     assert repr(Own(1)) == "own"
     assert Own(1) == Own(2)
     assert hash(Own(1)) == 1
+
+
+def test_fields_after_the_mark_are_given_by_name():
+    @dataclass
+    class Marked:
+        x: int = 0
+        _: KW_ONLY
+        y: int
+
+    assert parameters(Marked) == [("x", inspect.Parameter.POSITIONAL_OR_KEYWORD), ("y", inspect.Parameter.KEYWORD_ONLY)]
+
+
+def test_a_default_that_instances_would_share_is_refused():
+    with pytest.raises(ValueError, match="mutable default for field tags"):
+        dataclass(type("Shared", (), {"__annotations__": {"tags": "list"}, "tags": []}))
+
+
+def test_the_standard_library_sees_the_fields_of_a_subclass_and_of_its_base():
+    assert dataclasses.asdict(Kept("a")) == {"name": "a", "size": 0}
+    assert dataclasses.asdict(More("a")) == {"name": "a", "size": 0, "extra": 1}
+
+
+def test_classes_are_defined_and_used_without_the_standard_library():
+    code = "import sys; from hart.dataclass import replace; from hart.ident import Ident; hash(replace(Ident('a', 'b'), name='c'))"
+    subprocess.run([sys.executable, "-c", f"{code}; assert 'dataclasses' not in sys.modules"], check=True, timeout=60)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
 from typing import Any
 
 from builder.detect import declared
@@ -14,7 +13,7 @@ from builder.detect.configuration.toml_text import quoted
 from builder.detect.configuration.variables import Variable, read_by
 from builder.detect.port import IN_SHELL
 from hart.config.secret_names import is_own, is_secret
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.lazy_pattern import regex
 
 NOT_SETTINGS = regex(r"^(?:NODE_ENV|RAILS_ENV|RACK_ENV|FLASK_ENV|FLASK_DEBUG|DEBUG|HOST|HOSTNAME|PATH|HOME|USER)$")

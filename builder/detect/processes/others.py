@@ -10,7 +10,6 @@ import json
 import re
 import shlex
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Any, Final
 
@@ -18,7 +17,7 @@ from builder.detect import declared
 from builder.detect.application import Application, Detected, Finding, Start
 from builder.detect.configuration import compose
 from builder.detect.configuration.toml_text import block, quoted
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.errors import SteadError
 from hart.lazy_pattern import regex
 from hart.runtime.processes import PROCESS

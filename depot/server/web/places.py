@@ -6,7 +6,6 @@ Not here: which releases hosts can get (`SqliteReader.available`), changes (acti
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
 from typing import Final
 
 from depot.channels import UNSTABLE
@@ -15,7 +14,7 @@ from depot.server.lifecycle import approval
 from depot.server.lifecycle.approval import ChannelRules, rules_of
 from depot.server.sqlite_reader import SqliteReader
 from depot.server.trust.records import stored
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.ident import Ident
 from hart.version import ident_key
 
