@@ -23,7 +23,10 @@ Exceptions of other libraries are translated into these classes where they are c
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
 
 EXIT_DIFFERS = 12
 EXIT_BUG = 70

@@ -6,13 +6,13 @@ Rules: one table for paths, and one for names in each component that has any. Th
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from functools import partial
-from importlib import import_module
-from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
-from importlib.util import find_spec
-from types import CodeType, ModuleType
-from typing import Any, Final
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:  # every command loads this module, so the functions import what they need
+    from collections.abc import Callable, Mapping, Sequence
+    from importlib.machinery import ModuleSpec
+    from types import CodeType, ModuleType
+    from typing import Any, Final
 
 MOVED: Final[dict[str, str]] = {
     "builder.check": "builder.check_command",
@@ -90,6 +90,7 @@ MOVED: Final[dict[str, str]] = {
     "hart.http_library": "hart.http.library",
     "hart.kernel": "hart.installed.rename",
     "hart.keyfile": "hart.keys.format",
+    "hart.listening": "hart.server.listening",
     "hart.members": "hart.archive.members",
     "hart.options": "hart.cli.options",
     "hart.pattern": "hart.config.regex_cost",
@@ -323,6 +324,8 @@ class FormerPaths:
     def find_spec(name: str, path: Sequence[str] | None = None, target: ModuleType | None = None) -> ModuleSpec | None:
         if not (present := present_path(name)):
             return None
+        from importlib.machinery import ModuleSpec
+
         return ModuleSpec(name, Alias(present))  # type: ignore[arg-type]  # a loader by its shape: its base class costs an import
 
 
@@ -331,6 +334,8 @@ class Alias:
         self._present = present
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
+        from importlib import import_module
+
         module = import_module(self._present)
         self._own = module.__spec__
         return module
@@ -341,6 +346,9 @@ class Alias:
 
     def get_code(self, _: str) -> CodeType | None:
         """For `python -m`."""
+        from importlib.machinery import SourceFileLoader
+        from importlib.util import find_spec
+
         spec = find_spec(self._present)
         return spec.loader.get_code(self._present) if spec is not None and isinstance(spec.loader, SourceFileLoader) else None
 
@@ -352,7 +360,12 @@ class FormerNames:
         self._renamed = renamed
 
     def find_spec(self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None) -> ModuleSpec | None:
-        spec = PathFinder.find_spec(name, path, target) if name in self._renamed else None
+        if name not in self._renamed:
+            return None
+        from functools import partial
+        from importlib.machinery import PathFinder
+
+        spec = PathFinder.find_spec(name, path, target)
         if spec is not None and spec.loader is not None:
             spec.loader.exec_module = partial(_with_former_names, spec.loader.exec_module, self._renamed[name])  # type: ignore[method-assign]
         return spec
@@ -376,6 +389,9 @@ def offered_by(module: str) -> Callable[[str], Any]:
     """A package's `__getattr__` for the names of the module that had its path."""
 
     def attribute(name: str) -> Any:
+        from importlib import import_module
+        from importlib.util import find_spec
+
         if name.startswith("__") or find_spec(f"{module.rpartition('.')[0]}.{name}"):  # Python imports a submodule itself
             raise AttributeError(name)
         return getattr(import_module(module), name)

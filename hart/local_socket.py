@@ -8,37 +8,46 @@ Not here: the messages (supervisor/control/, depot/server/admin_socket.py), the 
 
 from __future__ import annotations
 
+import _socket
 import os
-import socket
 import struct
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
-from pathlib import Path
-from typing import Any, Final
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 
 from hart import errors
 from hart.errors import SteadError
 from hart.limits import UNIX_PATH
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Iterator, Mapping
+    from pathlib import Path
+    from typing import Any, Final, TypeVar
+
+    S = TypeVar("S", bound=_socket.socket)
 
 _CREDENTIALS: Final = struct.Struct("3i")  # pid, uid, gid
 _ROOT: Final = 0
 
 
 @contextmanager
-def short_address(path: Path) -> Iterator[str]:
+def short_address(path: str | Path) -> Iterator[str]:
     """An address of the socket that fits into sockaddr_un, however long the path is; valid inside the block."""
     if len(os.fsencode(path)) <= UNIX_PATH:
         yield str(path)
         return
-    directory = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    parent, name = os.path.split(path)
+    directory = os.open(parent or ".", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        yield f"/proc/self/fd/{directory}/{path.name}"
+        yield f"/proc/self/fd/{directory}/{name}"
     finally:
         os.close(directory)
 
 
 def bind(path: Path) -> socket.socket:
     """A socket at this path, not yet listening. Replaces an old one: the caller knows that its server has ended. StorageError."""
+    import socket
+
     from hart.files import storage  # a client starts faster without its checksums
 
     with storage(path):
@@ -56,14 +65,25 @@ def bind(path: Path) -> socket.socket:
 
 def is_own_peer(connection: socket.socket) -> bool:
     """Whether the process at the other end belongs to our user or to root."""
-    _, uid, _ = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+    _, uid, _ = _CREDENTIALS.unpack(connection.getsockopt(_socket.SOL_SOCKET, _socket.SO_PEERCRED, _CREDENTIALS.size))
     return uid in (os.geteuid(), _ROOT)
 
 
-@contextmanager
-def connected(path: Path, timeout_s: float) -> Iterator[socket.socket]:
+def connected(path: Path, timeout_s: float) -> AbstractContextManager[socket.socket]:
     """A blocking connection; `timeout_s` limits each operation. OSError when no server listens."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
+    import socket
+
+    return _connected(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM), path, timeout_s)
+
+
+def bare_connection(path: str | Path, timeout_s: float) -> AbstractContextManager[_socket.socket]:
+    """As `connected`, with only the methods of the base class: the import of `socket` would be a tenth of a command that just asks."""
+    return _connected(_socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM), path, timeout_s)
+
+
+@contextmanager
+def _connected(connection: S, path: str | Path, timeout_s: float) -> Iterator[S]:
+    with closing(connection):
         connection.settimeout(timeout_s)
         with short_address(path) as address:
             connection.connect(address)

@@ -5,16 +5,14 @@ With another root (`--root`, `STEAD_ROOT`) Stead works without root privileges. 
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from hart import root_path
 from hart.dataclass import dataclass
-from hart.errors import UsageError
 from hart.ident import Ident
 
-DEFAULT_ROOT = Path("/hab")
-SHELL_ONLY = {'"': "has quotation marks", "'": "has quotation marks", "~": "begins with ~"}  # in a unit file or an --env-file
+DEFAULT_ROOT = Path(root_path.DEFAULT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,13 +27,7 @@ class Root:
 
         UsageError for a root that cannot be part of PATH or a metafile.
         """
-        chosen = option or environ.get("STEAD_ROOT") or str(DEFAULT_ROOT)
-        if ":" in chosen or not chosen.isprintable():
-            raise UsageError(f"root {chosen!r}", "must not contain `:` or control characters: it becomes part of PATH")
-        for mark, cause in SHELL_ONLY.items():
-            if chosen.startswith(mark):
-                raise UsageError(f"root {chosen!r}", f"{cause}, and only a shell replaces that", next="write the absolute path")
-        return cls(Path("/" + os.path.abspath(chosen).lstrip("/")))  # noqa: PTH100  Path.absolute keeps `..`, resolve() reads the disk
+        return cls(Path(root_path.chosen(option, environ, str(DEFAULT_ROOT))))
 
     @property
     def pkgs(self) -> Path:
@@ -62,7 +54,7 @@ class Root:
     @property
     def sup(self) -> Path:
         """The supervisor's own state."""
-        return self.path / "sup" / "default"
+        return self.path / root_path.SUP
 
     def package(self, ident: Ident) -> Path:
         """The directory of an installed release."""

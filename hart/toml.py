@@ -9,24 +9,20 @@ The scan recognizes strings and comments like tomllib up to the first syntax err
 
 from __future__ import annotations
 
-import re
-import tomllib
-from collections.abc import Iterator, Mapping
-from pathlib import Path
-from typing import Any, NoReturn
-
-import tomli_w
-
 from hart.errors import FormatError, LimitError
-from hart.files import storage
 from hart.lazy_pattern import regex
 from hart.limits import TOML_DEPTH_MAX, TOML_DOTS_MAX, TOML_KEYS_MAX, TOML_MAX, TOML_NESTING_MAX, TOML_WORD_MAX
-from hart.text import decode_text, lookalike, plain_lines
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+    from pathlib import Path
+    from typing import Any, NoReturn
 
 # What begins a comment or a string, and what ends or escapes in each kind. No possessive quantifiers in this file: Python 3.11 before
 # 3.11.5 matches them wrongly, and a scan that is wrong lets a bomb through.
 _OPENER = regex(r"""#|\"\"\"|'''|["']""")
-_LONG_END = regex(r"""\\.|\"{3,5}""", re.DOTALL)
+_LONG_END = regex(r"""(?s)\\.|\"{3,5}""")
 _SHORT_END = regex(r"""\\[^\n]|["\n]""")
 _PLAIN_END = regex(r"['\n]")
 _RAW_END = regex(r"'{3,5}")
@@ -34,13 +30,17 @@ _BRACKET = regex(r"[][{}]")
 # Both match only at the beginning of a sequence, so that each is checked once.
 _DOTTED = regex(rf"(?<![^][{{}}=,\n])(?:[^][{{}}=,\n.]*\.){{{TOML_DOTS_MAX}}}")
 _WORD = regex(rf"(?<![^][{{}}=,\s.])[^][{{}}=,\s.]{{{TOML_WORD_MAX + 1}}}")
-_HEADER = regex(r"^[ \t]*\[", re.MULTILINE)
-_WHERE = regex(r"(?P<cause>.*) \(at (?:line (?P<line>[0-9]+), column (?P<column>[0-9]+)|end of document)\)", re.DOTALL)
+_HEADER = regex(r"(?m)^[ \t]*\[")
+_WHERE = regex(r"(?s)(?P<cause>.*) \(at (?:line (?P<line>[0-9]+), column (?P<column>[0-9]+)|end of document)\)")
 
 
 def loads(text: str | bytes, *, thing: str, limit: int = TOML_MAX) -> dict[str, Any]:
     """Parse a document of at most `limit` bytes, with or without a byte order mark. FormatError (data: line, column) when it is not TOML,
     LimitError when it exceeds a limit."""
+    import tomllib
+
+    from hart.text import decode_text, plain_lines
+
     if len(text) > limit:
         raise LimitError(thing, f"is larger than {limit} bytes")
     text = plain_lines(decode_text(text, thing=thing))
@@ -57,6 +57,8 @@ def loads(text: str | bytes, *, thing: str, limit: int = TOML_MAX) -> dict[str, 
 
 def load(path: Path, *, limit: int = TOML_MAX) -> dict[str, Any]:
     """Parse a file, of which at most `limit` bytes are read."""
+    from hart.files import storage
+
     with storage(path), path.open("rb") as file:
         data = file.read(limit + 1)
     return loads(data, thing=str(path), limit=limit)
@@ -64,6 +66,8 @@ def load(path: Path, *, limit: int = TOML_MAX) -> dict[str, Any]:
 
 def dumps(data: Mapping[str, Any]) -> str:
     """Write a document, deterministically. FormatError for values that TOML does not have, such as None."""
+    import tomli_w
+
     try:
         return tomli_w.dumps(data)
     except (TypeError, ValueError) as error:
@@ -71,6 +75,8 @@ def dumps(data: Mapping[str, Any]) -> str:
 
 
 def _refuse(message: str, text: str, thing: str) -> NoReturn:
+    from hart.text import lookalike
+
     match = _WHERE.fullmatch(message)
     if match is None:
         raise FormatError(thing, message)

@@ -13,17 +13,20 @@ Not here: the content of messages, encryption.
 from __future__ import annotations
 
 import math
-import re
-from typing import Any, NoReturn
 
 import msgpack  # type: ignore[import-untyped]  # it ships no types
 
 from hart.errors import FormatError, LimitError
+from hart.lazy_pattern import regex
 from hart.limits import WIRE_ARRAY_MAX, WIRE_DEPTH_MAX, WIRE_MAP_MAX, WIRE_MAX, WIRE_TEXT_MAX
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, NoReturn
 
 # Most messages do not need a full check: the first two bytes of every NaN, and all bytes except those that begin an array or map (a value
 # with d levels has at least d of these).
-_MAYBE_NAN = re.compile(rb"[\xca\xcb][\x7f\xff]")
+_MAYBE_NAN = regex(rb"[\xca\xcb][\x7f\xff]")
 _NO_CONTAINER = bytes(byte for byte in range(256) if not (0x80 <= byte <= 0x9F or 0xDC <= byte <= 0xDF))
 
 
@@ -87,7 +90,8 @@ def _no_extension(code: int, _data: bytes) -> NoReturn:
 
 def _check(data: bytes, value: Any, thing: str) -> None:
     """Check nesting and NaN without recursion."""
-    if len(data.translate(None, _NO_CONTAINER)) <= WIRE_DEPTH_MAX and not _MAYBE_NAN.search(data):
+    maybe_nan = (0xCA in data or 0xCB in data) and _MAYBE_NAN.search(data)  # without a float the pattern is not even compiled
+    if len(data.translate(None, _NO_CONTAINER)) <= WIRE_DEPTH_MAX and not maybe_nan:
         return
     level = [value]
     for _ in range(WIRE_DEPTH_MAX + 1):

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Final
+
 
 RENAMED: Final[dict[str, dict[str, str]]] = {
     "supervisor.cli.host_file": {"carry_out": "apply_plan"},

@@ -23,6 +23,7 @@ from hart.errors import UsageError
 from hart.http.loopback import is_loopback, literal
 from hart.limits import SECRET_PERIOD_MIN_S, SECRET_PERIOD_S, UPDATE_PERIOD_MIN_S, UPDATE_PERIOD_S, VERIFY_PERIOD_MIN_S, VERIFY_PERIOD_S
 from hart.root import Root
+from hart.root_path import CONTROL_SOCKET
 from supervisor.gossip.messages import Address
 from supervisor.secrets.source_rules import checked_permission
 from supervisor.spec.restart_backoff import RestartBackoff
@@ -201,7 +202,7 @@ class Settings:
 
     @property
     def control(self) -> Path:
-        return self.root.sup / "control.sock"
+        return self.root.path / CONTROL_SOCKET
 
     @property
     def holder(self) -> Path:

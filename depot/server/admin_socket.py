@@ -18,8 +18,8 @@ from depot.server.store import Store
 from depot.server.team import admin
 from hart import limits
 from hart.errors import DeniedError, SteadError, UnavailableError
-from hart.listening import stop_listening
 from hart.local_socket import bind, connected, family, is_own_peer, is_served, received_error
+from hart.server.listening import stop_listening
 
 _NAME = "admin.sock"
 

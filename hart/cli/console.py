@@ -9,32 +9,29 @@ is a line with tabs.
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable
 from contextlib import contextmanager
-from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, BinaryIO, Final, Protocol, TextIO
 
 from hart.cli.text_layout import cell, cells, escaped, harmless, table, text, wrap
 
+TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from typing import IO, Any, BinaryIO, Final, TextIO, TypeAlias
+
     from hart.errors import SteadError
 
 __all__ = ["cells", "harmless", "table", "text"]  # defined in text_layout.py, and also imported from here
+
+Progress: TypeAlias = Callable[[int, int | None], None]  # gets the units of long work that are done, and their total if it is known
 
 RED, GREEN, YELLOW, BOLD, DIM = "31", "32", "33", "1", "2"
 USUAL_WIDTH: Final = 80
 erase = ""  # what removes the line of live_line.py, while there is one
 said_s = time.monotonic()  # when the last message was written
-
-
-class Progress(Protocol):
-    """Receives the progress of long work: `done` of `total` units (`total` None when unknown)."""
-
-    def __call__(self, done: int, total: int | None, /) -> None: ...
 
 
 def colourful(stream: IO[str] | None) -> bool:
@@ -76,7 +73,8 @@ def runs_below(program: str) -> bool:
     pid = os.getppid()
     for _ in range(4):
         try:
-            name, _, rest = Path(f"/proc/{pid}/stat").read_text(errors="replace").partition("(")[2].rpartition(")")
+            with open(f"/proc/{pid}/stat", errors="replace") as file:
+                name, _, rest = file.read().partition("(")[2].rpartition(")")
         except OSError:
             return False
         if name == program:
@@ -94,7 +92,8 @@ def was_typed() -> bool:
     if leader != os.getsid(0):
         return leader == os.getpid()
     try:
-        return b"-c" in Path(f"/proc/{leader}/cmdline").read_bytes().split(b"\0")
+        with open(f"/proc/{leader}/cmdline", "rb") as file:
+            return b"-c" in file.read().split(b"\0")
     except OSError:
         return False
 
@@ -167,6 +166,8 @@ def encoding_of(stream: IO[str] | None) -> str:
 
 def json_text(data: Any, *, indent: int | None = None, stream: IO[str] | None = None) -> str:
     """One JSON document for standard output or another stream. Characters that the stream cannot show are escaped."""
+    import json
+
     return escaped(json.dumps(data, indent=indent, default=str, ensure_ascii=False), encoding_of(stream or sys.stdout))
 
 

@@ -5,18 +5,17 @@ Rule: an option overrides the environment, Stead's variable overrides Habitat's 
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, TypeVar
-
 from hart.cli import declare
 
-Command = TypeVar("Command", bound=Callable[..., Any])
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from hart.cli.declare import F
 
 root_option = declare.option("--root", metavar="DIR", help="Root of packages, services and state [STEAD_ROOT, else /hab].")
 keys_option = declare.option("--cache-key-path", metavar="DIR", help="Key cache [STEAD_KEYS, else cache/keys under the root].")
 json_option = declare.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 
 
-def cache_options(command: Command) -> Command:
+def cache_options(command: F) -> F:
     """`--root` and `--cache-key-path`."""
     return root_option(keys_option(command))

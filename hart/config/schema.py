@@ -24,6 +24,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from datetime import date, datetime, time
 from typing import Any, Final
 
+from hart.config.redacted import REDACTED
 from hart.config.schema_document import SchemaDocument, read_document
 from hart.config.schema_messages import ANY, MISSING, explain, name, unknown_key
 from hart.config.schema_rules import Node, Violation
@@ -34,7 +35,6 @@ from hart.errors import LimitError
 from hart.lazy_pattern import regex
 from hart.limits import CONFIG_DEPTH, CONFIG_PROBLEMS_MAX
 
-REDACTED: Final = "***"
 UNKNOWN: Final = SchemaDocument({}, {})  # of a package without a schema
 WORD = regex(r'"(?:[^"\\]|\\.)*"|[^."]+')
 WHOLE: Final = frozenset({"anyOf", "oneOf", "not", "enum", "const", "uniqueItems", "contains"})  # keywords that judge a table by its values

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any
-
 from hart.cli import declare
 from hart.cli.options import json_option, root_option
 from hart.cli.value_types import IntRange
 from supervisor.cli.options import ask, given, login, seconds
-from supervisor.control.request import group_named
+from supervisor.control.names import group_named
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from typing import Any
 
 
 def change_options(command: Any) -> Any:
@@ -219,7 +221,7 @@ def config_show(target: str, root: str | None, applied: bool, why: str | None, o
     Example:  stead config show web.default --why http.port
     """
     from hart.cli.console import say, show_json, show_rows, show_toml, warn
-    from hart.config.schema import REDACTED
+    from hart.config.redacted import REDACTED
     from hart.toml import dumps
     from supervisor.text import flat
 

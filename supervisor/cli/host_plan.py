@@ -18,7 +18,8 @@ from enum import StrEnum
 from typing import Any, Final
 
 from hart.config.layers import dotted, key_path, merge
-from hart.config.schema import REDACTED, redact
+from hart.config.redacted import REDACTED
+from hart.config.schema import redact
 from hart.dataclass import dataclass
 from hart.errors import ConfigError, FormatError, LimitError
 from hart.limits import HOST_FILE_MAX, SERVICES_MAX

@@ -14,7 +14,7 @@ from hart.cli.invocation import remote_host
 from hart.cli.options import json_option, root_option
 from hart.limits import HOLDER_REPLY_S, JOB_AWAY_S, JOB_NO_RESULT
 from supervisor.cli.options import ask, choose_root, given, seconds
-from supervisor.control.request import service_named
+from supervisor.control.names import service_named
 
 
 @declare.command("run-once", usage_exit_code=JOB_NO_RESULT)  # one exit code for its own errors, so that all others are the job's

@@ -14,7 +14,7 @@ from hart.cli.text_layout import Readable
 from hart.cli.value_types import IntRange
 from hart.spelling import did_you_mean
 from supervisor.cli.options import ask, choose_root, perhaps_elsewhere
-from supervisor.control.request import service_named
+from supervisor.control.names import service_named
 
 if TYPE_CHECKING:
     from supervisor.logs.line import LogLine

@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import getpass
 import os
-import re
-from collections.abc import Callable
-from typing import Any, TypeVar
 
+from hart import root_path
 from hart.cli import declare
 from hart.cli.invocation import remote_host
 from hart.cli.value_types import Seconds
-from hart.root import Root
-from supervisor.cli.load_options import POLICY
+from hart.lazy_pattern import regex
 from supervisor.cli.sections import OTHER, names_in, option
-from supervisor.control.request import group_named, service_named
+from supervisor.control.names import group_named, service_named
 
-F = TypeVar("F", bound=Callable[..., Any])
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+    from hart.cli.declare import F
+    from hart.root import Root
+
+NOT_IN_NAME = regex(r"[^\w.@+-]+")  # a user of a directory may be CORP\ann, which no token can be called
 
 
 def seconds(name: str, field: str, help_text: str, *, minimum: float = 0) -> Callable[[F], F]:
@@ -29,6 +34,8 @@ no_wait_option = declare.option("--no-wait", is_flag=True, help="Return when the
 
 def given(options: dict[str, Any]) -> dict[str, Any]:
     """The load options that were given, as fields of the supervisor's `load` request."""
+    from supervisor.cli.load_options import POLICY
+
     chosen = {key: value for key, value in options.items() if value not in (None, ())}
     found = {key: list(value) if isinstance(value, tuple) else value for key, value in chosen.items()}
     for key in {"after", "requires_ready"} & found.keys():
@@ -40,6 +47,8 @@ def given(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def choose_root(option: str | None) -> Root:
+    from hart.root import Root
+
     return Root.choose(option, os.environ)
 
 
@@ -49,7 +58,7 @@ def login() -> str:
         found = (os.environ.get("SUDO_USER") if os.geteuid() == 0 else "") or getpass.getuser()
     except (OSError, KeyError):  # in a container the user may have no name
         found = f"uid-{os.getuid()}"
-    return re.sub(r"[^\w.@+-]+", "-", found)[:64]  # of a directory it may be CORP\\ann, which no token can be called
+    return (found if found.isalnum() else NOT_IN_NAME.sub("-", found))[:64]
 
 
 def perhaps_elsewhere(root: str | None, following: str) -> tuple[str, str]:
@@ -89,18 +98,18 @@ def ask(
     from hart.cli import console
     from hart.errors import UnavailableError
     from supervisor.control import client
-    from supervisor.settings import Settings
 
     say = console.say if shown else lambda _: None
-    chosen = choose_root(root)
     request = {"command": command, "by": login(), **{key: value for key, value in fields.items() if value is not None}}
     if isinstance(request.get("group"), str):
         request["group"] = group_named(request["group"])
-    path = Settings(root=chosen).control
+    path = f"{root_path.chosen(root, os.environ).rstrip('/')}/{root_path.CONTROL_SOCKET}"
     if host := remote_host():
+        from pathlib import Path
+
         from supervisor.remote.client import ask_host
 
-        return ask_host(host, request, path, os.environ, say, part)
+        return ask_host(host, request, Path(path), os.environ, say, part)
     try:
         return client.ask(path, request, say, part)
     except UnavailableError as error:
@@ -108,6 +117,7 @@ def ask(
             raise
         from supervisor.control.not_running import explained
 
+        chosen = choose_root(root)
         found = explained(error, chosen, chosen=bool(root or os.environ.get("STEAD_ROOT")))
         if os.environ.get("STEAD_SUP_URL") and not chosen.sup.is_dir():  # this host has never had a supervisor
             found.next = "name a host: stead --on HOST …; STEAD_SUP_URL is for such commands"

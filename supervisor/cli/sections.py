@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeAlias, TypeVar
-
 from hart.cli import declare
 from hart.cli.parameter import Parameter
 from hart.cli.value_types import Seconds
 
-F = TypeVar("F", bound=Callable[..., Any])
-Row: TypeAlias = tuple[tuple[str, ...], Mapping[str, Any]]
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from typing import Any, Final, TypeAlias
+
+    from hart.cli.declare import F
+
+    Row: TypeAlias = tuple[tuple[str, ...], Mapping[str, Any]]
 
 USED: Final = "Used most"
 OTHER: Final = "Other options"  # shown last

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable
 from datetime import datetime
-from typing import Any, Final
 
 from hart.cli.console import BOLD, DIM, RED, YELLOW
 from hart.cli.duration import typed
 from hart.cli.text_layout import cells, columns_of, text, wrap
 from supervisor.fleet.service_level import FAILING, StatusLevel, level
-from supervisor.journal.history import JournalEntry, JournalLine, fold
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+    from typing import Any, Final
+
+    from supervisor.journal.history import JournalEntry, JournalLine
+
+COLUMNS: Final = ("service", "release", "desired", "state", "ready", "health", "since", "pid", "restarts", "because")  # for programs
 
 
 def faults(rows: Sequence[Mapping[str, Any]]) -> list[str]:
@@ -69,7 +76,7 @@ def screen(rows: Sequence[Mapping[str, Any]], width: int, now: float, paint: Pai
 
 def with_processes(rows: Sequence[Mapping[str, Any]], name: str) -> list[Mapping[str, Any]]:
     """The services, each with its processes besides the main one below it, under this name."""
-    found = list[Mapping[str, Any]]()
+    found: list[Mapping[str, Any]] = []
     for row in rows:
         found.append(row)
         for each in row.get("processes", ()):
@@ -229,6 +236,8 @@ RUNS: Final = 3
 
 def detail(row: Mapping[str, Any], width: int, now: float, paint: Paint) -> list[str]:
     """One service: state and reason, then its settings, then the last decisions. Empty values are left out."""
+    from supervisor.journal.history import fold
+
     colour = COLOURS.get(level(row), BOLD)
     lines = [f"{paint(text(row['service']), BOLD)}: {paint(state_of(row), colour)}" + (f", {since(row, now)}" if row["since"] else "")]
     for reason in reasons(row) if level(row) in (StatusLevel.FAILED, StatusLevel.PENDING) else (cause(row), *reasons(row)):
@@ -265,6 +274,8 @@ def run_line(run: Mapping[str, Any]) -> str:
 
 def decisions(row: Mapping[str, Any]) -> list[JournalEntry]:
     """The last decisions as journal entries."""
+    from supervisor.journal.history import JournalEntry
+
     return [
         JournalEntry(at=each["at"], kind="service", subject=row["service"], because=each["because"], data={"state": each["state"]})
         for each in row["why"]

@@ -7,7 +7,6 @@ object, several give a list, in which a name that failed has its error.
 from __future__ import annotations
 
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any
 
 from hart.cli import declare
 from hart.cli.invocation import remote_host
@@ -17,7 +16,10 @@ from supervisor.cli.load_options import load_options
 from supervisor.cli.options import ask, ask_started, choose_root, given, no_wait_option, seconds
 from supervisor.cli.sections import OTHER, SECONDS, USED, option
 
+TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from typing import Any
+
     from hart.errors import SteadError
 
 names_argument = declare.argument("name", nargs=-1, required=True, metavar="NAME...")
@@ -224,8 +226,7 @@ def show_status(rows: list[dict[str, Any]], *, alone: bool, as_json: bool, layou
     import time
 
     from hart.cli.console import paint, reader_width, show_facts, show_lines, show_rows
-    from supervisor.cli.status_verdict import balancer_lines, detail, habitat_table, process_line, run_line, screen, with_processes
-    from supervisor.service.status import COLUMNS
+    from supervisor.cli.status_verdict import COLUMNS, balancer_lines, detail, habitat_table, process_line, run_line, screen, with_processes
 
     now = time.time()  # noqa: TID251  the driver's clock
     if layout is not None and not as_json:

@@ -11,7 +11,7 @@ from hart.cli.invocation import remote_host
 from hart.cli.options import json_option, root_option
 from hart.cli.value_types import IntRange
 from supervisor.cli.options import ask, choose_root, perhaps_elsewhere
-from supervisor.control.request import service_named
+from supervisor.control.names import service_named
 
 if TYPE_CHECKING:
     from supervisor.journal.history import JournalLine

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final
 
 from hart.config.layers import key_path
-from hart.config.schema import REDACTED
+from hart.config.redacted import REDACTED
 from hart.config.secret_reference import is_reference
 from hart.errors import FormatError, NotFoundError
 from hart.ident import Ident

@@ -11,24 +11,26 @@ until then `alive` shows that the supervisor works on it. The server is server.p
 
 from __future__ import annotations
 
-import fcntl
 import os
 import struct
 from collections.abc import Callable, Mapping
-from pathlib import Path
-from typing import Any
 
 from hart.errors import DeniedError, FormatError, LimitError, SteadError, UnavailableError
 from hart.limits import CONTROL_REPLY_MAX
-from hart.local_socket import connected, family, received_error
+from hart.local_socket import bare_connection, family, received_error
 from hart.wire import decode_map, encode
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from pathlib import Path
+    from typing import Any
 
 ALIVE_S = 5.0  # between two `alive` replies; the client gives up after six intervals
 SILENCE_S = 30.0
 LENGTH = struct.Struct(">I")
 
 Say = Callable[[str], None]
-Part = Callable[[Any], None]  # gets what comes before the result, such as lines of a log
+Part = Callable[["Any"], None]  # gets what comes before the result, such as lines of a log
 
 
 def frame(value: Any) -> bytes:
@@ -59,27 +61,17 @@ def ignore(_: Any) -> None:
     """For commands without parts."""
 
 
-def ask(path: Path, request: Mapping[str, Any], say: Say, part: Part = ignore) -> Any:
+def ask(path: str | Path, request: Mapping[str, Any], say: Say, part: Part = ignore) -> Any:
     """Send one request, wait for its result; raises the supervisor's error, or UnavailableError when there is none (with `lost` in its
     data: whether the request was carried out is not known)."""
-    no_supervisor = UnavailableError(
-        f"supervisor of {path.parents[2]}", "is not running", next=f"start it: stead sup run --root {path.parents[2]}", lost=True
-    )
     try:
-        with connected(path, SILENCE_S) as connection:
+        with bare_connection(path, SILENCE_S) as connection:
             connection.sendall(frame(dict(request)))
             return result_of(connection.recv, say, part)
     except PermissionError:
         raise DeniedError(str(path), "belongs to another user", next="run as the supervisor's user, or as root") from None
     except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
-        if is_held(path.parent):
-            raise UnavailableError(
-                f"supervisor of {path.parents[2]}",
-                "is starting or stopping; services keep running",
-                next="try again in a few seconds; stead why --since 5m shows what happened",
-                lost=True,
-            ) from None
-        raise no_supervisor from None
+        raise _absent(path) from None
     except TimeoutError:
         raise UnavailableError(
             str(path),
@@ -92,8 +84,21 @@ def ask(path: Path, request: Mapping[str, Any], say: Say, part: Part = ignore) -
         ) from None
 
 
+def _absent(socket: str | Path) -> UnavailableError:
+    """The error for a control socket at which nothing listens."""
+    from pathlib import Path
+
+    state, root = Path(socket).parent, Path(socket).parents[2]
+    if is_held(state):
+        advice = "try again in a few seconds; stead why --since 5m shows what happened"
+        return UnavailableError(f"supervisor of {root}", "is starting or stopping; services keep running", next=advice, lost=True)
+    return UnavailableError(f"supervisor of {root}", "is not running", next=f"start it: stead sup run --root {root}", lost=True)
+
+
 def is_held(state: Path) -> bool:
     """Whether a holder is there, which has a supervisor or is about to start one."""
+    import fcntl
+
     try:
         lock = os.open(state / "LOCK", os.O_RDONLY | os.O_CLOEXEC)
     except OSError:

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from hart.errors import FormatError
 from hart.fields import REQUIRED, Fields
-from hart.ident import Ident
 from hart.limits import RING_GENERATION_MAX
+from supervisor.control.names import service_named
 
 NUMBER_MAX: Final = 10_000_000.0  # seconds: four months
 
@@ -53,21 +52,3 @@ class Request:
     def group(self) -> str:
         """The group that was given with the service's name; empty when none was."""
         return service_named(self.text("name"))[1]
-
-
-def service_named(text: str) -> tuple[str, str]:
-    """The service and its group, which may be empty: `web`, `web.default`, `web.default@acme`, `core/web`, `core/web/1.2.0`. Habitat's
-    organisations mean nothing here. FormatError."""
-    if text.count("/") > 1:
-        return Ident.parse(text).name, ""
-    origin, slash, rest = text.rpartition("/")
-    name, _, group = rest.partition("@")[0].partition(".")
-    try:
-        return Ident(origin if slash else "o", name).name, Ident("o", group).name if group else ""
-    except FormatError:
-        raise FormatError(f"service {text!r}", "is not a name", next="for example web, web.default or core/web") from None
-
-
-def group_named(text: str) -> str:
-    """A service group without what only Habitat has, `web.default@acme` and `core/web.default`; everything else as it is."""
-    return text.partition("@")[0].rpartition("/")[2] if "." in text.rpartition("/")[2] and text.count("/") < 2 else text

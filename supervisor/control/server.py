@@ -14,8 +14,8 @@ from typing import Any
 from hart.errors import LimitError, SteadError
 from hart.files import make_dirs
 from hart.limits import CONTROL_CONNECTIONS, CONTROL_FRAME_MAX, CONTROL_REQUEST_S
-from hart.listening import stop_listening
 from hart.local_socket import bind, is_own_peer
+from hart.server.listening import stop_listening
 from hart.wire import decode_map
 from supervisor.control.client import LENGTH, SILENCE_S
 from supervisor.control.conversation import Answer, converse

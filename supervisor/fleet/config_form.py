@@ -16,7 +16,7 @@ from typing import Any, Final
 from hart.cli.text_layout import escaped
 from hart.config.declared_types import kinds_of
 from hart.config.layers import dotted, key_path, merge
-from hart.config.schema import REDACTED
+from hart.config.redacted import REDACTED
 from hart.config.schema_document import SchemaDocument
 from hart.config.schema_rules import Node
 from hart.config.secret_reference import KEY, is_reference

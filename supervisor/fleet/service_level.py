@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from enum import IntEnum
-from typing import Any, Final
 
 from hart.limits import CRASH_LOOP_FAILURES
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import Any, Final
 
 FAILING: Final = frozenset({"backoff", "crash-looping"})
 NOTEWORTHY: Final = ("degraded", "notice", "data", "held_back", "available")

@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from hart.config.schema import REDACTED
+from hart.config.redacted import REDACTED
 from supervisor.text import flat, plain
 
 

@@ -14,7 +14,8 @@ from enum import Enum
 from typing import Any, Final, Protocol
 
 from hart.config.layers import merge
-from hart.config.schema import REDACTED, Schema, public_values, redact
+from hart.config.redacted import REDACTED
+from hart.config.schema import Schema, public_values, redact
 from hart.installed.tree import InstalledPackage
 from hart.metafiles import Metadata
 from supervisor.groups.census import GroupMember

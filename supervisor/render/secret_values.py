@@ -14,7 +14,7 @@ from dataclasses import field
 from typing import Any, Final
 from urllib.parse import quote, quote_plus
 
-from hart.config.schema import REDACTED
+from hart.config.redacted import REDACTED
 from hart.config.schema_messages import SHOWN_MAX
 from hart.config.secret_reference import SecretReference, SecretValue, references, with_values
 from hart.dataclass import dataclass

@@ -21,7 +21,8 @@ from supervisor.commands.command import disclosure_to
 from supervisor.commands.config import policy_for, signed
 from supervisor.commands.deploy_view import SECONDS, group_of, known_group, why_of
 from supervisor.control.client import Say
-from supervisor.control.request import Request, group_named
+from supervisor.control.names import group_named
+from supervisor.control.request import Request
 from supervisor.host import Host
 from supervisor.restore import difference, document, history
 from supervisor.restore.document import Restore, RestoreStep, StepState

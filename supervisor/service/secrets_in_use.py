@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from hart.config.schema import REDACTED
+from hart.config.redacted import REDACTED
 from hart.config.secret_reference import RING, SecretReference, SecretValue, references
 from supervisor import clock
 from supervisor.groups.secret_turn import why_not_yet

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from supervisor.service.instance import Service
 
 OF_PROCESS = ("state", "ready", "health", "since", "pid", "restarts", "failures", "because", "last_lines", "containment")
-COLUMNS = ("service", "release", "desired", "state", "ready", "health", "since", "pid", "restarts", "because")
 
 
 def service_row(service: Service, at: Callable[[float], float]) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from dataclasses import field
 from typing import Any, Self
 
 from hart.dataclass import dataclass
-from hart.listening import stop_listening
+from hart.server.listening import stop_listening
 
 FOLLOW_S = 0.05
 SAMPLE_S = 0.05

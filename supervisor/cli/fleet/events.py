@@ -41,7 +41,7 @@ def events(
 
     from hart.cli.console import show_rows
     from supervisor import clock
-    from supervisor.control.request import group_named
+    from supervisor.control.names import group_named
     from supervisor.duration import period
     from supervisor.text import some
 

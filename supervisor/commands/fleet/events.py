@@ -12,7 +12,8 @@ from supervisor import clock
 from supervisor.commands.command import Command, view
 from supervisor.commands.config import signed
 from supervisor.control.client import Say
-from supervisor.control.request import Request, service_named
+from supervisor.control.names import service_named
+from supervisor.control.request import Request
 from supervisor.host import Host
 from supervisor.text import moment
 from supervisor.timeline.entry import EntryFilter, EntryKind, folded

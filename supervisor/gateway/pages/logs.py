@@ -17,7 +17,7 @@ from aiohttp import web
 from hart.cli.text_layout import Readable
 from hart.errors import NotFoundError, SteadError, UsageError
 from supervisor import clock
-from supervisor.control.request import service_named
+from supervisor.control.names import service_named
 from supervisor.duration import period
 from supervisor.gateway.lasting_response import LastingResponse
 from supervisor.gateway.pages.context import PageContext

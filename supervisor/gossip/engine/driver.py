@@ -31,7 +31,7 @@ from hart.limits import (
     RING_STREAM_S,
     RING_UNREAD,
 )
-from hart.listening import stop_listening
+from hart.server.listening import stop_listening
 from supervisor.gossip.engine.node import Node
 from supervisor.gossip.keys.keyring import OVERHEAD
 from supervisor.gossip.messages import Address, Close, Effect, Open, SeenMember, Send, Write

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from hart.config.schema import REDACTED
+from hart.config.redacted import REDACTED
 from hart.errors import FormatError, InputError, LimitError, StorageError
 from hart.ident import Ident
 from hart.limits import SERVICES_MAX

@@ -6,7 +6,8 @@ import pytest
 
 from hart.errors import FormatError
 from supervisor.cli.options import given
-from supervisor.control.request import Request, group_named, service_named
+from supervisor.control.names import group_named, service_named
+from supervisor.control.request import Request
 
 
 @pytest.mark.parametrize(

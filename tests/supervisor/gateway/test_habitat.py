@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hart.config.schema import REDACTED
+from hart.config.redacted import REDACTED
 from hart.wire import encode
 from supervisor.gateway import habitat
 from supervisor.gateway.habitat import ANSWER_BYTES

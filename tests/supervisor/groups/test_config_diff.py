@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hart.config.schema import REDACTED
+from hart.config.redacted import REDACTED
 from supervisor.groups.config_diff import differences
 
 

@@ -89,7 +89,7 @@ def bootstrap(
     """
     from hart.cli.console import show_json
     from supervisor.cli.host_plan import parse
-    from supervisor.control.request import service_named
+    from supervisor.control.names import service_named
 
     named = "".join(f'[service."{service_named(ident)[0]}"]\nident = "{ident}"\n' for ident in dict.fromkeys(services))
     wanted = Wanted(
