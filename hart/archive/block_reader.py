@@ -40,6 +40,26 @@ def stored_index(stream: BinaryIO, *, thing: str) -> bytes | None:
     return line + data
 
 
+class BlockContent:
+    """Unpacked pieces, which files take one after the other."""
+
+    def __init__(self, pieces: Iterator[bytes]) -> None:
+        self._pieces, self._piece = pieces, memoryview(b"")
+
+    def take(self, size: int) -> Iterator[memoryview]:
+        """The next `size` bytes."""
+        while size:
+            piece = self._piece or memoryview(next(self._pieces))
+            part, self._piece = piece[:size], piece[size:]
+            size -= len(part)
+            yield part
+
+    def finish(self) -> None:
+        """After the last byte, let the source check its end."""
+        more = next(self._pieces, None)
+        assert more is None, "a block has the size that the index says"
+
+
 class BlockReader:
     """The members of an archive, in order, as a TarReader gives them. `raw` is positioned at the first block."""
 
@@ -47,8 +67,7 @@ class BlockReader:
 
     def __init__(self, raw: Source, index: ArchiveIndex, caps: ArchiveCaps, *, thing: str) -> None:
         self.raw, self.index, self.caps, self.thing = raw, index, caps, thing
-        self._blocks = unpacked(raw, index, thing=thing)
-        self._block = memoryview(b"")
+        self._content = BlockContent(unpacked(raw, index, thing=thing))
         self._left = 0  # unread bytes of the current file
 
     def __iter__(self) -> Iterator[TarMember]:
@@ -59,15 +78,12 @@ class BlockReader:
             yield member
         for _ in self.content():
             pass
-        if next(self._blocks, None) is not None or self.raw.read(1):
-            raise FormatError(self.thing, "there is data after the end of the archive")
+        self._content.finish()
+        demand_end(self.raw, self.thing)
 
     def content(self) -> Iterator[memoryview]:
         """The rest of the current file."""
-        while self._left:
-            if not self._block:
-                self._block = memoryview(next(self._blocks))
-            part, self._block = self._block[: self._left], self._block[self._left :]
+        for part in self._content.take(self._left):
             self._left -= len(part)
             yield part
 
@@ -85,14 +101,25 @@ def unpacked(raw: Source, index: ArchiveIndex, *, thing: str) -> Iterator[bytes]
 
 
 def unpack_block(data: bytes, block: PackedBlock, size: int, thing: str) -> list[bytes]:
-    """The content of a block in pieces. The block is compared with its checksum first."""
-    from hart.archive.zstd import decompress_pieces
+    """The content of a block in pieces."""
+    return list(block_pieces(data, block, size, thing))
 
+
+def block_pieces(data: bytes, block: PackedBlock, size: int, thing: str) -> Iterator[bytes]:
+    """The content of a block, each piece when it is asked for. The block is compared with its checksum at once."""
     check(data, block, thing)
-    found = decompress_pieces(data, limit=size, thing=thing)
-    if sum(map(len, found)) != size:
+    return _exactly(data, size, thing)
+
+
+def _exactly(data: bytes, size: int, thing: str) -> Iterator[bytes]:
+    from hart.archive.zstd import stream_pieces
+
+    found = 0
+    for piece in stream_pieces(data, limit=size, thing=thing):
+        found += len(piece)
+        yield piece
+    if found != size:
         raise FormatError(thing, "a part of it has another size than its index says")
-    return found
 
 
 def check(data: bytes, block: PackedBlock, thing: str) -> None:
@@ -107,5 +134,10 @@ def check_blocks(raw: Source, blocks: Sequence[PackedBlock], *, thing: str) -> N
     """Verify all blocks, and that nothing follows them, without decompressing."""
     for block in blocks:
         check(raw.read(block.length), block, thing)
+    demand_end(raw, thing)
+
+
+def demand_end(raw: Source, thing: str) -> None:
+    """FormatError if something follows the last block."""
     if raw.read(1):
         raise FormatError(thing, "there is data after the end of the archive")

@@ -17,11 +17,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from hashlib import blake2b
 from pathlib import Path
-from typing import BinaryIO, Protocol, Self
+from typing import BinaryIO, Protocol
 
 from hart.archive import members
 from hart.archive.archive_index import ArchiveIndex, decode
+from hart.archive.block_files import BlockFiles
 from hart.archive.block_reader import BlockReader, stored_index
+from hart.archive.directories import Directories, complete_file, make_directory, write_all
 from hart.archive.members import DEFAULT, ArchiveCaps, Parts
 from hart.archive.pack import pack
 from hart.archive.tar_reader import MemberKind, TarMember, TarReader
@@ -34,12 +36,10 @@ from hart.ident import Ident
 from hart.limits import METAFILE_MAX, METAFILES_MAX
 from hart.metafiles import INDEXED, METAFILES
 
-__all__ = ["DEFAULT", "Announced", "ArchiveCaps", "Extracted", "announced", "extract", "pack", "read_metafiles"]
+__all__ = ["DEFAULT", "Announced", "ArchiveCaps", "Extracted", "announced", "extract", "make_directory", "pack", "read_metafiles"]
 
 METAFILE = re.compile(r"/?(?:opt/)?hab/pkgs/([^/]+/[^/]+/[^/]+/[^/]+)/([^/]+)(/.*)?")
 RELEASE = re.compile(r"/?hab/pkgs/([^/]+/[^/]+/[^/]+/[^/]+)(/.*)?")
-NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 NAMED = INDEXED | METAFILES
 SPECIAL_BITS = stat.S_ISUID | stat.S_ISGID | stat.S_ISVTX
 STRIPPED_SHOWN = 100  # names in the warning about removed special bits
@@ -74,46 +74,6 @@ class Announced:
     metafiles_first: bool
 
 
-class Directories:
-    """The open directories from the top of the new tree to the current one. Paths are followed by descriptor."""
-
-    def __init__(self, top: Path) -> None:
-        self.fds = [os.open(top, DIRECTORY)]
-        self.parts: list[str] = []
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        while self.fds:
-            os.close(self.fds.pop())
-
-    def enter(self, parts: Parts, *, create: bool = True) -> int:
-        """The descriptor of a directory, valid until the next call. `create`: create missing directories."""
-        same = 0
-        while same < min(len(parts), len(self.parts)) and parts[same] == self.parts[same]:
-            same += 1
-        while len(self.parts) > same:
-            self.parts.pop()
-            os.close(self.fds.pop())
-        for part in parts[same:]:
-            made = create and make_directory(part, self.fds[-1])
-            self.fds.append(os.open(part, DIRECTORY, dir_fd=self.fds[-1]))
-            self.parts.append(part)
-            if made:
-                os.fchmod(self.fds[-1], 0o755)
-        return self.fds[-1]
-
-
-def make_directory(name: str, parent: int) -> bool:
-    """True if the directory was created."""
-    try:
-        os.mkdir(name, 0o700, dir_fd=parent)
-    except FileExistsError:
-        return False
-    return True
-
-
 class Extraction:
     """Extracts one archive into one empty directory."""
 
@@ -131,24 +91,28 @@ class Extraction:
         self.directories: set[bytes] = set()  # digests of the names of directory members: a name may be 1 KiB, a digest is 16 bytes
         self.among_metafiles = self.past_metafiles = False
 
-    def run(self) -> Extracted:
-        for member in self.reader:
+    def run(self, blocks: BlockFiles | None = None) -> Extracted:
+        """With `blocks`, these write the files, after all members were checked; otherwise each is written when the reader is at it."""
+        for member in self.reader if blocks is None else blocks.members:
             parts = members.inside(member.name, self.prefix, thing=self.thing)
             if member.kind is not MemberKind.DIRECTORY and not parts:
                 raise FormatError(self.thing, f"member {member.name!r} is a {member.kind} instead of a directory")
             self._order(parts, member.kind)
             if parts is None:
                 continue
-            self._note_mode("/".join(parts), member)
+            if member.mode != 0o644 or member.kind is MemberKind.DIRECTORY:
+                self._note_mode("/".join(parts), member)
             match member.kind:
                 case MemberKind.DIRECTORY:
                     self._directory(parts)
                 case MemberKind.FILE:
-                    self._file(parts, member)
+                    self._file(parts, member, blocks)
                 case MemberKind.HARDLINK:
                     self._hard_link(parts, member)
                 case MemberKind.SYMLINK:
                     self._remember_link(parts, member)
+        if blocks is not None:
+            blocks.write()
         self._make_links()
         return Extracted(self.files, self.bytes, tuple(self.stripped), str(self.modes))
 
@@ -179,15 +143,18 @@ class Extraction:
         self.directories.add(digest)
         self.tree.enter(parts)
 
-    def _file(self, parts: Parts, member: TarMember) -> None:
-        fd = os.open(parts[-1], NEW_FILE, 0o600, dir_fd=self.tree.enter(parts[:-1]))
-        try:
-            for part in self.reader.content():
-                write_all(fd, part)
-            os.fchmod(fd, members.file_mode(member.mode))
-            os.utime(fd, (member.mtime, member.mtime))
-        finally:
-            os.close(fd)
+    def _file(self, parts: Parts, member: TarMember, blocks: BlockFiles | None) -> None:
+        self.tree.enter(parts[:-1])
+        if blocks is not None:
+            blocks.add(parts, member)
+        else:
+            fd = self.tree.open_file(parts)
+            try:
+                for part in self.reader.content():
+                    write_all(fd, part)
+                complete_file(fd, member)
+            finally:
+                os.close(fd)
         self.files += 1
         self.bytes += member.size
 
@@ -262,7 +229,10 @@ def extract(
     with refusing(thing, into), Directories(into) as tree:
         if any(into.iterdir()):
             raise ConflictError(str(into), "is not empty")
-        return Extraction(reader, tree, ident, stores, root).run()
+        extraction = Extraction(reader, tree, ident, stores, root)
+        if index is None or previous is not None:
+            return extraction.run()
+        return extraction.run(BlockFiles(payload, index, tree, extraction.prefix, thing=thing))
 
 
 def open_archive(payload: BinaryIO, caps: ArchiveCaps, *, thing: str, index: ArchiveIndex | None = None) -> Members:
@@ -335,8 +305,3 @@ def is_regular(name: str, directory: int) -> bool:
         return stat.S_ISREG(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode)
     except FileNotFoundError:
         return False
-
-
-def write_all(fd: int, data: memoryview) -> None:
-    while data:
-        data = data[os.write(fd, data) :]

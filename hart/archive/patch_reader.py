@@ -13,7 +13,7 @@ from hashlib import blake2b
 from pathlib import Path
 
 from hart.archive.archive_index import DIGEST, ArchiveIndex, largest
-from hart.archive.block_reader import BlockReader, Source, unpack_block
+from hart.archive.block_reader import BlockContent, BlockReader, Source, unpack_block
 from hart.archive.members import ArchiveCaps
 from hart.archive.patch import OLD_MAX, PARTS_MAX, PATCH_HEAD, Part, decode
 from hart.archive.tar_reader import TarMember
@@ -27,7 +27,7 @@ class PatchReader(BlockReader):
 
     def __init__(self, raw: Source, index: ArchiveIndex, caps: ArchiveCaps, previous: Path, *, thing: str) -> None:
         super().__init__(raw, index, caps, thing=thing)
-        self._blocks = patched(raw, index, previous, thing=thing)
+        self._content = BlockContent(patched(raw, index, previous, thing=thing))
         self._prefix = f"hab/pkgs/{index.release}/"
         self._listed = bytearray()
         self._name = ""  # relative to the release

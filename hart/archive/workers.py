@@ -27,6 +27,48 @@ def pool(threads: int) -> ThreadPoolExecutor:
     return ThreadPoolExecutor(threads)
 
 
+def for_each(jobs: Iterable[Callable[[], object]], threads: int) -> None:
+    """Do the jobs in so many threads, of which the caller's is one. The threads take them in turn, which may wait for the network.
+
+    After an error no job is taken any more. That of the earliest job is raised, when all threads have ended.
+    """
+    if threads <= 1:
+        for job in jobs:
+            job()
+        return
+    from threading import Lock, Thread
+
+    source, turn, numbers = iter(jobs), Lock(), count()
+    errors: dict[int, BaseException] = {}
+
+    def work() -> None:
+        number = -1
+        try:
+            while True:
+                with turn:
+                    number = next(numbers)
+                    job = None if errors else next(source, None)
+                if job is None:
+                    return
+                job()
+        except BaseException as error:  # noqa: BLE001  the caller gets it
+            errors[number if isinstance(error, Exception) else -1] = error  # an interrupt comes first
+
+    others = []
+    try:
+        for _ in range(threads - 1):
+            (thread := Thread(target=work)).start()
+            others.append(thread)
+        work()
+    except BaseException as error:  # noqa: BLE001  a thread did not start: the others stop
+        errors[-1] = error
+    finally:
+        for thread in others:
+            thread.join()
+    if errors:
+        raise errors[min(errors)]
+
+
 def in_order(jobs: Iterable[Callable[[], T]], threads: int) -> Iterator[T]:
     """The results of the jobs. Threads work ahead of the reader, at most one job for each.
 

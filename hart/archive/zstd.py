@@ -6,6 +6,7 @@ Not imported before it is needed: small commands need none.
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from typing import Any, Final
 
 from hart.errors import FormatError, LimitError
@@ -17,7 +18,8 @@ else:
     from backports import zstd
 
 WINDOW: Final = 24  # log2 of the bytes that a decompressor may keep: more than any block has
-PIECE: Final = 32 * KIB  # the first buffer of a decompressor: what does not fit is copied once more, into new memory
+PIECE: Final = 96 * KIB  # the first two buffers of a decompressor; larger pieces get new pages from the kernel, smaller ones more calls
+FEED: Final = 256 * KIB  # compressed bytes at a time: the decompressor copies those that it has not used yet
 PREFIX_MIN: Final = 8  # bytes: the library takes no fewer
 
 
@@ -58,20 +60,23 @@ def decompress(data: bytes, *, limit: int, thing: str) -> bytes:
 
 def decompress_pieces(data: bytes, *, limit: int, thing: str, old: bytes = b"") -> list[bytes]:
     """As `decompress`, in small pieces, which takes two thirds of the time. The frame may refer to `old`."""
+    return list(stream_pieces(data, limit=limit, thing=thing, old=old))
+
+
+def stream_pieces(data: bytes, *, limit: int, thing: str, old: bytes = b"") -> Iterator[bytes]:
+    """As `decompress_pieces`, each piece when it is asked for. The end of the frame is checked after the last one."""
     decoder = zstd.ZstdDecompressor(options={zstd.DecompressionParameter.window_log_max: WINDOW}, zstd_dict=_prefix(old))
-    pieces, size, left = [], 0, data
-    while not decoder.eof:
+    size, left = 0, memoryview(data)
+    while not decoder.eof and (left or not decoder.needs_input):
+        given, left = (left[:FEED], left[FEED:]) if decoder.needs_input else (left[:0], left)
         try:
-            piece: bytes = decoder.decompress(left, max_length=PIECE)
+            piece: bytes = decoder.decompress(given, PIECE)
         except zstd.ZstdError as error:
             raise FormatError(thing, f"the compressed data is damaged: {error}") from None
-        size, left = size + len(piece), b""
+        size += len(piece)
         if size > limit:
             raise LimitError(thing, f"unpacks to more than {limit} bytes")
         if piece:
-            pieces.append(piece)
-        elif decoder.needs_input:
-            break
-    if not decoder.eof or decoder.unused_data:
+            yield piece
+    if not decoder.eof or decoder.unused_data or left:
         raise FormatError(thing, "the compressed data is damaged")
-    return pieces

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from threading import Event
+from functools import partial
+from threading import Barrier, Event, active_count
 
 import pytest
 
-from hart.archive.workers import in_order
+from hart.archive.workers import for_each, in_order
 
 
 def test_a_result_that_is_there_does_not_wait_for_the_next_job() -> None:
@@ -56,3 +57,32 @@ def test_an_error_ends_it() -> None:
         next(results)
     with pytest.raises(ZeroDivisionError):
         list(in_order([lambda: 1 // 0, lambda: 2], 2))
+
+
+@pytest.mark.parametrize("threads", [0, 1, 3])
+def test_each_job_is_done_once(threads: int) -> None:
+    done: list[int] = []
+    for_each((partial(done.append, number) for number in range(50)), threads)
+    assert sorted(done) == list(range(50))
+
+
+def test_jobs_run_side_by_side() -> None:
+    for_each([partial(Barrier(3).wait, 60)] * 3, 3)
+
+
+def test_the_error_of_the_earliest_job_is_raised_after_all_have_ended() -> None:
+    """So the message does not depend on chance, and the caller can remove what the jobs have written."""
+    later_failed, threads, rest = Event(), active_count(), list[int]()
+
+    def first() -> None:
+        assert later_failed.wait(60)
+        raise OSError("first")
+
+    def second() -> None:
+        later_failed.set()
+        raise OSError("second")
+
+    with pytest.raises(OSError, match="first"):
+        for_each([first, second, partial(rest.append, 1)], 2)
+    assert not rest
+    assert active_count() <= threads
