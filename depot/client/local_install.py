@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, BinaryIO, Final
 
 from depot.client.release_choice import InstallChoice, ReleaseSource
-from hart.artifact import authorise_key, read_header, verify
+from hart.artifact import Verified, authorise_key, read_header, verify
 from hart.dataclass import dataclass
 from hart.errors import FormatError, NotFoundError, TrustError
 from hart.files import open_regular
@@ -56,14 +56,16 @@ def install_local(tree: InstalledTree, keys: KeyCache, artifact: Path, *, target
         key = keys.public(name)
     except NotFoundError:
         return None
-    metadata = open_artifact(artifact, None, key, target, whole=False).metadata  # the installation verifies the rest
-    choice = from_file(metadata.ident, artifact)
-    present = tree.find(metadata.ident)
-    if present is None and not all(tree.find(need) for need in metadata.tdeps):
-        return None
-    if present is not None:
-        return InstallReport(package=present, new=[], choice=choice)
-    package = tree.install(artifact, keys.public, expect=choice.ident, report=warn)
+    thing = str(artifact)
+    with open_regular(artifact) as stream:
+        verified = verify(stream, lambda _name: key, thing=thing, whole=False)  # the installation verifies the rest
+        metadata = _accepted_metadata(stream, verified, None, target, thing)
+        choice = from_file(metadata.ident, artifact)
+        if (present := tree.find(metadata.ident)) is not None:
+            return InstallReport(package=present, new=[], choice=choice)
+        if not all(tree.find(need) for need in metadata.tdeps):
+            return None
+        package = tree.install_stream(stream, keys.public, thing=thing, expect=choice.ident, report=warn, verified=verified)
     return InstallReport(package=package, new=[choice.ident], choice=choice)
 
 
@@ -95,7 +97,12 @@ def open_artifact(path: Path, expected: Ident | None, key: PublicSigningKey, tar
     with open_regular(path) as stream:
         thing = str(path) if expected is None else f"package {expected}"
         verified = verify(stream, lambda _name: key, thing=thing, whole=whole)
-        metadata = read_metadata(stream, thing=thing, index=verified.index)
+        return Candidate(path=path, metadata=_accepted_metadata(stream, verified, expected, target, thing))
+
+
+def _accepted_metadata(stream: BinaryIO, verified: Verified, expected: Ident | None, target: str | None, thing: str) -> Metadata:
+    """The metadata of a verified file, if it is the expected package, of the key's origin, and for the target."""
+    metadata = read_metadata(stream, thing=thing, index=verified.index)
     if expected is not None and metadata.ident != expected:
         raise TrustError(thing, f"the file contains another package: {metadata.ident}", next="do not install it; tell the depot's operator")
     authorise_key(verified.header.key, metadata.ident)
@@ -105,4 +112,4 @@ def open_artifact(path: Path, expected: Ident | None, key: PublicSigningKey, tar
             f"is for {metadata.target}, and this host is {target}",
             next=f"stead pkg install {metadata.ident.family}, or build it: stead pkg build --target {target}",
         )
-    return Candidate(path=path, metadata=metadata)
+    return metadata

@@ -17,7 +17,7 @@ from hart.archive.members import ArchiveCaps
 from hart.archive.tar_reader import LATEST_MTIME, MemberKind, TarMember
 from hart.dataclass import dataclass, field
 from hart.errors import FormatError, LimitError
-from hart.limits import ARCHIVE_INDEX_MAX, FILES_LIST_MAX, METAFILES_MAX, MIB
+from hart.limits import ARCHIVE_INDEX_MAX, ARCHIVE_PATH_MAX, FILES_LIST_MAX, METAFILES_MAX, MIB
 
 BLOCK: Final = 4 * MIB  # unpacked bytes of a block
 BLOCK_MAX: Final = 16 * MIB  # in packages of later versions
@@ -140,18 +140,14 @@ def largest(size: int) -> int:
 def _member(row: list[Any], mtime: int, caps: ArchiveCaps, thing: str) -> TarMember:
     letter, name, mode, value = row
     kind = KINDS.get(letter) or _invalid("kind of member")
-    linked = kind in (MemberKind.SYMLINK, MemberKind.HARDLINK)
-    return TarMember(
-        name=_text(name, thing),
-        kind=kind,
-        size=_number(value, caps.output) if kind is MemberKind.FILE else 0,
-        mode=_number(mode, 0o7777),
-        mtime=mtime,
-        link=_text(value, thing) if linked else "",
-    )
+    name = _text(name, thing)
+    size = _number(value, caps.output) if letter == "f" else 0
+    return TarMember(name, kind, size, _number(mode, 0o7777), mtime, _text(value, thing) if letter in "lh" else "")
 
 
 def _text(value: Any, thing: str) -> str:
+    if type(value) is str and value.isascii() and value.isprintable() and 0 < len(value) <= ARCHIVE_PATH_MAX:
+        return value  # as nearly all names are
     return members.text(value.encode(), thing=thing, what="name") if isinstance(value, str) and value else _invalid("name")
 
 

@@ -36,7 +36,7 @@ from hart.target import host_target
 from hart.version import ident_key
 
 if TYPE_CHECKING:  # loaded for a change: commands that only look start without them, in two thirds of the time
-    from hart.artifact import Trust
+    from hart.artifact import Trust, Verified
     from hart.installed.staging import Staging
 
 __all__ = ["InstalledPackage", "InstalledTree", "Problem", "Removed", "install_hooks_due", "open_regular"]
@@ -179,14 +179,17 @@ class InstalledTree:
         report: Callable[[str], None] | None = None,
         again: bool = False,
         previous: InstalledPackage | None = None,
+        verified: Verified | None = None,
     ) -> InstalledPackage:
-        """As `install`, from an open file. With a `previous` release it is a patch."""
+        """As `install`, from an open file. With a `previous` release it is a patch. `verified`: what `verify` has returned for this stream
+        and `trust`, if the caller has needed that before."""
         from hart.archive.extract import announced, read_metafiles
         from hart.artifact import verify
         from hart.installed.payload import unpack
         from hart.installed.staging import Staging, prune
 
-        verified = verify(stream, trust, thing=thing, whole=False)
+        verified = verified or verify(stream, trust, thing=thing, whole=False)
+        stream.seek(verified.header.payload_offset)
         first = announced(stream, thing=thing, index=verified.index)
         check_signer(verified.header.key, first.ident, expect)
         if (there := self._complete(first.ident)) is not None and not again:
