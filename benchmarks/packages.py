@@ -12,9 +12,10 @@ import sys
 import sysconfig
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
@@ -133,39 +134,67 @@ def processor_seconds() -> float:
     return used.ru_utime + used.ru_stime
 
 
-def compare(bench: Bench, row: str, ours: Callable[[], None], theirs: Callable[[], None], pairs: int) -> None:
-    """Both, one after the other; the median of the ratios, also of the processor time, on which other work has less influence."""
-    found, processor = [], []
+class Times(NamedTuple):
+    """Of one run. Other work on the machine has less influence on the processor time."""
+
+    elapsed_s: float
+    processor_s: float
+
+
+class Pair(NamedTuple):
+    ours: Times
+    theirs: Times
+
+
+class Comparison(NamedTuple):
+    """`row`: the one of ROWS that has measured it."""
+
+    row: str
+    title: str
+    pairs: list[Pair]
+
+    def __str__(self) -> str:
+        ratios = sorted(ours.elapsed_s / theirs.elapsed_s for ours, theirs in self.pairs)
+        ours_s, theirs_s = (statistics.median(times.elapsed_s for times in side) for side in zip(*self.pairs, strict=True))
+        processor = statistics.median(ours.processor_s / theirs.processor_s for ours, theirs in self.pairs)
+        ratio = f"{statistics.median(ratios):6.2f} x  ({ratios[0]:.2f} to {ratios[-1]:.2f})"
+        return f"{self.title:32} {ratio}   {ours_s:.3f} s to {theirs_s:.3f} s   processor {processor:.2f} x"
+
+
+class Sizes(NamedTuple):
+    """Of our file and theirs, in bytes."""
+
+    row: str
+    title: str
+    ours: int
+    theirs: int
+
+    def __str__(self) -> str:
+        return f"{self.title:32} {self.ours / self.theirs:6.2f} x"
+
+
+def timed(work: Callable[[], None]) -> Times:
+    before = processor_seconds()
+    return Times(seconds(work), processor_seconds() - before)
+
+
+def in_pairs(bench: Bench, ours: Callable[[], None], theirs: Callable[[], None], pairs: int) -> list[Pair]:
+    """Both, one after the other, and each first in turn."""
+    found = []
     with bench.fresh():
         ours()  # Python writes its bytecode
     for number in range(pairs):
         with bench.fresh():
-            times, used = {}, {}
-            for work in (ours, theirs) if number % 2 else (theirs, ours):
-                before = processor_seconds()
-                times[work] = seconds(work)
-                used[work] = processor_seconds() - before
-            found.append((times[ours], times[theirs]))
-            processor.append(used[ours] / used[theirs])
-    ratios = sorted(our / their for our, their in found)
-    ours_s, theirs_s = (statistics.median(column) for column in zip(*found, strict=True))
-    print(
-        f"{row:32} {statistics.median(ratios):6.2f} x  ({ratios[0]:.2f} to {ratios[-1]:.2f})   {ours_s:.3f} s to {theirs_s:.3f} s"
-        f"   processor {statistics.median(processor):.2f} x",
-        flush=True,
-    )
+            times = {work: timed(work) for work in ((ours, theirs) if number % 2 else (theirs, ours))}
+            found.append(Pair(times[ours], times[theirs]))
+    return found
 
 
-def main() -> None:
-    options = argparse.ArgumentParser(description=__doc__)
-    options.add_argument("rows", nargs="*", metavar="ROW", help=", ".join(ROWS))
-    options.add_argument("--pairs", type=int, default=7)
-    options.add_argument("--megabytes", type=int, default=SIZE, help=f"of the large package (default {SIZE})")
-    given = arguments(options, pairs=1, megabytes=1)
-    wanted = set(given.rows or ROWS)
+def measure(rows: Collection[str] = ROWS, *, pairs: int = 7, megabytes: int = SIZE) -> Iterator[Comparison | Sizes]:
+    """The results of these rows, each as soon as it is measured."""
     with tempfile.TemporaryDirectory(dir="/dev/shm", prefix="stead-packages-") as home:
         bench = Bench(Path(home))
-        fill(bench.tree, given.megabytes)
+        fill(bench.tree, megabytes)
         bench.plan("large", bench.tree)
         small = bench.sources / "small"
         small.mkdir()
@@ -175,37 +204,45 @@ def main() -> None:
         def shell(text: str) -> Callable[[], None]:
             return lambda: bench.run("sh", "-c", text)
 
+        def compare(row: str, title: str, ours: Callable[[], None], theirs: Callable[[], None]) -> Comparison:
+            return Comparison(row, title, in_pairs(bench, ours, theirs, pairs))
+
         pack = shell(f"tar cf - -C {bench.tree} . | zstd -3 -T2 -qf -o tree.zst; b2sum tree.zst")
-        if "build" in wanted:
-            compare(bench, "build", bench.build("large", "--format=stead"), pack, given.pairs)
-        if "default" in wanted:
-            compare(bench, "first build in both formats", bench.first_build("large"), pack, given.pairs)
+        if "build" in rows:
+            yield compare("build", "build", bench.build("large", "--format=stead"), pack)
+        if "default" in rows:
+            yield compare("default", "first build in both formats", bench.first_build("large"), pack)
             shell(f"tar cf - -C {bench.tree} . | xz -6 -T2 >tree.xz")()
-            ratio = Path(bench.newest("large")).stat().st_size / (bench.home / "tree.xz").stat().st_size
-            print(f"{'size for Habitat, to xz -6':32} {ratio:6.2f} x", flush=True)
-        if "changed" in wanted:
+            ours, theirs = Path(bench.newest("large")), bench.home / "tree.xz"
+            yield Sizes("default", "size for Habitat, to xz -6", ours.stat().st_size, theirs.stat().st_size)
+        if "changed" in rows:
             bench.build("large")()
-            compare(bench, "after one changed file", bench.changed_build("large"), pack, given.pairs)
-        if "install" in wanted:
+            yield compare("changed", "after one changed file", bench.changed_build("large"), pack)
+        if "install" in rows:
             bench.build("large", "--format=stead")()
             pack()
-            compare(bench, "install", bench.install(bench.newest("large")), shell("zstd -dqc tree.zst | tar xf - -C unpacked"), given.pairs)
-        if "install-habitat" in wanted:
+            yield compare("install", "install", bench.install(bench.newest("large")), shell("zstd -dqc tree.zst | tar xf - -C unpacked"))
+        if "install-habitat" in rows:
             bench.build("large", "--compression=0")()
             shell(f"tar cf - -C {bench.tree} . | xz -0 -T2 >tree.xz")()
-            compare(
-                bench,
-                "install from Habitat's format",
-                bench.install(bench.newest("large")),
-                shell("xz -dc -T2 tree.xz | tar xf - -C unpacked"),
-                given.pairs,
-            )
-        if "small" in wanted:
+            unpack = shell("xz -dc -T2 tree.xz | tar xf - -C unpacked")
+            yield compare("install-habitat", "install from Habitat's format", bench.install(bench.newest("large")), unpack)
+        if "small" in rows:
             bench.build("small", "--format=stead")()
             python = shell(f"{sys.executable} -c pass")
-            compare(bench, "plan check, to python", lambda: bench.run(STEAD, "plan", "check", "plan-small"), python, given.pairs)
-            compare(bench, "build of 1 MB, to python", bench.build("small", "--format=stead"), python, given.pairs)
-            compare(bench, "install of 1 MB, to python", bench.install(bench.newest("small")), python, given.pairs)
+            yield compare("small", "plan check, to python", lambda: bench.run(STEAD, "plan", "check", "plan-small"), python)
+            yield compare("small", "build of 1 MB, to python", bench.build("small", "--format=stead"), python)
+            yield compare("small", "install of 1 MB, to python", bench.install(bench.newest("small")), python)
+
+
+def main() -> None:
+    options = argparse.ArgumentParser(description=__doc__)
+    options.add_argument("rows", nargs="*", metavar="ROW", help=", ".join(ROWS))
+    options.add_argument("--pairs", type=int, default=7)
+    options.add_argument("--megabytes", type=int, default=SIZE, help=f"of the large package (default {SIZE})")
+    given = arguments(options, pairs=1, megabytes=1)
+    for result in measure(given.rows or ROWS, pairs=given.pairs, megabytes=given.megabytes):
+        print(result, flush=True)
 
 
 if __name__ == "__main__":
