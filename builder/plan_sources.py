@@ -17,6 +17,7 @@ from builder.source.scheme import FetchContext
 from builder.source.unpack import unpack
 from hart.dataclass import replace
 from hart.errors import ConflictError, PlanError, TrustError
+from hart.file_copy import copy_file, copy_with_status
 from hart.files import make_dirs, storage
 
 
@@ -37,7 +38,9 @@ def prepare(session: Session) -> None:
         for lock, directory in installed.items():
             if lock.into is not None:
                 with storage(directory):
-                    shutil.copytree(directory, session.places.src / lock.into, symlinks=True, dirs_exist_ok=True)
+                    shutil.copytree(
+                        directory, session.places.src / lock.into, symlinks=True, dirs_exist_ok=True, copy_function=copy_with_status
+                    )
                 log.line(f"{lock.path}: packages into {lock.into}")
         unpack_all(session, obtained, log)
 
@@ -122,7 +125,7 @@ def unpack_all(session: Session, obtained: list[Obtained], log: Tee) -> None:
         names.add(one.filename)
         copy = session.places.sources / one.filename
         with storage(copy):
-            shutil.copyfile(one.path, copy)
+            copy_file(one.path, copy)
         into = session.places.src / one.source.into
         if one.pin.unpacks(one.filename):
             strip = 0 if one.pin.strip is None and one.filename.endswith(".whl") else one.pin.strip
@@ -131,5 +134,5 @@ def unpack_all(session: Session, obtained: list[Obtained], log: Tee) -> None:
         else:
             make_dirs(into)
             with storage(into):
-                shutil.copyfile(copy, into / one.filename)
+                copy_file(copy, into / one.filename)
             log.line(f"{one.filename}: copied into {one.source.into}")

@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import shutil
 import zlib
 from collections.abc import Sequence
 from contextlib import suppress
@@ -18,6 +17,7 @@ from typing import Final
 
 from builder.export.image import Layer
 from hart.errors import StorageError
+from hart.file_copy import copy_file
 from hart.files import make_dirs, write_atomic
 
 FORMAT: Final = "1"  # raise it when the same package gives another layer
@@ -71,4 +71,4 @@ def link(source: Path, to: Path) -> None:
     try:
         to.hardlink_to(source)
     except OSError:
-        shutil.copyfile(source, to)
+        copy_file(source, to)

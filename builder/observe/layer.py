@@ -16,6 +16,7 @@ from typing import Final
 
 from builder.sandbox.gate import Sandbox
 from hart.dataclass import dataclass, replace
+from hart.file_copy import copy_with_status
 from hart.files import make_dirs, storage
 from hart.runtime.program import run_program
 
@@ -56,7 +57,7 @@ def layer(package: Path, work: Path) -> Layer:
             for path in (upper, own, shown):
                 make_dirs(path)
             return Layer(package, shown, upper, options)
-        shutil.copytree(package, shown, symlinks=True)
+        shutil.copytree(package, shown, symlinks=True, copy_function=copy_with_status)
     return Layer(package, shown, None)
 
 

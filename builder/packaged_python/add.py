@@ -20,6 +20,7 @@ from builder.source.lock import interpreter
 from builder.source.scheme import FetchContext
 from builder.source.tool import error_of, run_tool
 from hart.errors import BuildError, ConflictError, PlanError
+from hart.file_copy import copy_with_status
 from hart.files import make_dirs, storage
 from hart.target import host_target
 
@@ -49,7 +50,7 @@ def add(version: str | None, application: Path, out: Path, around: FetchContext,
         say(f"copying {own}")
         copy(found.program, patchelf.path, place, around)
     with storage(out):
-        shutil.copytree(place, out / DIRECTORY, symlinks=True)
+        shutil.copytree(place, out / DIRECTORY, symlinks=True, copy_function=copy_with_status)
     say(f"Python {found.environment['python_full_version']} into {DIRECTORY}")
 
 

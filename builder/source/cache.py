@@ -11,6 +11,7 @@ import shutil
 from pathlib import Path
 
 from hart.dataclass import dataclass
+from hart.file_copy import copy_file
 from hart.files import fsync_dir, make_dirs, storage, write_atomic
 
 
@@ -42,7 +43,7 @@ class SourceCache:
         copy = place.with_name(f".{os.urandom(8).hex()}.tmp")
         try:
             with storage(place):
-                shutil.copyfile(place, copy)
+                copy_file(place, copy)
             found, actual = self.add(copy, place.name)
         finally:
             copy.unlink(missing_ok=True)

@@ -5,12 +5,12 @@ Rules: the path is relative and stays inside the folder, also through symbolic l
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 from builder.plan.source import Pin
 from builder.source.scheme import FetchContext, Fetched
 from hart.errors import DeniedError, NotFoundError
+from hart.file_copy import copy_file
 from hart.files import storage
 
 
@@ -23,5 +23,5 @@ def fetch(pin: Pin, into: Path, around: FetchContext) -> Fetched:
     if not path.is_file():
         raise NotFoundError(f"file {pin.locator}", f"is not a regular file in {around.plan_dir}")
     with storage(path):
-        shutil.copyfile(path, into / "download")
+        copy_file(path, into / "download")
     return Fetched(into / "download", path.name)

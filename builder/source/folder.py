@@ -21,6 +21,7 @@ from builder.plan.private_names import HISTORY, Reason, first_reason, reason
 from builder.plan.source import FolderSource
 from hart.dataclass import dataclass
 from hart.errors import LimitError, NotFoundError, PlanError
+from hart.file_copy import copy_with_status
 from hart.files import make_dirs, storage
 from hart.limits import PLAN_FILES_MAX
 from hart.runtime.program import ProgramResult, run_program
@@ -141,7 +142,10 @@ def copy(source: FolderSource, application: Path, to: Path, *, without: Collecti
         target = to / path.relative_to(top)
         make_dirs(target.parent)
         with storage(target):
-            shutil.copy2(path, target, follow_symlinks=not stays_link(path, top))
+            if stays_link(path, top):
+                shutil.copy2(path, target, follow_symlinks=False)
+            else:
+                copy_with_status(path, target)
     return chosen
 
 

@@ -28,6 +28,7 @@ from builder.source.scheme import FetchContext
 from builder.source.tool import error_of, run_tool
 from hart.dataclass import dataclass
 from hart.errors import BuildError, NotFoundError, PlanError, TrustError, UnavailableError
+from hart.file_copy import copy_file
 from hart.files import make_dirs, read_text, sees_file, storage, write_atomic
 from hart.limits import LOCK_FILE_MAX
 
@@ -146,7 +147,7 @@ def copied(artifact: Artifact, repositories: Iterable[Path], to: Path) -> bool:
         return False
     with storage(to):
         (to / artifact.path).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(source, to / artifact.path)
+        copy_file(source, to / artifact.path)
     return True
 
 

@@ -23,6 +23,7 @@ from builder.source.lock.npm_installed import STEP, keep
 from builder.source.scheme import FetchContext
 from hart.dataclass import dataclass
 from hart.errors import NotFoundError, PlanError
+from hart.file_copy import copy_file
 from hart.files import read_text, sees_file, storage
 from hart.limits import LOCK_FILE_MAX
 from hart.target import host_target
@@ -146,7 +147,7 @@ def reuse(lock: LockFetch, found: list[Entry]) -> None:
         if source is not None:
             with storage(source):
                 (lock.to / CONTENT / part).parent.mkdir(parents=True, exist_ok=True)
-                shutil.copyfile(source, lock.to / CONTENT / part)
+                copy_file(source, lock.to / CONTENT / part)
 
 
 def contents(integrity: str) -> Iterator[str]:
