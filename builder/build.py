@@ -10,10 +10,9 @@ import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from builder import buildcache, checks, plan_steps
-from builder.assemble import BuiltArtifact, deliver
 from builder.build_state import Inputs, Session
 from builder.builddir import claimed
 from builder.deps import ResolvedDependencies, resolve
@@ -39,6 +38,9 @@ from hart.errors import ConflictError, LimitError, NotFoundError, PlanError, Usa
 from hart.ident import ORIGIN, RELEASE, Ident
 from hart.root import Root
 from hart.target import Target, host_target
+
+if TYPE_CHECKING:
+    from builder.assemble import BuiltArtifact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -300,6 +302,8 @@ def reuse(key: str, options: Options, target: Target, reporter: Reporter) -> Bui
     found = buildcache.find(options.root, key)
     if found is None:
         return None
+    from builder.assemble import deliver  # a build loads it while its steps run
+
     ident, path, relocatable = found
     artifact = deliver(path, ident, target, options, relocatable=relocatable)
     reporter.note(f"{ident} is unchanged: nothing was built")

@@ -9,8 +9,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from builder.assemble import BuiltArtifact
 from hart.archive.package_format import PackageFormat, other_format
 from hart.artifact import checksum
 from hart.errors import SteadError
@@ -18,6 +18,9 @@ from hart.files import make_dirs, write_atomic
 from hart.ident import Ident
 from hart.root import Root
 from hart.toml import dumps, loads
+
+if TYPE_CHECKING:
+    from builder.assemble import BuiltArtifact
 
 
 def key(facts: Iterable[str]) -> str:

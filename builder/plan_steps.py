@@ -9,10 +9,12 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Sequence
+from functools import partial
+from importlib import import_module
 from pathlib import Path
+from typing import TYPE_CHECKING, Final
 
 from builder import process
-from builder.assemble import BuiltArtifact, assemble, withdraw_private
 from builder.build_state import Session
 from builder.builddir import remove
 from builder.cross.advice import explain
@@ -31,6 +33,12 @@ from hart.files import storage
 from hart.runtime.child_process import Ended
 from hart.target import host_target
 
+if TYPE_CHECKING:
+    from builder.assemble import BuiltArtifact
+
+# imported while a step runs, when this process has nothing else to do
+FOR_PACKING: Final = ("builder.assemble", "hart.archive.block_reader", "hart.archive.zstd", "concurrent.futures.thread")
+
 
 def run(session: Session) -> BuiltArtifact:
     """Run all steps; returns the artifact. Steps without text are skipped, and without sources the first three."""
@@ -45,6 +53,8 @@ def run(session: Session) -> BuiltArtifact:
                 session.reporter.note(f"  check      {why}")
                 continue
             run_shell(session, step.name, getattr(session.plan.steps, step.name))
+        from builder.assemble import assemble, withdraw_private  # see FOR_PACKING
+
         if session.plan.build.host_libraries:
             from builder.native.bundle import add_host_libraries
 
@@ -85,6 +95,7 @@ def run_shell(session: Session, step: str, text: str) -> None:
             meter=meter,
             holding=(session.directory.lock,),
             sandbox=session.sandbox,
+            meanwhile=(partial(import_module, name) for name in FOR_PACKING),
         )
     except NetworkNeededError:
         session.reporter.clear()

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from types import FrameType
@@ -77,10 +77,12 @@ def run(
     holding: Sequence[int] = (),
     sandbox: Sandbox | None = None,
     meter: Meter | None = None,
+    meanwhile: Iterable[Callable[[], object]] = (),
 ) -> Ended:
     """Run a command and wait for its end. `tick` is called about twice a second. ExceededError at a limit of the `meter`.
 
-    `holding`: descriptors that the command and its children inherit, for example of a lock. `cwd`: as the command sees it."""
+    `holding`: descriptors that the command and its children inherit, for example of a lock. `cwd`: as the command sees it.
+    `meanwhile`: see `attend`."""
     if sandbox is None and not cwd.is_dir():
         raise BuildError(str(cwd), "does not exist any more", next="check whether a step removes it")
     with watched(sandbox) as gate:
@@ -113,7 +115,14 @@ def run(
             gate.open()
         deadline = time.monotonic() + deadline_s
         ended = attend(
-            child, {child.stdout: meter or log}, deadline, kill_s=STEP_KILL_S, tick=check, questions=questions, before_kill=before_kill
+            child,
+            {child.stdout: meter or log},
+            deadline,
+            kill_s=STEP_KILL_S,
+            tick=check,
+            questions=questions,
+            before_kill=before_kill,
+            meanwhile=meanwhile,
         )
         if gate is not None:
             gate.check()
