@@ -8,13 +8,13 @@ from typing import Any
 
 from builder.bytecode import timed_bytecode
 from builder.options import COMPRESSION
-from hart.archive.block_writer import Examine
+from hart.archive.block_writer import Examine, ExaminePart
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.pack import pack, pack_blocks
 from hart.archive.package_format import PackageFormat
-from hart.artifact import BLOCK_FORMAT, authorise_key, sign_blocks, sign_payload, verify
+from hart.artifact import BLOCK_FORMAT, authorise_key, sign_blocks, sign_payload, signed_beginning, verify
 from hart.errors import NotFoundError, UsageError
-from hart.files import open_regular, storage
+from hart.files import open_regular, storage, walk
 from hart.ident import Ident
 from hart.keys.cache import KeyCache, SecretSigningKey
 from hart.metafiles import parse
@@ -32,26 +32,35 @@ def write_package(
     level: int | None,
     root: str,
     examine: Examine | None = None,
+    examine_part: ExaminePart | None = None,
     complete: Callable[[], None] = lambda: None,
     parts: CompressedParts | None = None,
+    signing: Callable[[Path, bytes], None] | None = None,
 ) -> str:
-    """Write a signed package, with a temporary file beside it. Returns a message about changed modes, or an empty text.
+    """Write a signed package, with a temporary file beside it. Returns a message about changed modes, or an empty text. `signing` is called
+    as soon as the package's bytes are known: with a file, and with what comes before that file's content.
 
-    `complete` writes the metafiles. In Stead's format, `examine` has seen the other files before. In Habitat's, `parts` has what the
-    release before has compressed."""
+    `complete` writes the metafiles. In Stead's format, `examine` and `examine_part` have seen the other files before. In Habitat's,
+    `parts` has what the release before has compressed."""
     payload, beginning = out.with_name(f".{out.name}.payload"), b""
     packing: dict[str, Any] = {"mtime": mtime, "level": COMPRESSION[format_] if level is None else level, "root": root}
     try:
         with storage(payload), payload.open("wb") as sink:
             if format_ is PackageFormat.STEAD:
-                beginning, changed = pack_blocks(tree, ident, sink, examine=examine, complete=complete, **packing)
+                beginning, changed = pack_blocks(
+                    tree, ident, sink, examine=examine, examine_part=examine_part, complete=complete, **packing
+                )
             else:
                 complete()
                 changed = pack(tree, ident, sink, parts=parts, **packing)
         if beginning:
+            if signing is not None:
+                signing(payload, signed_beginning(beginning, key, thing=str(out)))
             sign_blocks(beginning, payload, out, key)
         else:
             sign_payload(payload, out, key)
+            if signing is not None:
+                signing(out, b"")
     finally:  # frees space on a full disk
         payload.unlink(missing_ok=True)
     return changed
@@ -88,7 +97,8 @@ def convert(artifact: Path, out: Path, format_: PackageFormat, keys: KeyCache, *
 def _check_bytecode(tree: Path, mtime: int, thing: str) -> None:
     """UsageError if Python would compile files again at each start, or replace them, since their sources have a new time."""
     with storage(tree):
-        outdated = [path for path, time in timed_bytecode(tree) if path.parent.name == "__pycache__" and time != mtime & 0xFFFFFFFF]
+        entries = (entry for _, entry in walk(tree))
+        outdated = [path for path, time in timed_bytecode(entries) if path.parent.name == "__pycache__" and time != mtime & 0xFFFFFFFF]
     if outdated:
         cause = f"has Python bytecode that is valid only with its files' times, which are not kept: {outdated[0].relative_to(tree)}"
         raise UsageError(thing, cause, next="keep this format, or build the package again: stead pkg build removes such bytecode")

@@ -8,11 +8,12 @@ and never replaces another one of the same name.
 from __future__ import annotations
 
 import os
-import shutil
 import stat
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from types import MappingProxyType
+from typing import Any
 
 from builder.archive import write_package
 from builder.build_state import Session
@@ -22,8 +23,9 @@ from builder.cross.binaries import foreign_binaries
 from builder.data.links import link_data
 from builder.environment import release_epoch
 from builder.evidence import record
+from builder.evidence.checksums import Checksums
 from builder.examined_files import ExaminedFiles
-from builder.metadata import metadata
+from builder.metadata import metadata, with_manifest
 from builder.native.intermediate import remove_intermediate
 from builder.native.needed_c_library import needed_c_library
 from builder.native.programs import MACHINES
@@ -31,8 +33,6 @@ from builder.options import Options
 from builder.plan.folder import Folder
 from builder.private.public_copies import reduce_copies
 from builder.private.withdrawn import withdraw
-from builder.relocatable import search
-from builder.source.cache import sha256_of
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.members import DEFAULT, service_of
 from hart.archive.package_format import PackageFormat, other_format
@@ -41,13 +41,11 @@ from hart.dataclass import dataclass
 from hart.errors import BuildError, ConflictError, LimitError
 from hart.evidence.bundle import BLAKE2B, beside
 from hart.evidence.envelope import Subject
+from hart.file_copy import copy_file
 from hart.files import fsync_dir, make_dirs, open_regular, storage, walk, write_atomic
 from hart.ident import Ident
-from hart.limits import MIB
 from hart.metafiles import METAFILES, files_list, for_any_root, render
 from hart.target import Target, host_target
-
-SMALL: Final = 4 * MIB  # bytes that are hashed before threads have started
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,10 +72,17 @@ class BuiltArtifact:
     others: tuple[OtherFile, ...] = ()
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TreeSize:
+    """`content` in bytes; a file with several names counts once."""
+
+    members: int
+    content: int
+
+
 def assemble(session: Session, tree: Path, say: Callable[[str], None]) -> BuiltArtifact:
     """Complete the tree with the package's files and create the artifact."""
-    open_up(tree)
-    refuse_oversize(tree, f"package {session.ident}")
+    refuse_oversize(tree, open_up(tree), f"package {session.ident}")
     if not session.place.is_shell:  # a plan.sh has done it in its own step
         add_folder(session, tree, say)
     withdraw_private(session, tree)
@@ -86,25 +91,29 @@ def assemble(session: Session, tree: Path, say: Callable[[str], None]) -> BuiltA
     tidy(tree, say)
     if session.target != host_target() and (wrong := foreign_binaries(tree, session.target)):
         say(f"warning: {wrong}")
-    manifests = (package.metadata.manifest for package in session.resolved.run_closure)
-    meta = metadata(session, tree, c_library=needed_c_library(tree, MACHINES[session.target], manifests))
+    meta = metadata(session, tree)
     # configuration, which may contain the root's path
     write_metafiles(tree, {name: data for name, data in render(meta).items() if name not in METAFILES})
-    examined = ExaminedFiles(session.ident, build_paths(session))
+    examined = ExaminedFiles(tree, session.ident, build_paths(session), MACHINES[session.target])
     relocatable = False
 
     def complete() -> None:
         nonlocal relocatable
-        relocatable = is_relocatable(session, tree, examined, say)
-        final = for_any_root(meta) if relocatable else meta
+        found = examined.finish(skip=METAFILES, service=service_of(session.ident, str(session.root.path)))
+        relocatable = is_relocatable(session.root.path, found.naming, say)
+        manifests = (package.metadata.manifest for package in session.resolved.run_closure)
+        described = with_manifest(session, meta, c_library=needed_c_library(found.c_libraries, manifests))
+        final = for_any_root(described) if relocatable else described
         files = render(final)
         write_metafiles(tree, {name: data for name, data in files.items() if name in METAFILES - {"MANIFEST"}})
         listed = files_list(tree, final.prefix, examined.digests)
         write_metafiles(tree, {"FILES": sign_bytes(listed, session.key), "MANIFEST": files["MANIFEST"]})
 
-    path = write_artifacts(session, tree, examined, complete, say)
+    path, checksums = write_artifacts(session, tree, examined, complete, say)
     contents = record.examine(session, tree)
-    artifact = deliver(path, session.ident, session.target, session.options, relocatable=relocatable, meanwhile=lambda: remove(tree))
+    artifact = deliver(
+        path, session.ident, session.target, session.options, relocatable=relocatable, begun=checksums, meanwhile=lambda: remove(tree)
+    )
     write_atomic(beside(path), record.documents(session, contents, subjects(artifact)))
     put_result(beside(path), session.options.results)
     return artifact
@@ -112,13 +121,19 @@ def assemble(session: Session, tree: Path, say: Callable[[str], None]) -> BuiltA
 
 def write_artifacts(
     session: Session, tree: Path, examined: ExaminedFiles, complete: Callable[[], None], say: Callable[[str], None]
-) -> Path:
-    """Pack and sign the tree in each format, and put the files into the artifact cache. Returns the path of the first one."""
+) -> tuple[Path, dict[Path, Checksums]]:
+    """Pack and sign the tree in each format, and put the files into the artifact cache. Returns the path of the first one, and the
+    checksums of all."""
     ident, target = session.ident, session.target
     path, formats = session.root.artifacts / ident.archive_name(target), session.options.formats
     places = {format_: path if format_ is formats[0] else other_format(path, format_) for format_ in formats}
     signed = {format_: session.directory.path / f"{format_}-{path.name}" for format_ in formats}
     parts = CompressedParts(session.root.path / "cache" / "builds" / f"{ident.origin}-{ident.name}-{target}.parts")
+    checksums: dict[Path, Checksums] = {}
+
+    def begin_checksums(place: Path, file: Path, head: bytes) -> None:
+        checksums[place] = Checksums(file, head)
+
     try:
         # the first one examines the files while it reads them
         for number, format_ in enumerate(sorted(formats, key=lambda each: each is not PackageFormat.STEAD)):
@@ -132,8 +147,10 @@ def write_artifacts(
                 level=session.options.compression,
                 root=str(session.root.path),
                 examine=examined.examine,
+                examine_part=examined.examine_part,
                 complete=(lambda: None) if number else complete,
                 parts=parts,
+                signing=partial(begin_checksums, places[format_]),
             )
             if changed and not number:
                 say(f"warning: {changed}")
@@ -146,7 +163,7 @@ def write_artifacts(
     if (artifact := places.get(PackageFormat.HABITAT)) is not None:
         with open_regular(artifact) as stream:
             parts.keep(artifact, read_header(stream).payload_offset)
-    return path
+    return path, checksums
 
 
 def subjects(artifact: BuiltArtifact) -> tuple[Subject, ...]:
@@ -160,19 +177,29 @@ def subjects(artifact: BuiltArtifact) -> tuple[Subject, ...]:
 
 
 def deliver(
-    path: Path, ident: Ident, target: Target, options: Options, *, relocatable: bool, meanwhile: Callable[[], None] = lambda: None
+    path: Path,
+    ident: Ident,
+    target: Target,
+    options: Options,
+    *,
+    relocatable: bool,
+    begun: Mapping[Path, Checksums] = MappingProxyType({}),
+    meanwhile: Callable[[], None] = lambda: None,
 ) -> BuiltArtifact:
-    """Put a finished artifact into the results, with its other formats and last_build.env. `meanwhile`: see `hashes`."""
+    """Put a finished artifact into the results, with its other formats and last_build.env. `begun`: checksums that are being computed
+    already. `meanwhile`: work for this thread until they are there."""
     results, others = options.results, []
     for format_ in options.formats[1:]:
         other = other_format(path, format_)
         copy = put_result(other, results / format_)
-        other_sha256, other_blake2b = hashes(other, lambda: None)
+        other_sha256, other_blake2b = (begun.get(other) or Checksums(other)).result()
         others.append(OtherFile(format=format_, result=copy, blake2b=other_blake2b, size=other.stat().st_size, sha256=other_sha256))
     result = put_result(path, results)
     if beside(path).is_file():  # of an earlier build with the same result
         put_result(beside(path), results)
-    sha256, blake2b = hashes(path, meanwhile)
+    checksums = begun.get(path) or Checksums(path)
+    meanwhile()
+    sha256, blake2b = checksums.result()
     artifact = BuiltArtifact(
         path=path,
         result=result,
@@ -184,18 +211,6 @@ def deliver(
     )
     write_atomic(results / "last_build.env", last_build(ident, target, artifact).encode())
     return artifact
-
-
-def hashes(path: Path, meanwhile: Callable[[], None]) -> tuple[str, str]:
-    """SHA-256 and BLAKE2b-256 of a file; of a large one side by side, while this thread does something else."""
-    if path.stat().st_size < SMALL:
-        return sha256_of(path), checksum(path)
-    from concurrent.futures import ThreadPoolExecutor
-
-    with ThreadPoolExecutor(2) as threads:
-        sha256, blake2b = threads.submit(sha256_of, path), threads.submit(checksum, path)
-        meanwhile()
-    return sha256.result(), blake2b.result()
 
 
 def withdraw_private(session: Session, tree: Path) -> None:
@@ -231,37 +246,34 @@ def write_templates(tree: Path, folder: Folder) -> None:
         write_files(tree, {"checks.toml": folder.checks.encode()})
 
 
-def refuse_oversize(tree: Path, thing: str) -> None:
+def refuse_oversize(tree: Path, found: TreeSize, thing: str) -> None:
     """Check the limits for installable packages before the slow packing. `pack` checks them exactly."""
-    count = size = 0
-    seen: set[tuple[int, int]] = set()
-    with storage(tree):
-        for _, entry in walk(tree):
-            count += 1
-            if count > DEFAULT.members:
-                cause = f"has more than {DEFAULT.members} files and directories, the limit for installation"
-                raise LimitError(
-                    thing, cause, next=f"put small files into archives, or build several packages: du --inodes -S {tree} | sort -n"
-                )
-            if not entry.is_dir(follow_symlinks=False):
-                state = entry.stat(follow_symlinks=False)
-                if state.st_nlink == 1 or (state.st_dev, state.st_ino) not in seen:
-                    size += state.st_size
-                seen |= {(state.st_dev, state.st_ino)} if state.st_nlink > 1 else set()
-    if size > DEFAULT.output:
-        cause = f"has {size} bytes, more than the limit of {DEFAULT.output} for installation"
+    if found.members > DEFAULT.members:
+        cause = f"has more than {DEFAULT.members} files and directories, the limit for installation"
+        raise LimitError(thing, cause, next=f"put small files into archives, or build several packages: du --inodes -S {tree} | sort -n")
+    if found.content > DEFAULT.output:
+        cause = f"has {found.content} bytes, more than the limit of {DEFAULT.output} for installation"
         raise LimitError(thing, cause, next=f"remove files that are not needed at run time: du -ah {tree} | sort -h")
 
 
-def open_up(tree: Path) -> None:
-    """Make all files readable and directories writable. `pack` sets the package's modes."""
+def open_up(tree: Path) -> TreeSize:
+    """Make all files readable and directories writable, and count them. `pack` sets the package's modes."""
+    members = content = 0
+    seen: set[tuple[int, int]] = set()
     with storage(tree):
         tree.chmod(0o755)
         for _, entry in walk(tree):
-            mode = entry.stat(follow_symlinks=False).st_mode
-            wanted = 0o700 if stat.S_ISDIR(mode) else 0o400
-            if mode & wanted != wanted:  # never true for a link, whose mode is always 0777
-                os.chmod(entry.path, stat.S_IMODE(mode) | wanted)  # noqa: PTH101
+            state = entry.stat(follow_symlinks=False)
+            is_directory = stat.S_ISDIR(state.st_mode)
+            wanted = 0o700 if is_directory else 0o400
+            if state.st_mode & wanted != wanted:  # never true for a link, whose mode is always 0777
+                os.chmod(entry.path, stat.S_IMODE(state.st_mode) | wanted)  # noqa: PTH101
+            members += 1
+            if not is_directory and (key := (state.st_dev, state.st_ino)) not in seen:
+                content += state.st_size
+                if state.st_nlink > 1:
+                    seen.add(key)
+    return TreeSize(members=members, content=content)
 
 
 def write_files(tree: Path, files: Mapping[str, bytes]) -> None:
@@ -295,14 +307,15 @@ def tidy(tree: Path, say: Callable[[str], None]) -> None:
     """Remove Python bytecode with a timestamp, bytecode directories that are then empty, and what compilers have left."""
     removed = 0
     with storage(tree):
-        for path, _ in timed_bytecode(tree):
+        entries = [entry for _, entry in walk(tree)]
+        for path, _ in timed_bytecode(entries):
             path.unlink()
             removed += 1
             if path.parent.name == "__pycache__" and not any(path.parent.iterdir()):
                 path.parent.rmdir()
     if removed:
         say(f"removed {removed} bytecode files with a timestamp")
-    if cleared := remove_intermediate(tree):
+    if cleared := remove_intermediate(tree, entries):
         say(f"removed the object files and makefiles in {', '.join(cleared)}")
 
 
@@ -314,11 +327,8 @@ def build_paths(session: Session) -> list[bytes]:
     return [*needles, os.fsencode(session.places.destdir)]  # steps in a sandbox do not know it
 
 
-def is_relocatable(session: Session, tree: Path, examined: ExaminedFiles, say: Callable[[str], None]) -> bool:
-    """Whether no file in the tree contains the path of the root."""
-    root = session.root.path
-    service = service_of(session.ident, str(root))
-    found = search(tree, build_paths(session), skip=METAFILES, clean=examined.clean, service=service)
+def is_relocatable(root: Path, found: Sequence[Sequence[str]], say: Callable[[str], None]) -> bool:
+    """Whether no file contains the path of the root. `found`: the files with each of `build_paths`."""
     *of_root, temporary = found
     if temporary:
         say(f"warning: these files contain the path of the temporary build directory: {', '.join(temporary)}")
@@ -358,7 +368,7 @@ def put_result(artifact: Path, results: Path) -> Path:
         try:
             os.link(artifact, temporary)
         except OSError:  # another file system, or a file of another user
-            shutil.copyfile(artifact, temporary)
+            copy_file(artifact, temporary)
         temporary.replace(place)
         temporary.unlink(missing_ok=True)  # rename has no effect if both names are the same file
         fsync_dir(results)

@@ -151,9 +151,12 @@ def remove(path: Path) -> None:
     if not path.is_dir() or path.is_symlink():
         path.unlink(missing_ok=True)
         return
-    for base, directories, _files in os.walk(path):
-        for name in directories:
-            entry = Path(base, name)
-            if not entry.is_symlink():
-                entry.chmod(0o700)
-    shutil.rmtree(path)
+    try:
+        shutil.rmtree(path)
+    except PermissionError:
+        for base, directories, _files in os.walk(path):
+            for name in directories:
+                entry = Path(base, name)
+                if not entry.is_symlink():
+                    entry.chmod(0o700)
+        shutil.rmtree(path)

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from hart.files import walk
 
-
-def timed_bytecode(tree: Path) -> Iterator[tuple[Path, int]]:
-    """The files of bytecode that name a time, with that time. The caller may remove each."""
-    for _, entry in list(walk(tree)):
+def timed_bytecode(entries: Iterable[os.DirEntry[str]]) -> Iterator[tuple[Path, int]]:
+    """The files of bytecode that name a time, with that time."""
+    for entry in entries:
         if entry.name.endswith((".pyc", ".pyo")) and entry.is_file(follow_symlinks=False):
             with open(entry.path, "rb") as stream:
                 head = stream.read(12)

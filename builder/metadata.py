@@ -34,8 +34,8 @@ USUAL = {
 INTERPRETER = "python/bin"  # with `interpreter`; for the package's own programs, not for links to them or for other packages
 
 
-def metadata(session: Session, tree: Path, *, c_library: str = "") -> Metadata:
-    """All metadata of the files in `tree` except `relocatable`, which depends on the files' content. `c_library`: what hosts must have."""
+def metadata(session: Session, tree: Path) -> Metadata:
+    """All metadata of the files in `tree` except `relocatable` and the manifest, which depend on the files' content."""
     plan, resolved = session.plan, session.resolved
     prefix = str(session.root.package(session.ident))
     dirs = {name: directories(session, tree, name) for name in USUAL}
@@ -49,7 +49,7 @@ def metadata(session: Session, tree: Path, *, c_library: str = "") -> Metadata:
     tdeps = merge_tdeps((package.ident, package.metadata.tdeps) for package in resolved.run)
     by_ident = {package.ident: package for package in resolved.run_closure}
     service = plan.service if plan.service is not None or "run" not in session.folder.hooks else Service()
-    meta = Metadata(
+    return Metadata(
         ident=session.ident,
         target=session.target,
         deps=tuple(package.ident for package in resolved.run),
@@ -89,7 +89,11 @@ def metadata(session: Session, tree: Path, *, c_library: str = "") -> Metadata:
         stead_only=session.folder.stead_only,
         is_service=service is not None,
     )
-    text = manifest(plan, meta, environ=session.step_environment(), source=session.plan_text, c_library=c_library)
+
+
+def with_manifest(session: Session, meta: Metadata, *, c_library: str) -> Metadata:
+    """`c_library`: the version that hosts must have."""
+    text = manifest(session.plan, meta, environ=session.step_environment(), source=session.plan_text, c_library=c_library)
     return replace(meta, manifest=text)
 
 

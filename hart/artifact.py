@@ -24,7 +24,6 @@ import hashlib
 import hmac
 import io
 import re
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, TypeAlias
@@ -35,7 +34,7 @@ from hart.errors import ConflictError, FormatError, LimitError, TrustError
 from hart.files import open_regular, storage, writing
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey, SecretSigningKey, decode_base64
-from hart.limits import CHUNK, HEADER_LINE_MAX, MIB, PAYLOAD_MAX
+from hart.limits import CHUNK, HEADER_LINE_MAX, PAYLOAD_MAX
 
 if TYPE_CHECKING:
     from hart.archive.archive_index import ArchiveIndex
@@ -119,13 +118,18 @@ def header_bytes(digest_hex: str, key: SecretSigningKey, *, format_: str = FORMA
     return b"\n".join([format_.encode(), str(key.key).encode(), HASH_TYPE.encode(), base64.b64encode(signed), b"", b""])
 
 
+def signed_beginning(beginning: bytes, key: SecretSigningKey, *, thing: str) -> bytes:
+    """A package in Stead's format up to its second block. `beginning`: the index and the first block."""
+    digest = hashlib.blake2b(_index(io.BytesIO(beginning), thing=thing), digest_size=32).hexdigest()
+    return header_bytes(digest, key, format_=BLOCK_FORMAT) + beginning
+
+
 def sign_blocks(beginning: bytes, blocks: Path, out: Path, key: SecretSigningKey) -> None:
     """Sign a package in Stead's format and write it atomically. `beginning`: the index and the first block."""
-    index = _index(io.BytesIO(beginning), thing=str(out))
-    digest = hashlib.blake2b(index, digest_size=32).hexdigest()
     with open_regular(blocks) as source, writing(out) as sink:
-        sink.write(header_bytes(digest, key, format_=BLOCK_FORMAT) + beginning)
-        shutil.copyfileobj(source, sink, MIB)
+        sink.write(signed_beginning(beginning, key, thing=str(out)))
+        while block := source.read(CHUNK):
+            sink.write(block)
 
 
 def sign_bytes(payload: bytes, key: SecretSigningKey) -> bytes:

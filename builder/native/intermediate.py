@@ -8,11 +8,13 @@ and Cargo compile lies outside of the package.
 
 from __future__ import annotations
 
+import os
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from hart.files import storage, walk
+from hart.files import storage
 from hart.lazy_pattern import regex
 
 OF_NODE, OF_RUBY = "binding.Makefile", "gem_make.out"
@@ -22,10 +24,10 @@ FOLDERS: Final = frozenset({"obj", "obj.target", ".deps", "node_gyp_bins"})
 FILES: Final = regex(r"(?:.+\.)?Makefile|config\.gypi|.+\.(?:mk|a|o|stamp|ar-file-list)|gem_make\.out|mkmf\.log|\..*\.time")
 
 
-def remove_intermediate(tree: Path) -> list[str]:
-    """The directories from which files were removed, relative to the tree."""
+def remove_intermediate(tree: Path, entries: Iterable[os.DirEntry[str]]) -> list[str]:
+    """The directories from which files were removed, relative to the tree. `entries`: all that it has."""
     with storage(tree):
-        files = [Path(entry.path) for _, entry in walk(tree) if entry.name == OF_RUBY or ELSEWHERE.fullmatch(entry.name)]
+        files = [Path(entry.path) for entry in entries if entry.name == OF_RUBY or ELSEWHERE.fullmatch(entry.name)]
         marks = [file for file in files if file.name in {OF_NODE, OF_RUBY}]
         folders = [folder for mark in marks for folder in folders_of(mark)]
         for folder in folders:

@@ -18,14 +18,12 @@ def programs(tree: Path) -> Iterator[tuple[str, bytes]]:
     """Path in the tree and content of each."""
     with storage(tree):
         for path, entry in walk(tree):
-            if is_candidate(path, entry) and (data := content(entry.path)):
+            if entry.is_file(follow_symlinks=False) and is_candidate(path, entry) and (data := content(entry.path)):
                 yield path, data
 
 
-def is_candidate(path: str, entry: os.DirEntry[str]) -> bool:
+def is_candidate(path: str, entry: os.DirEntry[str] | Path) -> bool:
     """Whether a file can be one by its name and mode: most are not, and opening them takes longer."""
-    if not entry.is_file(follow_symlinks=False):
-        return False
     return ".so" in path or path.endswith(".node") or entry.stat().st_mode & 0o111 != 0
 
 

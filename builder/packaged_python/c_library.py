@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from mmap import mmap
 from pathlib import Path
 from struct import iter_unpack, unpack_from
 from typing import Final
@@ -20,10 +21,12 @@ from hart.dataclass import dataclass
 from hart.files import storage, walk
 
 Version = tuple[int, ...]
+Content = bytes | memoryview | mmap
 
 HEADER: Final = b"\x7fELF\2\1"  # 64 bits, little-endian, as all targets are
 FIRST: Final = {62: b"GLIBC_2.2.5", 183: b"GLIBC_2.17"}  # by number of the machine: x86_64, aarch64
 SAME: Final = {b"GLIBC_2.35": {b"hypot", b"hypotf"}, b"GLIBC_2.38": {b"fmod", b"fmodf"}}
+NAME_MAX: Final = 256  # bytes that are read of a name: those of the C library are far shorter
 SYMBOLS, NEEDS, NUMBERS = 11, 0x6FFFFFFE, 0x6FFFFFFF  # types of sections
 
 
@@ -36,9 +39,9 @@ class Need:
     number: int
 
 
-def sections(data: bytes) -> dict[int, tuple[int, int, int]]:
+def sections(data: Content) -> dict[int, tuple[int, int, int]]:
     """By type: offset, size, and offset of the names."""
-    if not data.startswith(HEADER):
+    if data[: len(HEADER)] != HEADER:
         return {}
     (start,) = unpack_from("<Q", data, 40)
     size, count = unpack_from("<HH", data, 58)
@@ -48,11 +51,11 @@ def sections(data: bytes) -> dict[int, tuple[int, int, int]]:
     }
 
 
-def text_at(data: bytes, offset: int) -> bytes:
-    return data[offset : data.index(b"\0", offset)]
+def text_at(data: Content, offset: int) -> bytes:
+    return bytes(data[offset : offset + NAME_MAX]).partition(b"\0")[0]
 
 
-def needs(data: bytes) -> Iterator[Need]:
+def needs(data: Content) -> Iterator[Need]:
     """The versions that a program or library asks for."""
     if NEEDS not in (found := sections(data)):
         return

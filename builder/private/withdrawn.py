@@ -45,6 +45,8 @@ def withdraw(
     originals: dict[str, list[Path]] = defaultdict(list)
     for path, _ in private_entries(application, without=(*without, tree)):
         originals[path.name].append(path)
+    if not any(originals[copy.name] for copy in copies):
+        return "", ""
     included = {path for source in folders for path in included_in(source, place_of(source, application))}
     tracked = known_to_git(application) or {}
     gone, exposed = list[str](), list[str]()
@@ -72,14 +74,14 @@ def withdraw(
 def private_entries(top: Path, without: Collection[Path] = ()) -> Iterator[tuple[Path, Reason]]:
     """Files and directories with such names, not those in what tools create."""
     for _, (base, directories, names) in zip(range(PLAN_FILES_MAX), os.walk(top), strict=False):
-        here = Path(base)
+        here, folders = Path(base), set(directories)
+        above = here.relative_to(top).parts
         for name in [*directories, *names]:
-            path = here / name
-            why = reason(path.relative_to(top).parts)
-            if name in directories and (why or path in without):
+            why = reason((*above, name))
+            if name in folders and (why or (without and here / name in without)):
                 directories.remove(name)
             if why in WITHDRAWN:
-                yield path, why
+                yield here / name, why
 
 
 def is_same(copy: Path, original: Path) -> bool:

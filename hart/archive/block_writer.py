@@ -10,6 +10,7 @@ import os
 from collections import deque
 from collections.abc import Callable, Sequence
 from hashlib import blake2b
+from threading import Event
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple, Self, TypeAlias
 
 from hart.archive.archive_index import BLOCK, DIGEST, ArchiveIndex, PackedBlock, encode
@@ -25,7 +26,7 @@ LEVELS: Final = (1, 1, 2, 2, 3, 3, 3, 9, 12, 19)  # of zstd, for 0 to 9 in --com
 
 
 class FileInBlock(NamedTuple):
-    """The place of a file that lies in one block."""
+    """The place of a file, or of a part of it, in one block."""
 
     name: str
     start: int
@@ -33,14 +34,19 @@ class FileInBlock(NamedTuple):
 
 
 Examine: TypeAlias = Callable[[bytearray, Sequence[FileInBlock]], None]
+ExaminePart: TypeAlias = Callable[[bytearray, FileInBlock, bool], None]  # true: the last part of its file
 
 
 class BlockWriter:
-    """Writes the blocks of the content into `out`. Leave its context to stop its threads, in which `examine` gets each block."""
+    """Writes the blocks of the content into `out`. Leave its context to stop its threads, in which `examine` gets each block with
+    its whole files. `examine_part` gets the other files, part by part and in order, in the caller's thread."""
 
-    def __init__(self, out: BinaryIO, release: str, level: int, mtime: int, examine: Examine | None = None) -> None:
+    def __init__(
+        self, out: BinaryIO, release: str, level: int, mtime: int, examine: Examine | None = None, examine_part: ExaminePart | None = None
+    ) -> None:
         self.out, self.given = out, 0
         self._release, self._level, self._mtime, self._examine = release, LEVELS[level], mtime, examine
+        self._examine_part = examine_part
         self._members: list[TarMember] = []
         self._blocks: list[PackedBlock] = []
         self._metafiles: list[TarMember] = []
@@ -49,7 +55,7 @@ class BlockWriter:
         self._files: list[FileInBlock] = []
         self._threads = workers(4 * BLOCK)
         self._pool: ThreadPoolExecutor | None = None
-        self._packing: deque[Future[tuple[bytes, PackedBlock]]] = deque()
+        self._packing: deque[tuple[Future[tuple[bytes, PackedBlock]], Event]] = deque()
         self._buffers: list[bytearray] = []  # unused ones
         self._compressors: list[Compressor] = []
 
@@ -65,20 +71,23 @@ class BlockWriter:
         members.append(TarMember(name=name, kind=kind, size=size, mode=mode, mtime=self._mtime, link=link))
 
     def metafiles(self) -> None:
-        """The following members are the metafiles, with the release's directory."""
+        """The following members are the metafiles, with the release's directory. Returns when `examine` has seen all other files; the
+        last blocks are still being compressed then."""
         self._submit()
+        for _, examined in self._packing:
+            examined.wait()
         self._first = []
 
     def content(self, fd: int, size: int) -> int:
         """Read the last member's content. Returns the number of bytes, fewer than `size` at the end of the file."""
-        found = 0
+        found, whole = 0, self._size + size <= BLOCK
         if self._first is not None:
             while found < size and (part := os.read(fd, size - found)):
                 self._first.append(part)
                 found += len(part)
-        elif self._size + size <= BLOCK:
+        elif whole:
             self._files.append(FileInBlock(self._members[-1].name, self._size, self._size + size))
-        while found < size and (count := self._fill(fd, size - found)):
+        while found < size and (count := self._fill(fd, size - found, whole=whole)):
             found += count
         self.given += found
         return found
@@ -96,11 +105,13 @@ class BlockWriter:
         members = [*self._metafiles, *self._members]
         return encode(ArchiveIndex(release=self._release, mtime=self._mtime, first=len(content), members=members, blocks=blocks)) + first
 
-    def _fill(self, fd: int, most: int) -> int:
+    def _fill(self, fd: int, most: int, *, whole: bool) -> int:
         """Read into the current block, as far as there is room."""
         if not self._buffer:
             self._buffer = self._buffers.pop() if self._buffers else bytearray(BLOCK)
         count = os.readv(fd, [memoryview(self._buffer)[self._size : self._size + most]])
+        if count and not whole and self._examine_part is not None:
+            self._examine_part(self._buffer, FileInBlock(self._members[-1].name, self._size, self._size + count), count == most)
         self._size += count
         if self._size == BLOCK:
             self._submit()
@@ -109,19 +120,23 @@ class BlockWriter:
     def _submit(self) -> None:
         if self._size < BLOCK and self._pool is None:  # the only block: small packages need no threads
             if self._size:
-                self._write(*self._pack(self._buffer, self._size, self._files))
+                self._write(*self._pack(self._buffer, self._size, self._files, Event()))
         elif self._size:
             self._pool = self._pool or pool(self._threads)
-            self._packing.append(self._pool.submit(self._pack, self._buffer, self._size, self._files))
+            examined = Event()
+            self._packing.append((self._pool.submit(self._pack, self._buffer, self._size, self._files, examined), examined))
         self._buffer, self._size, self._files = bytearray(), 0, []
         if len(self._packing) > self._threads:
             self._take()
 
-    def _pack(self, buffer: bytearray, size: int, files: Sequence[FileInBlock]) -> tuple[bytes, PackedBlock]:
+    def _pack(self, buffer: bytearray, size: int, files: Sequence[FileInBlock], examined: Event) -> tuple[bytes, PackedBlock]:
+        try:
+            if files and self._examine is not None:
+                self._examine(buffer, files)
+        finally:
+            examined.set()
         from hart.archive.zstd import Compressor
 
-        if files and self._examine is not None:
-            self._examine(buffer, files)
         compressor = self._compressors.pop() if self._compressors else Compressor(self._level)
         packed = compressor.compress(memoryview(buffer)[:size])
         self._compressors.append(compressor)
@@ -129,7 +144,7 @@ class BlockWriter:
         return packed, _described(packed)
 
     def _take(self) -> None:
-        self._write(*self._packing.popleft().result())
+        self._write(*self._packing.popleft()[0].result())
 
     def _write(self, packed: bytes, block: PackedBlock) -> None:
         self._blocks.append(block)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Protocol
 
 from hart.archive import members
-from hart.archive.block_writer import BlockWriter, Examine
+from hart.archive.block_writer import BlockWriter, Examine, ExaminePart
 from hart.archive.members import DEFAULT
 from hart.archive.tar_reader import LATEST_MTIME, MemberKind
 from hart.archive.tar_writer import TarWriter
@@ -84,14 +84,15 @@ def pack_blocks(
     level: int = 6,
     root: str | None = None,
     examine: Examine | None = None,
+    examine_part: ExaminePart | None = None,
     complete: Callable[[], None] = lambda: None,
 ) -> tuple[bytes, str]:
     """As `pack`, in Stead's format: the blocks go to `out`. Returns what comes before them, and the message about modes.
 
-    `examine` gets the content of each block, in several threads, then `complete` may write the metafiles.
+    `examine` and `examine_part` get the content as `BlockWriter` says, then `complete` may write the metafiles.
     """
     _check_options(mtime, level)
-    with storage(tree), BlockWriter(out, str(ident), level, mtime, examine) as sink:
+    with storage(tree), BlockWriter(out, str(ident), level, mtime, examine, examine_part) as sink:
         packing = Packing(tree, ident, sink, root)
         packing.others()
         sink.metafiles()

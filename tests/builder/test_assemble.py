@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,9 @@ from builder.assemble import open_up, tidy
 from builder.build import build
 from builder.reporter import Reporter
 from hart.archive.members import ArchiveCaps
+from hart.archive.package_format import PackageFormat
 from hart.errors import BuildError, FormatError, LimitError
+from hart.installed.tree import InstalledTree
 from tests.builder.workshop import Workshop
 
 PLAN = """
@@ -209,3 +212,16 @@ def test_a_mode_that_a_package_does_not_keep_is_told_by_the_build(workshop: Work
     install = 'mkdir -p "$out"; echo x >"$out/secret"; chmod 0600 "$out/secret"'
     build(workshop.plan(PLAN.format(install=install)), workshop.options, Reporter())
     assert "secret 0600 → 0644" in capfd.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("formats", [(PackageFormat.STEAD,), tuple(PackageFormat)])
+def test_the_checksums_are_those_of_the_finished_files(workshop: Workshop, formats: tuple[PackageFormat, ...]) -> None:
+    """Those of a large artifact are computed while it is written."""
+    plan = workshop.plan(PLAN.format(install='head -c 4300000 /dev/urandom >"$out/data"'))
+    built = workshop.build(plan, formats=formats)
+    assert len(built.artifact.others) == len(formats) - 1
+    for each in (built.artifact, *built.artifact.others):
+        data = each.result.read_bytes()
+        assert (each.sha256, each.blake2b) == (hashlib.sha256(data).hexdigest(), hashlib.blake2b(data, digest_size=32).hexdigest())
+    assert InstalledTree(workshop.root).verify(workshop.install(built), workshop.keys.public) == []
