@@ -33,6 +33,7 @@ from builder.options import Options
 from builder.plan.folder import Folder
 from builder.private.public_copies import reduce_copies
 from builder.private.withdrawn import withdraw
+from builder.source.file_copy import copy_file
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.members import DEFAULT, service_of
 from hart.archive.package_format import PackageFormat, other_format
@@ -41,7 +42,6 @@ from hart.dataclass import dataclass
 from hart.errors import BuildError, ConflictError, LimitError
 from hart.evidence.bundle import BLAKE2B, beside
 from hart.evidence.envelope import Subject
-from hart.file_copy import copy_file
 from hart.files import fsync_dir, make_dirs, open_regular, storage, walk, write_atomic
 from hart.ident import Ident
 from hart.metafiles import METAFILES, files_list, for_any_root, render

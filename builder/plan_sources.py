@@ -12,12 +12,12 @@ from builder.reporter import Tee
 from builder.source import folder
 from builder.source.cache import sha256_of
 from builder.source.fetch import Obtained, obtain
+from builder.source.file_copy import copy_file, copy_with_status
 from builder.source.lock import locked
 from builder.source.scheme import FetchContext
 from builder.source.unpack import unpack
 from hart.dataclass import replace
 from hart.errors import ConflictError, PlanError, TrustError
-from hart.file_copy import copy_file, copy_with_status
 from hart.files import make_dirs, storage
 
 

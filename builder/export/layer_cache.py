@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from builder.export.image import Layer
+from builder.source.file_copy import copy_file
 from hart.errors import StorageError
-from hart.file_copy import copy_file
 from hart.files import make_dirs, write_atomic
 
 FORMAT: Final = "1"  # raise it when the same package gives another layer

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from builder.sandbox.gate import Sandbox
+from builder.source.file_copy import copy_with_status
 from hart.dataclass import dataclass, replace
-from hart.file_copy import copy_with_status
 from hart.files import make_dirs, storage
 from hart.runtime.program import run_program
 

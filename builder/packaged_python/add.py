@@ -16,11 +16,11 @@ from typing import Final
 from builder.packaged_python import c_library
 from builder.packaged_python.patchelf import PATCHELF, unpack
 from builder.source.fetch import obtain
+from builder.source.file_copy import copy_with_status
 from builder.source.lock import interpreter
 from builder.source.scheme import FetchContext
 from builder.source.tool import error_of, run_tool
 from hart.errors import BuildError, ConflictError, PlanError
-from hart.file_copy import copy_with_status
 from hart.files import make_dirs, storage
 from hart.target import host_target
 

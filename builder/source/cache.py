@@ -10,8 +10,8 @@ import os
 import shutil
 from pathlib import Path
 
+from builder.source.file_copy import copy_file
 from hart.dataclass import dataclass
-from hart.file_copy import copy_file
 from hart.files import fsync_dir, make_dirs, storage, write_atomic
 
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from builder.plan.source import Pin
+from builder.source.file_copy import copy_file
 from builder.source.scheme import FetchContext, Fetched
 from hart.errors import DeniedError, NotFoundError
-from hart.file_copy import copy_file
 from hart.files import storage
 
 

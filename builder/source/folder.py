@@ -19,9 +19,9 @@ from typing import Final
 from builder.plan.private_content import SIZE_MAX, SUFFIXES, has_credentials
 from builder.plan.private_names import HISTORY, Reason, first_reason, reason
 from builder.plan.source import FolderSource
+from builder.source.file_copy import copy_with_status
 from hart.dataclass import dataclass
 from hart.errors import LimitError, NotFoundError, PlanError
-from hart.file_copy import copy_with_status
 from hart.files import make_dirs, storage
 from hart.limits import PLAN_FILES_MAX
 from hart.runtime.program import ProgramResult, run_program

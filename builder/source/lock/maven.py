@@ -20,6 +20,7 @@ from xml.sax.saxutils import escape
 
 from builder.source import maven_project
 from builder.source.cache import sha256_of
+from builder.source.file_copy import copy_file
 from builder.source.folder import WHOLE, copy
 from builder.source.lock import maven_wrapper
 from builder.source.lock.client import Client, earlier, run
@@ -28,7 +29,6 @@ from builder.source.scheme import FetchContext
 from builder.source.tool import error_of, run_tool
 from hart.dataclass import dataclass
 from hart.errors import BuildError, NotFoundError, PlanError, TrustError, UnavailableError
-from hart.file_copy import copy_file
 from hart.files import make_dirs, read_text, sees_file, storage, write_atomic
 from hart.limits import LOCK_FILE_MAX
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from hart.file_copy import CLONE_MIN, FICLONE, copy_file, copy_with_status
+from builder.source.file_copy import CLONE_MIN, FICLONE, copy_file, copy_with_status
 
 DATA = b"x" * CLONE_MIN
 
