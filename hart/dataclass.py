@@ -1,13 +1,14 @@
 """`dataclass`, `field`, `fields` and `replace` as in the standard library, but without its import, and a class is defined much faster.
 
 The standard library compiles up to seven functions for each class, which was half of a supervisor's import time, and it imports `inspect`,
-which is a tenth of a short command. Here only `__init__` is compiled, when it is first used. The functions of `dataclasses`, copies and
+which is a tenth of a short command. Here only `__init__` is compiled, when it is used often. The functions of `dataclasses`, copies and
 type checkers see an ordinary dataclass. No `InitVar`; `ClassVar` and `KW_ONLY` are recognized by these names.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from operator import attrgetter
 from reprlib import recursive_repr
 from typing import TYPE_CHECKING, Any, Final
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 __all__ = ["KW_ONLY", "dataclass", "field", "fields", "replace", "shallow_dict"]
 
 UNSET: Final[Any] = object()
+UNCOMPILED_CALLS: Final = 20  # of a class's `__init__`: together they take about as long as compiling it
 
 if TYPE_CHECKING:
     from dataclasses import KW_ONLY, dataclass, field, fields, replace  # noqa: TID251
@@ -71,6 +73,10 @@ class _Field:
     ) -> None:
         self.default, self.default_factory, self.init, self.repr, self.compare = default, default_factory, init, repr, compare
         self.name, self.type, self.kw_only = "", "", False
+
+    @property
+    def has_default(self) -> bool:
+        return self.default is not UNSET or self.default_factory is not UNSET
 
 
 def _fields(value: Any) -> tuple[_Field, ...]:
@@ -208,15 +214,45 @@ def _set_state(self: Any, state: Any) -> None:
 
 
 class _Init:
-    """The `__init__` of a class until somebody needs it."""
+    """The `__init__` of a class until it is worth compiling, or until its signature is needed."""
+
+    __slots__ = ("calls", "cls", "frozen")
 
     def __init__(self, cls: type, *, frozen: bool) -> None:
-        self.cls, self.frozen = cls, frozen
+        self.cls, self.frozen, self.calls = cls, frozen, 0
 
     def __get__(self, instance: Any, owner: type) -> Any:
-        compiled = _compile_init(self.cls, frozen=self.frozen)
-        self.cls.__init__ = compiled  # type: ignore[misc]
-        return compiled.__get__(instance, owner)
+        self.calls += 1
+        if instance is not None and self.calls <= UNCOMPILED_CALLS:
+            return partial(self._assign, instance)
+        return self._compiled().__get__(instance, owner)
+
+    def _compiled(self) -> Any:
+        self.cls.__init__ = compiled = _compile_init(self.cls, frozen=self.frozen)  # type: ignore[misc]
+        return compiled
+
+    def _assign(self, instance: Any, /, *args: Any, **kwargs: Any) -> None:
+        """What the compiled one does. That one gets wrong arguments, for Python's own message."""
+        if (values := _bound(_fields(self.cls), args, kwargs)) is None:
+            self._compiled()(instance, *args, **kwargs)
+            return
+        assign = object.__setattr__ if self.frozen else setattr
+        for each in _fields(self.cls):
+            if each.name in values:
+                assign(instance, each.name, values[each.name])
+            elif each.has_default:
+                assign(instance, each.name, each.default if each.default_factory is UNSET else each.default_factory())
+        if hasattr(self.cls, "__post_init__"):
+            instance.__post_init__()
+
+
+def _bound(declared: tuple[_Field, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any] | None:
+    """The arguments by the names of their fields; None if one is unknown, repeated or missing."""
+    taken = {each.name: each for each in declared if each.init}
+    values = dict(zip([name for name, each in taken.items() if not each.kw_only], args, strict=False)) | kwargs
+    if len(values) != len(args) + len(kwargs) or not values.keys() <= taken.keys():
+        return None
+    return values if all(taken[name].has_default for name in taken.keys() - values.keys()) else None
 
 
 def _compile_init(cls: type, *, frozen: bool) -> Any:
@@ -236,7 +272,7 @@ def _compile_init(cls: type, *, frozen: bool) -> Any:
             value = name if each.init else f"_default_{name}"
         if each.init:
             (by_name if each.kw_only else positional).append(parameter)
-        elif each.default is UNSET and each.default_factory is UNSET:
+        elif not each.has_default:
             continue
         body.append(f" _set(self, {name!r}, {value})" if frozen else f" self.{name} = {value}")
     if hasattr(cls, "__post_init__"):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import platform
+import os
 from enum import StrEnum
 
 from hart.errors import FormatError, UsageError
@@ -41,4 +41,5 @@ def target_of(machine: str, system: str) -> Target:
 
 def host_target() -> Target:
     """This host's target."""
-    return target_of(platform.machine(), platform.system())
+    host = os.uname()
+    return target_of(host.machine, host.sysname)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Mapping
-from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -58,6 +57,7 @@ def plan_init(
 
     --update keeps the service's name, its data and the values of default.toml. What it replaces is in files that end in .bak.
     """
+    from dataclasses import asdict
     from builder.detect.repository.plan_location import plan_folder
 
     if origin is not None and not ORIGIN.fullmatch(origin):

@@ -13,7 +13,7 @@ from typing import ClassVar
 
 import pytest
 
-from hart.dataclass import KW_ONLY, dataclass, field, fields, replace
+from hart.dataclass import KW_ONLY, UNCOMPILED_CALLS, dataclass, field, fields, replace
 
 
 def defined(decorator, field, **options):
@@ -144,3 +144,23 @@ def test_the_standard_library_sees_the_fields_of_a_subclass_and_of_its_base():
 def test_classes_are_defined_and_used_without_the_standard_library():
     code = "import sys; from hart.dataclass import replace; from hart.ident import Ident; hash(replace(Ident('a', 'b'), name='c'))"
     subprocess.run([sys.executable, "-c", f"{code}; assert 'dataclasses' not in sys.modules"], check=True, timeout=60)
+
+
+def outcome(cls, args, kwargs):
+    try:
+        return dataclasses.astuple(cls(*args, **kwargs))
+    except TypeError as error:
+        return str(error).partition("__init__")[2]
+
+
+@pytest.mark.parametrize("options", [{}, {"frozen": True, "slots": True}, {"kw_only": True}])
+def test_the_first_instances_are_made_as_the_later_ones(options):
+    """Until `__init__` is compiled, other code assigns the fields."""
+    theirs = defined(dataclasses.dataclass, dataclasses.field, **options)  # noqa: TID251
+    for args in [(), (1,), (1, 3, ["a"]), (1, 2, [], "s", "n", 6)]:
+        for kwargs in [{}, {"x": 4}, {"y": 5, "note": "n"}, {"fixed": 1}, {"x": 1, "other": 1}]:
+            ours = defined(dataclass, field, **options)
+            assert [outcome(ours, args, kwargs) for _ in range(UNCOMPILED_CALLS + 2)] == [outcome(theirs, args, kwargs)] * (
+                UNCOMPILED_CALLS + 2
+            )
+            assert inspect.isfunction(vars(ours)["__init__"])
