@@ -43,7 +43,7 @@ from benchmarks.report.figure import RATIO, record
 from depot import routes
 from depot.server.sqlite_writer import SqliteWriter
 from depot.server.store import open_store
-from hart.archive.extract import pack
+from hart.archive.pack import pack
 from hart.artifact import sign_payload
 from hart.ident import Ident
 from hart.keys.cache import KeyCache, SecretSigningKey, generate_signing_pair

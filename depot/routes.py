@@ -16,6 +16,7 @@ from functools import lru_cache
 from typing import Any, Final
 from urllib.parse import quote, urlsplit, urlunsplit
 
+from depot import default_address
 from hart.dataclass import dataclass
 from hart.errors import (
     ConflictError,
@@ -31,10 +32,11 @@ from hart.errors import (
     UsageError,
 )
 from hart.ident import ORIGIN
+from hart.lazy_pattern import regex
 from hart.recovery import Recovery, recovery_of_status
 
-DEFAULT_PORT: Final = 9636
-DEFAULT_URL: Final = f"http://127.0.0.1:{DEFAULT_PORT}"  # a depot on this host
+DEFAULT_PORT: Final = default_address.DEFAULT_PORT
+DEFAULT_URL: Final = default_address.DEFAULT_URL
 DEFAULT_PREFIX: Final = "/v1"
 DEFAULT_TARGET: Final = "x86_64-linux"
 
@@ -228,8 +230,8 @@ def prefix(path: str) -> str:
 
 # --- status ↔ error
 
-ACCOUNT: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@+-]{0,99}")
-_SCOPE = re.compile(r"[a-z]+(:[a-z0-9_-]+(/[A-Za-z0-9_.-]+)?)?")
+ACCOUNT: Final = regex(r"[A-Za-z0-9][A-Za-z0-9_.@+-]{0,99}")
+_SCOPE = regex(r"[a-z]+(:[a-z0-9_-]+(/[A-Za-z0-9_.-]+)?)?")
 
 
 def token_command(account: str, scope: str) -> str:
@@ -354,7 +356,7 @@ def needed_token(body: Mapping[str, Any]) -> str:
 
 # --- headers
 
-_AGENT = re.compile(r"\((?P<target>\w+-\w+(?:-\w+)?);")
+_AGENT = regex(r"\((?P<target>\w+-\w+(?:-\w+)?);")
 
 
 def user_agent(version: str, target: str, kernel: str) -> str:

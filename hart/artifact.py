@@ -20,8 +20,6 @@ Not here: trusted keys (an argument, `Trust`), the content (`hart/package.py`).
 from __future__ import annotations
 
 import base64
-import hashlib
-import hmac
 import io
 import re
 from collections.abc import Callable
@@ -30,6 +28,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final, TypeAlias
 
 from hart.archive.members import DEFAULT
 from hart.dataclass import dataclass
+from hart.digest import blake2b
 from hart.errors import ConflictError, FormatError, LimitError, TrustError
 from hart.files import open_regular, storage, writing
 from hart.ident import Ident
@@ -120,7 +119,7 @@ def header_bytes(digest_hex: str, key: SecretSigningKey, *, format_: str = FORMA
 
 def signed_beginning(beginning: bytes, key: SecretSigningKey, *, thing: str) -> bytes:
     """A package in Stead's format up to its second block. `beginning`: the index and the first block."""
-    digest = hashlib.blake2b(_index(io.BytesIO(beginning), thing=thing), digest_size=32).hexdigest()
+    digest = blake2b(_index(io.BytesIO(beginning), thing=thing), digest_size=32).hexdigest()
     return header_bytes(digest, key, format_=BLOCK_FORMAT) + beginning
 
 
@@ -134,7 +133,7 @@ def sign_blocks(beginning: bytes, blocks: Path, out: Path, key: SecretSigningKey
 
 def sign_bytes(payload: bytes, key: SecretSigningKey) -> bytes:
     """Sign a small payload; returns the whole document."""
-    return header_bytes(hashlib.blake2b(payload, digest_size=32).hexdigest(), key) + payload
+    return header_bytes(blake2b(payload, digest_size=32).hexdigest(), key) + payload
 
 
 def sign_payload(payload: Path, out: Path, key: SecretSigningKey) -> None:
@@ -169,12 +168,12 @@ def verify(stream: BinaryIO, trust: Trust, *, thing: str, whole: bool = True) ->
             next="do not use this file; download it again from a trusted source",
         ) from error
     stored = _index(stream, thing) if header.format == BLOCK_FORMAT else None
-    digest, size = _digest(stream, thing=thing) if stored is None else (hashlib.blake2b(stored, digest_size=32).hexdigest(), len(stored))
+    digest, size = _digest(stream, thing=thing) if stored is None else (blake2b(stored, digest_size=32).hexdigest(), len(stored))
     if stored is not None:
         message = message[len(PURPOSE) :] if message.startswith(PURPOSE) else b""
     if not _DIGEST.fullmatch(message):
         raise TrustError(thing, "the signed message is not a digest")
-    if not hmac.compare_digest(message.lower(), digest.encode()):
+    if message.lower() != digest.encode():  # neither is a secret
         raise TrustError(
             thing,
             f"its content does not match the signature of {header.key}: it is damaged or was replaced",
@@ -221,7 +220,7 @@ def checksum(path: Path) -> str:
 
 def _digest(source: BinaryIO, *, thing: str, sink: BinaryIO | None = None) -> tuple[str, int]:
     """BLAKE2b-256 (hex) and number of the bytes to the end, also written to `sink`."""
-    blake, size = hashlib.blake2b(digest_size=32), 0
+    blake, size = blake2b(digest_size=32), 0
     while block := source.read(CHUNK):
         size += len(block)
         if size > PAYLOAD_MAX:

@@ -16,20 +16,22 @@ from pathlib import Path
 from types import MappingProxyType
 
 from hart.dataclass import dataclass
+from hart.digest import blake2b
 from hart.errors import FormatError
 from hart.files import storage, walk
+from hart.lazy_pattern import regex
 from hart.limits import CHUNK, MIB
 
 NEVER_SET = stat.S_ISUID | stat.S_ISGID | stat.S_IWGRP | stat.S_IWOTH  # bits that no file of an installed package has
 
 UNLISTED = frozenset({"FILES", "MANIFEST"})
 WRITTEN_AT_INSTALL = frozenset({"INSTALL_HOOK_STATUS", "UNINSTALL_HOOK_STATUS"})
-CREATED_AGAIN = re.compile(r"(?:^|/)(?:__pycache__|\.cache|\.next/cache)/|\.py[co]$")  # byte code and caches, by the tools that wrote them
+CREATED_AGAIN = regex(r"(?:^|/)(?:__pycache__|\.cache|\.next/cache)/|\.py[co]$")  # byte code and caches, by the tools that wrote them
 CHANGED = ".changed"  # behind the name of a file that a program had changed before its package was repaired
 NO_LIST = "is missing: the package has no signed list of files"
 EXTRA = "is not in the signed list of files"
 GROUP = 64  # files for one job of a thread: a job costs as much memory and time as several small files
-LINE = re.compile(rb"([0-9a-f]{64})  (/.+)")
+LINE = regex(rb"([0-9a-f]{64})  (/.+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,9 +112,8 @@ def regular_files(tree_dir: Path) -> Iterator[str]:
 
 def mark_of(tree_dir: Path) -> str:
     """A fingerprint of the tree's file metadata, which changes when a file is written, added, removed or gets another mode."""
-    import hashlib
 
-    digest = hashlib.blake2b(digest_size=16)
+    digest = blake2b(digest_size=16)
     with storage(tree_dir):
         for name in sorted(regular_files(tree_dir)):
             found = (tree_dir / name).lstat()
@@ -122,9 +123,8 @@ def mark_of(tree_dir: Path) -> str:
 
 
 def hash_file(path: Path | str, pause: Callable[[int], None] = lambda _: None) -> str:
-    import hashlib
 
-    digest = hashlib.blake2b(digest_size=32)
+    digest = blake2b(digest_size=32)
     with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "rb", buffering=0) as source:
         while block := source.read(CHUNK):
             digest.update(block)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import codecs
 import re
-import shlex
 from typing import AnyStr, Final
 
 from hart.errors import FormatError, LimitError
@@ -85,6 +84,8 @@ def lookalike(character: str) -> str:
 
 
 def _save_as(encoding: str, file: str) -> str:
+    import shlex
+
     name = shlex.quote(file)
     return f"save it as UTF-8, in the editor or with: iconv -f {encoding} -t UTF-8 {name} > new.txt && mv new.txt {name}"
 

@@ -58,6 +58,7 @@ def plan_init(
     --update keeps the service's name, its data and the values of default.toml. What it replaces is in files that end in .bak.
     """
     from dataclasses import asdict
+
     from builder.detect.repository.plan_location import plan_folder
 
     if origin is not None and not ORIGIN.fullmatch(origin):

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from builder.plan.source import SOURCE_TYPES, Scheme
-from hart.toml_lines import KeyPath, key_lines, statement_end
+from hart.config.toml_lines import KeyPath, key_lines, statement_end
 
 
 def unpinned(data: dict[str, Any]) -> Iterator[tuple[KeyPath, Scheme]]:

@@ -20,6 +20,7 @@ from builder.plan.source import RELATIVE, SOURCE_TYPES, Scheme
 from builder.plan.source_table import read_sources
 from builder.plan.table_reader import TableReader
 from hart import bundle
+from hart.config.toml_lines import KeyPath, key_lines, line_of
 from hart.dataclass import replace
 from hart.errors import FormatError, LimitError, PlanError
 from hart.former_paths import offered_by
@@ -28,7 +29,6 @@ from hart.lazy_pattern import regex
 from hart.limits import PLAN_MAX
 from hart.runtime.resource_limits import LIMITS, LOGS
 from hart.toml import loads
-from hart.toml_lines import KeyPath, key_lines, line_of
 
 T = TypeVar("T")
 

@@ -17,9 +17,9 @@ from builder.plan.private_content import without_credentials
 from hart.dataclass import dataclass, field
 from hart.lazy_pattern import regex
 
-SHA256 = re.compile(r"[0-9a-f]{64}")
-COMMIT = re.compile(r"[0-9a-f]{40}")
-GIT_ADDRESS = re.compile(r"git\+(?P<url>(?:https|file)://[^#]+)#(?P<commit>[0-9a-f]{40})")
+SHA256 = regex(r"[0-9a-f]{64}")
+COMMIT = regex(r"[0-9a-f]{40}")
+GIT_ADDRESS = regex(r"git\+(?P<url>(?:https|file)://[^#]+)#(?P<commit>[0-9a-f]{40})")
 RELATIVE = regex(r"(?!/)(?!(?:.*/)?\.\.(?:/|\Z))[^\x00-\x1f\x7f:]{1,255}")
 ARCHIVE_SUFFIXES = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tbz", ".tar.xz", ".txz", ".zip", ".crate", ".whl")
 

@@ -9,9 +9,9 @@ from builder.plan.pinned_text import add_hashes, unpinned
 from builder.plan.source import Scheme, Source
 from builder.source.fetch import obtain
 from builder.source.scheme import FetchContext
+from hart.config.toml_lines import KeyPath
 from hart.errors import PlanError
 from hart.toml import loads
-from hart.toml_lines import KeyPath
 
 
 def with_hashes(text: str, plan: Plan, around: FetchContext, *, thing: str) -> tuple[str, Mapping[str, str]]:

@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from depot.routes import DEFAULT_URL
+from depot.default_address import DEFAULT_URL
 from hart.cli import declare
 from hart.cli.duration import lasted
 from hart.cli.value_types import Seconds

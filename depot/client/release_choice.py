@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
-from graphlib import CycleError, TopologicalSorter
 
 from hart.dataclass import dataclass
 from hart.errors import FormatError
@@ -51,6 +50,8 @@ def choose(remote: Ident | None, local: Ident | None, *, channel: str, ignore_lo
 
 def install_order(needs: Mapping[Ident, Iterable[Ident]]) -> list[Ident]:
     """The keys of `needs`, dependencies first. Other dependencies are installed already. FormatError for a dependency cycle."""
+    from graphlib import CycleError, TopologicalSorter
+
     graph = {ident: [need for need in needed if need in needs] for ident, needed in sorted(needs.items(), key=lambda item: str(item[0]))}
     try:
         return list(TopologicalSorter(graph).static_order())

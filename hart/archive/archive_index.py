@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, NamedTuple, NoReturn
-
-import msgpack  # type: ignore[import-untyped]  # it ships no types
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 from hart.archive import members
 from hart.archive.members import ArchiveCaps
@@ -18,6 +16,9 @@ from hart.archive.tar_reader import LATEST_MTIME, MemberKind, TarMember
 from hart.dataclass import dataclass, field
 from hart.errors import FormatError, LimitError
 from hart.limits import ARCHIVE_INDEX_MAX, ARCHIVE_PATH_MAX, FILES_LIST_MAX, METAFILES_MAX, MIB
+
+if TYPE_CHECKING:
+    import msgpack  # type: ignore[import-untyped]  # it ships no types
 
 BLOCK: Final = 4 * MIB  # unpacked bytes of a block
 BLOCK_MAX: Final = 16 * MIB  # in packages of later versions
@@ -66,6 +67,8 @@ class ArchiveIndex:
 
 def encode(index: ArchiveIndex) -> bytes:
     """The index as it is stored, with its length in front. LimitError."""
+    import msgpack
+
     from hart.archive.zstd import compress
 
     rows = [(LETTERS[each.kind], each.name, each.mode, each.link or each.size) for each in index.members]
@@ -88,6 +91,8 @@ def length(line: bytes, *, thing: str) -> int:
 
 def decode(stored: bytes, caps: ArchiveCaps, *, thing: str) -> ArchiveIndex:
     """The index from its stored bytes, whose signature is verified. FormatError, LimitError."""
+    import msgpack
+
     from hart.archive.zstd import decompress
 
     data = decompress(stored.partition(b"\n")[2], limit=ARCHIVE_INDEX_MAX, thing=f"index of {thing}")

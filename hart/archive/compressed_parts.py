@@ -7,12 +7,12 @@ again. Without that archive, with another compression library or other settings 
 from __future__ import annotations
 
 import os
-from hashlib import blake2b
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgpack  # type: ignore[import-untyped]  # it ships no types
 
+from hart.digest import blake2b
 from hart.files import make_dirs, write_atomic
 
 DIGEST: Final = 16  # bytes

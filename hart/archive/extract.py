@@ -15,7 +15,6 @@ import re
 import stat
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from hashlib import blake2b
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
@@ -25,18 +24,18 @@ from hart.archive.block_files import BlockFiles
 from hart.archive.block_reader import BlockReader, stored_index
 from hart.archive.directories import Directories, complete_file, make_directory, write_all
 from hart.archive.members import DEFAULT, ArchiveCaps, Parts
-from hart.archive.pack import pack
 from hart.archive.tar_reader import MemberKind, TarMember, TarReader
 from hart.archive.xz_blocks import Block
 from hart.archive.xz_reader import ByteSource, XzReader
 from hart.dataclass import dataclass
+from hart.digest import blake2b
 from hart.errors import ConflictError, FormatError, LimitError
 from hart.files import storage
 from hart.ident import Ident
 from hart.limits import METAFILE_MAX, METAFILES_MAX
 from hart.metafiles import INDEXED, METAFILES
 
-__all__ = ["DEFAULT", "Announced", "ArchiveCaps", "Extracted", "announced", "extract", "make_directory", "pack", "read_metafiles"]
+__all__ = ["DEFAULT", "Announced", "ArchiveCaps", "Extracted", "announced", "extract", "make_directory", "read_metafiles"]
 
 METAFILE = re.compile(r"/?(?:opt/)?hab/pkgs/([^/]+/[^/]+/[^/]+/[^/]+)/([^/]+)(/.*)?")
 RELEASE = re.compile(r"/?hab/pkgs/([^/]+/[^/]+/[^/]+/[^/]+)(/.*)?")
@@ -305,3 +304,12 @@ def is_regular(name: str, directory: int) -> bool:
         return stat.S_ISREG(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode)
     except FileNotFoundError:
         return False
+
+
+def __getattr__(name: str) -> object:
+    """`pack`, which earlier releases had here. An installation does not load the writers."""
+    if name != "pack":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from hart.archive.pack import pack
+
+    return pack

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from functools import cached_property, partial
-from hashlib import blake2b
 from pathlib import Path
 
 from hart.archive.archive_index import DIGEST, ArchiveIndex, largest
@@ -18,6 +17,7 @@ from hart.archive.members import ArchiveCaps
 from hart.archive.patch import OLD_MAX, PARTS_MAX, PATCH_HEAD, Part, decode
 from hart.archive.tar_reader import TarMember
 from hart.archive.workers import in_order, workers
+from hart.digest import blake2b
 from hart.errors import FormatError, TrustError
 from hart.file_list import checksums
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from hart.checks.kinds import COMMON, FILE_TYPES, KINDS, TEXT_WORDS, Check, CheckKind, ValueType
 from hart.config.regex_cost import safe_pattern
+from hart.config.toml_lines import KeyPath, key_lines, line_of
 from hart.dataclass import dataclass, field, replace
 from hart.errors import FormatError, LimitError, PlanError, SteadError
 from hart.lazy_pattern import regex
@@ -20,7 +21,6 @@ from hart.limits import CHECK_FILE_MAX, CHECK_WITHIN_MAX_S, CHECKS_MAX
 from hart.spelling import nearest
 from hart.template.engine import compile_template
 from hart.toml import loads
-from hart.toml_lines import KeyPath, key_lines, line_of
 
 ADDRESS = regex(r"(?:\[[0-9A-Fa-f:.]+\]|[^\s:/\[\]]+):([0-9]{1,5})")
 SUBJECTS: Final = {  # of a kind: its pattern, and what it describes; a template is not looked at

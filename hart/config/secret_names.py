@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from base64 import b64encode
 from typing import Any, Final
 
 from hart.lazy_pattern import regex
@@ -41,6 +40,7 @@ def generated(key: str = "") -> str:
     """A new secret, whose letters and digits need no quotes anywhere. It is long enough for Rails, Django, Symfony and Phoenix. The APP_KEY
     of Laravel has a form of its own, which others accept too."""
     import secrets  # every build loads this file
+    from base64 import b64encode
 
     if APP_KEY.search(key):
         return f"base64:{b64encode(secrets.token_bytes(BYTES)).decode()}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO
@@ -13,6 +12,7 @@ from hart.archive.extract import Extracted, extract
 from hart.archive.members import stores_of
 from hart.archive.xz_blocks import read_blocks
 from hart.artifact import Verified
+from hart.digest import blake2b
 from hart.errors import TrustError
 from hart.ident import Ident
 from hart.root import Root
@@ -23,7 +23,7 @@ class HashingReader:
 
     def __init__(self, source: BinaryIO) -> None:
         self.source = source
-        self.digest = hashlib.blake2b(digest_size=32)
+        self.digest = blake2b(digest_size=32)
 
     def read(self, size: int = -1, /) -> bytes:
         block = self.source.read(size)

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import errno
 import os
-import re
 import stat
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -36,6 +35,7 @@ from hart.keys.format import (
     revision_at,
     service_key_name,
 )
+from hart.lazy_pattern import regex
 from hart.limits import KEY_TEXT_MAX
 from hart.root import Root
 
@@ -58,7 +58,7 @@ __all__ = [
     "service_key_name",
 ]
 
-_FILE = re.compile(r"(?P<key>.+-[0-9]{14})\.(?P<suffix>pub|sig\.key|box\.key|sym\.key)")
+_FILE = regex(r"(?P<key>.+-[0-9]{14})\.(?P<suffix>pub|sig\.key|box\.key|sym\.key)")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -25,10 +25,8 @@ from __future__ import annotations
 
 import base64
 import binascii
-import hashlib
 import os
 import re
-from datetime import UTC, datetime
 from enum import StrEnum
 from typing import ClassVar, TypeAlias, assert_never
 
@@ -257,6 +255,8 @@ def service_key_name(service: str, group: str, organisation: str) -> str:
 
 def revision_at(epoch_s: float) -> str:
     """The revision for a time: 14 digits, UTC."""
+    from datetime import UTC, datetime
+
     return datetime.fromtimestamp(epoch_s, UTC).strftime("%Y%m%d%H%M%S")
 
 
@@ -321,6 +321,8 @@ def _text(kind: KeyKind, key: KeyName, raw: bytes) -> str:
 
 
 def _fingerprint(data: bytes) -> str:
+    import hashlib
+
     return "SHA256:" + base64.b64encode(hashlib.sha256(data).digest()).decode().rstrip("=")
 
 

@@ -69,7 +69,7 @@ _WORD = r"""\s*(?:
 
 
 def _words(close: str) -> re.Pattern[str]:
-    return re.compile(_WORD.replace("CLOSE", close), re.VERBOSE | re.DOTALL)
+    return regex(_WORD.replace("CLOSE", close), re.VERBOSE | re.DOTALL)
 
 
 DOUBLE: Final = _words(r"~?\}\}")

@@ -25,12 +25,12 @@ from fnmatch import fnmatchcase
 from glob import escape
 from typing import Any, Final
 
+from hart.config.toml_lines import key_lines, line_of
 from hart.dataclass import dataclass
 from hart.errors import DeniedError, FormatError, LimitError
 from hart.limits import JOIN_RULES_BYTES, JOIN_RULES_MAX
 from hart.spelling import did_you_mean
 from hart.toml import loads
-from hart.toml_lines import key_lines, line_of
 
 DOCUMENT: Final = "ring/join-rules"  # {"text": the file, "by": text, "at": s}
 _CERTIFICATE: Final = re.compile(r"\s*-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----\s*")

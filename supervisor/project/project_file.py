@@ -13,6 +13,7 @@ from dataclasses import field
 from typing import Any, Final
 
 from hart.config.secret_names import without_password
+from hart.config.toml_lines import key_lines, statement_end
 from hart.dataclass import dataclass
 from hart.errors import FormatError, NotFoundError
 from hart.fields import Fields
@@ -20,7 +21,6 @@ from hart.runtime.needed_services import NEEDED_SERVICES
 from hart.runtime.resource_limits import amount
 from hart.spelling import did_you_mean
 from hart.toml import loads
-from hart.toml_lines import key_lines, statement_end
 from supervisor.groups.web_table import domain
 from supervisor.project.backup_place import BackupPlace
 from supervisor.spec import schedule

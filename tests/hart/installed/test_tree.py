@@ -844,7 +844,7 @@ def peak():
     steps = {
         "pack": """
 import os
-from hart.archive.extract import pack
+from hart.archive.pack import pack
 os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:2])
 with open(sys.argv[3], "wb") as out:
     pack(Path(sys.argv[2]), Ident.parse(sys.argv[4]), out, mtime=0)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hart.toml_lines import key_lines, line_of
+from hart.config.toml_lines import key_lines, line_of
 
 TEXT = '''\
 # a comment with [brackets] and = signs
