@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from hart.archive.workers import pool
+from hart.archive.workers import pool, workers
 from hart.files import storage
 from hart.limits import CHUNK, MIB
 
@@ -17,7 +17,7 @@ SMALL: Final = 4 * MIB  # bytes that are hashed before threads have started
 
 
 class Checksums:
-    """Computes both side by side, while the caller goes on. They are those of `head` and then the file, which may be removed meanwhile:
+    """Computes both in threads, while the caller goes on. They are those of `head` and then the file, which may be removed meanwhile:
     so an artifact is hashed while it is still being written."""
 
     def __init__(self, path: Path, head: bytes = b"") -> None:
@@ -30,7 +30,7 @@ class Checksums:
                 self._blake2b.update(data)
                 return
             jobs = [partial(_read, io.FileIO(path), update) for update in (self._blake2b.update, self._sha256.update)]
-        threads = pool(len(jobs))
+        threads = pool(len(jobs) if workers(CHUNK) > len(jobs) else 1)  # the caller keeps a core: its work takes longest
         self._waits = [threads.submit(job).result for job in jobs]
         threads.shutdown(wait=False)  # they end with their jobs
 
