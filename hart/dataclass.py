@@ -35,12 +35,9 @@ else:
     ) -> Any:
         def make(cls: type) -> type:
             declared = _declared(cls, kw_only=kw_only)
-            made = _with_slots(cls, declared) if slots else cls
-            made.__declared__ = declared
-            for name, method in _methods(made, frozen=frozen, order=order, shown=repr).items():
-                if cls.__dict__.get(name) is None:
-                    setattr(made, name, method)
-            return made
+            added = _methods(declared, frozen=frozen, order=order, shown=repr)
+            added = {name: value for name, value in added.items() if cls.__dict__.get(name) is None}
+            return _with_slots(cls, declared, added) if slots else _with(cls, added)
 
         return make if cls is None else make(cls)
 
@@ -124,11 +121,20 @@ def _field_of(value: Any) -> _Field:
 _SETTINGS: Final = ("default", "default_factory", "init", "repr", "compare")
 
 
-def _with_slots(cls: type, declared: tuple[_Field, ...]) -> type:
+def _with(cls: type, added: dict[str, Any]) -> type:
+    for name, value in added.items():
+        setattr(cls, name, value)
+        if isinstance(value, _Init | _Standard):
+            value.__set_name__(cls, name)
+    return cls
+
+
+def _with_slots(cls: type, declared: tuple[_Field, ...], added: dict[str, Any]) -> type:
     """A copy of the class: slots cannot be added to one that exists."""
     names = [each.name for each in declared]
     inherited = {slot for base in cls.__mro__[1:] for slot in base.__dict__.get("__slots__", ())}
-    body = {name: value for name, value in cls.__dict__.items() if name not in (*names, "__dict__", "__weakref__")}
+    dropped = {*names, "__dict__", "__weakref__"}
+    body = {name: value for name, value in cls.__dict__.items() if name not in dropped} | added
     body |= {"__slots__": tuple(name for name in names if name not in inherited), "__qualname__": cls.__qualname__}
     made: type = type(cls)(cls.__name__, cls.__bases__, body)
     return made
@@ -139,7 +145,7 @@ class _Standard:
 
     __slots__ = ("cls", "name")
 
-    def __init__(self, cls: type, name: str) -> None:
+    def __set_name__(self, cls: type, name: str) -> None:
         self.cls, self.name = cls, name
 
     def __get__(self, instance: Any, owner: type) -> Any:
@@ -154,15 +160,17 @@ class _Standard:
         return found
 
 
-def _methods(cls: type, *, frozen: bool, order: bool, shown: bool) -> dict[str, Any]:
-    compared = _values([each.name for each in _fields(cls) if each.compare])
+def _methods(declared: tuple[_Field, ...], *, frozen: bool, order: bool, shown: bool) -> dict[str, Any]:
+    compared = _values([each.name for each in declared if each.compare])
     methods: dict[str, Any] = {
-        "__init__": _Init(cls, frozen=frozen),
+        "__declared__": declared,
+        "__init__": _Init(frozen=frozen),
         "__eq__": _comparison("__eq__", compared),
         "__hash__": None,
         "__replace__": _replace,
-        "__match_args__": tuple(each.name for each in _fields(cls) if each.init and not each.kw_only),
-        **{name: _Standard(cls, name) for name in ("__dataclass_fields__", "__dataclass_params__")},
+        "__match_args__": tuple(each.name for each in declared if each.init and not each.kw_only),
+        "__dataclass_fields__": _Standard(),
+        "__dataclass_params__": _Standard(),
     }
     if frozen:
         methods |= {"__hash__": lambda self: hash(compared(self)), "__setattr__": _set, "__delattr__": _delete, "__setstate__": _set_state}
@@ -218,8 +226,11 @@ class _Init:
 
     __slots__ = ("calls", "cls", "frozen")
 
-    def __init__(self, cls: type, *, frozen: bool) -> None:
-        self.cls, self.frozen, self.calls = cls, frozen, 0
+    def __init__(self, *, frozen: bool) -> None:
+        self.frozen, self.calls = frozen, 0
+
+    def __set_name__(self, cls: type, name: str) -> None:
+        self.cls = cls
 
     def __get__(self, instance: Any, owner: type) -> Any:
         self.calls += 1
@@ -248,11 +259,17 @@ class _Init:
 
 def _bound(declared: tuple[_Field, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any] | None:
     """The arguments by the names of their fields; None if one is unknown, repeated or missing."""
-    taken = {each.name: each for each in declared if each.init}
-    values = dict(zip([name for name, each in taken.items() if not each.kw_only], args, strict=False)) | kwargs
-    if len(values) != len(args) + len(kwargs) or not values.keys() <= taken.keys():
-        return None
-    return values if all(taken[name].has_default for name in taken.keys() - values.keys()) else None
+    values, rest, left = {}, list(reversed(args)), dict(kwargs)
+    for each in declared:
+        if not each.init:
+            continue
+        if rest and not each.kw_only:
+            values[each.name] = rest.pop()
+        elif each.name in left:
+            values[each.name] = left.pop(each.name)
+        elif not each.has_default:
+            return None
+    return None if rest or left else values
 
 
 def _compile_init(cls: type, *, frozen: bool) -> Any:

@@ -16,7 +16,6 @@ from pathlib import Path
 from types import MappingProxyType
 
 from hart.dataclass import dataclass
-from hart.digest import blake2b
 from hart.errors import FormatError
 from hart.files import storage, walk
 from hart.lazy_pattern import regex
@@ -112,6 +111,7 @@ def regular_files(tree_dir: Path) -> Iterator[str]:
 
 def mark_of(tree_dir: Path) -> str:
     """A fingerprint of the tree's file metadata, which changes when a file is written, added, removed or gets another mode."""
+    from hart.digest import blake2b
 
     digest = blake2b(digest_size=16)
     with storage(tree_dir):
@@ -123,6 +123,8 @@ def mark_of(tree_dir: Path) -> str:
 
 
 def hash_file(path: Path | str, pause: Callable[[int], None] = lambda _: None) -> str:
+
+    from hart.digest import blake2b
 
     digest = blake2b(digest_size=32)
     with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "rb", buffering=0) as source:

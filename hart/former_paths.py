@@ -390,10 +390,12 @@ def offered_by(module: str) -> Callable[[str], Any]:
     """A package's `__getattr__` for the names of the module that had its path."""
 
     def attribute(name: str) -> Any:
+        if name.startswith("__"):  # `from MODULE import …` asks for `__path__`
+            raise AttributeError(name)
         from importlib import import_module
         from importlib.util import find_spec
 
-        if name.startswith("__") or find_spec(f"{module.rpartition('.')[0]}.{name}"):  # Python imports a submodule itself
+        if find_spec(f"{module.rpartition('.')[0]}.{name}"):  # Python imports a submodule itself
             raise AttributeError(name)
         return getattr(import_module(module), name)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import codecs
 import os
-import shlex
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
@@ -74,6 +73,8 @@ class Folder:
 
 def locate(context: Path, target: str) -> PlanPlace:
     """Find the plan of a folder, or use the given file."""
+    import shlex
+
     context = Path(os.path.abspath(context))  # noqa: PTH100  as typed, without resolving links: messages show what was typed
     if context.is_file() and context.name in PLAN_NAMES:
         return PlanPlace(context, context.parent, context.parent)
