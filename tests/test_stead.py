@@ -14,8 +14,10 @@ import pytest
 import stead
 from hart.cli import declare
 from hart.errors import EXIT_BUG, NotFoundError, SteadError
+from hart.root import Root
 from tests import forked
 from tests.paths import PROJECT
+from tests.supervisor.real_supervisor import lay_package, supervised
 
 COMPONENTS = ("builder", "depot", "supervisor")
 
@@ -63,7 +65,7 @@ def test_every_group_of_the_table_has_verbs_and_every_verb_a_group() -> None:
 
 @pytest.mark.parametrize("args", [["--version"], ["--help"], ["pkg", "--help"], []])
 def test_version_and_help_load_no_component(args: list[str]) -> None:
-    """`stead --help` must not import aiohttp, nor `--version` click."""
+    """`stead --help` must not import aiohttp, nor click, which only explains a missing command."""
     code = f"""
 import sys, stead
 try:
@@ -71,8 +73,7 @@ try:
 finally:
     heavy = [m for m in sys.modules if m.split(".")[0] in ({", ".join(map(repr, (*COMPONENTS, "aiohttp", "rich", "jsonschema", "nacl")))})]
     assert not heavy, heavy
-    if {args!r} == ["--version"]:
-        assert "click" not in sys.modules
+    assert not ({args!r} and {{"click", "shutil", "typing"}} & set(sys.modules))
 """
     done = python(code)
     assert "Error" not in done.stderr.replace("Usage", ""), done.stderr
@@ -87,10 +88,34 @@ import sys, stead
 try:
     stead.main({words.split()!r} + ["--root", {str(tmp_path)!r}])
 finally:
-    assert not (heavy := {{"asyncio", "aiohttp", "importlib.metadata"}} & set(sys.modules)), heavy
+    assert not (heavy := {{"asyncio", "aiohttp", "click", "importlib.metadata"}} & set(sys.modules)), heavy
 """
     done = python(code)
     assert (done.returncode, "is not running" in done.stderr) == (7, True), done.stderr
+
+
+@pytest.mark.slow
+def test_a_command_that_asks_and_prints_loads_few_modules(tmp_path: Path) -> None:
+    """Each of these takes a fifth of the start of Python or more. With COLUMNS the output is that for a terminal."""
+    heavy = {"click", "dataclasses", "hart.dataclass", "inspect", "json", "pathlib", "re", "socket", "tomllib", "typing"}
+    root = Root(tmp_path)
+    lay_package(root, "t/web/1.0/20260101000000")
+    with supervised(root) as host:
+        host.load("t/web")
+        for words, columns in [("svc status", ""), ("svc status", "100"), ("svc start web", ""), ("config show web", "")]:
+            code = f"""
+import os, sys
+before = set(sys.modules)
+import stead
+os.environ.pop("LINES", None)
+os.environ.update(STEAD_ROOT={str(tmp_path)!r}, COLUMNS={columns!r}, LOGNAME="ann", SUDO_USER="")
+try:
+    stead.main({words.split()!r})
+finally:
+    assert not (needless := {heavy} & (set(sys.modules) - before)), needless
+"""
+            done = python(code)
+            assert (done.returncode, "web" in done.stdout + done.stderr) == (0, True), (words, done.stderr)
 
 
 @pytest.fixture(scope="module")
@@ -105,22 +130,24 @@ def workplace(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 SLOW_TO_LOAD = {"asyncio", "aiohttp", "concurrent.futures", "importlib.metadata", "jsonschema", "logging", "rich", "ssl"}
+SLOW_TO_LOAD |= {"click", "dataclasses", "inspect", "platform"}
 
 
 @pytest.mark.parametrize(
     ("words", "not_needed"),
     [
-        ("plan check app", {"_hashlib", "msgpack", "nacl", "secrets", "shutil", "subprocess", "tempfile"}),
+        ("plan check app", {"_hashlib", "base64", "msgpack", "nacl", "secrets", "shutil", "subprocess", "tempfile"}),
         ("pkg build app", {"depot", "hart.installed.tree", "secrets", "supervisor", "tempfile"}),
         (
             "pkg install results/bench-app-0.1.0-20240101000000-x86_64-linux.hart",
-            {"builder", "depot.client.api", "subprocess", "supervisor"},
+            {"_hashlib", "builder", "depot.routes", "hart.archive.pack", "json", "shutil", "subprocess", "supervisor"},
         ),
         ("pkg list", {"_hashlib", "builder", "ctypes", "depot", "hart.artifact", "lzma", "nacl", "shutil", "supervisor"}),
     ],
 )
 def test_a_small_command_loads_only_what_it_needs(workplace: Path, words: str, not_needed: set[str]) -> None:
     """The time of these commands is that of their imports. `benchmarks/commands.py` measures it."""
+    while_waiting = {"concurrent.futures", "logging"} if words.startswith("pkg build") else set()  # for a step, if that lasts
     code = f"""
 import os, sys, stead
 os.environ.update(STEAD_ROOT={str(workplace / "root")!r}, STEAD_ORIGIN="bench")
@@ -128,7 +155,7 @@ os.chdir({str(workplace)!r})
 try:
     stead.main({words.split()!r})
 finally:
-    assert not (needless := {SLOW_TO_LOAD | not_needed} & set(sys.modules)), needless
+    assert not (needless := {(SLOW_TO_LOAD | not_needed) - while_waiting} & set(sys.modules)), needless
 """
     done = python(code)
     assert done.returncode == 0, done.stderr
@@ -138,7 +165,7 @@ def test_the_start_command_loads_neither_the_event_loop_nor_the_client_of_aws(tm
     """It only checks its options, and becomes the holder. Hosts that start together wait for each other's processor time."""
     code = f"""
 import os, sys, stead
-os.execve = lambda *_: print({{"asyncio", "hart.clouds.aws.client", "supervisor.daemon"}} & set(sys.modules))
+os.execve = lambda *_: print({{"asyncio", "click", "hart.clouds.aws.client", "supervisor.daemon"}} & set(sys.modules))
 stead.main(["sup", "run", "--root={tmp_path}", "--join=ec2:tag:ring=prod", "--join=dns:ring.example.org"])
 """
     done = python(code)
@@ -147,7 +174,7 @@ stead.main(["sup", "run", "--root={tmp_path}", "--join=ec2:tag:ring=prod", "--jo
 
 def test_the_supervisor_loads_the_http_library_when_a_request_needs_it() -> None:
     """It would be a third of each start, and of the time that services are without a supervisor after a crash."""
-    late = {"aiohttp", "jsonschema", "prometheus_client", "supervisor.identity.admission"}
+    late = {"aiohttp", "click", "jsonschema", "prometheus_client", "supervisor.identity.admission"}
     done = python(f"import sys, supervisor.run; print({late} & set(sys.modules))")
     assert (done.returncode, done.stdout) == (0, "set()\n"), done.stderr
 
@@ -270,7 +297,27 @@ def test_errors_of_the_file_system_are_no_bugs(
     assert ("Traceback" in shown) == (code == EXIT_BUG)
 
 
-def refuse(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
+@pytest.mark.parametrize("line", [["pkg", "list"], ["--", "pkg", "list"]], ids=["plain", "by click"])
+@pytest.mark.parametrize("error", [KeyboardInterrupt(), EOFError()])
+def test_an_interrupt_ends_the_line_and_the_command(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], line: list[str], error: BaseException
+) -> None:
+    refuse(monkeypatch, error)
+    assert (stead.run(line), capsys.readouterr().err) == (130, "\n")
+
+
+@pytest.mark.parametrize("words", ["pkg list --json", "-- pkg list --json", "--help"])
+def test_a_reader_that_has_ended_gets_no_message(words: str, tmp_path: Path) -> None:
+    """`stead … | head`, with either reader of the command line."""
+    reader, writer = os.pipe()
+    os.close(reader)
+    env = {**os.environ, "STEAD_ROOT": str(tmp_path)}
+    with open(writer, "wb") as pipe:
+        done = subprocess.run([forked.STEAD, *words.split()], stdout=pipe, stderr=subprocess.PIPE, env=env, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (1, b"")
+
+
+def refuse(monkeypatch: pytest.MonkeyPatch, error: BaseException) -> None:
     @declare.command()
     @declare.option("--json", is_flag=True, expose_value=False)
     def planted() -> None:
