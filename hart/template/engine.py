@@ -50,7 +50,7 @@ class Template:
     _source: TemplateSource = field(repr=False)
     _render: Render = field(repr=False)
     _sites: list[Expression] = field(repr=False)
-    _roots: frozenset[Keys] = field(repr=False)
+    _roots: frozenset[Keys] = field(default=frozenset({()}), repr=False)  # the empty path: it may read everything
 
     def may_read(self, *keys: str) -> bool:
         """Whether the result can depend on the value at this path of the context. False is certain."""
