@@ -108,6 +108,11 @@ def out_of_memory(killed: int, limit: int | None) -> str:
     return f"out of memory ({'the host, or what contains it, had no more' if limit is None else f'limit {size(limit)}'})"
 
 
+def is_out_of_memory(because: str) -> bool:
+    """Whether the reason of an end has that text."""
+    return "out of memory (" in because
+
+
 def size(count: int) -> str:
     for unit, factor in (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
         if count >= factor:

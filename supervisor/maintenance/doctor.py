@@ -156,7 +156,10 @@ def disk(facts: Facts) -> Iterator[HostFinding]:
             why = "each file takes an inode: without one nothing can be written, however much space is free"
             yield HostFinding("disk", level, what, why, f"df -i {each.path}; remove directories with many small files")
         elif level is not FindingLevel.OK:
-            yield HostFinding("disk", level, what, why, "stead pkg uninstall ORIGIN/NAME --keep-latest 2; cache/artifacts may be deleted")
+            large = f'du -xh "$(stat -c %m {each.path})" | sort -h | tail -20 shows what is large'
+            yield HostFinding(
+                "disk", level, what, why, f"{large}; stead pkg uninstall ORIGIN/NAME --keep-latest 2; cache/artifacts may be deleted"
+            )
         else:
             yield HostFinding("disk", level, what)
 

@@ -5,11 +5,12 @@ Rules
 - Further ones, and the ends of some, are told together after an interval. An alert that lasts is repeated.
 - The end of the last one is told at once. The end of what was never told is not told.
 - An incident that another one explains is not told while that one lasts.
+- What begins soon after a lack of memory or disk space, in the same place, is its consequence. Of these only an outage that lasts is told.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from typing import Final
 
@@ -24,6 +25,8 @@ EXPLAINED_BY: Final = {  # in the same group
     IncidentKind.CRASH_LOOP: (IncidentKind.GROUP_DOWN,),
     IncidentKind.OUT_OF_MEMORY: (IncidentKind.GROUP_DOWN, IncidentKind.CRASH_LOOP),
 }
+SHORTAGES: Final = (IncidentKind.DISK_FULL, IncidentKind.OUT_OF_MEMORY)
+CONSEQUENCES: Final = (IncidentKind.UNHEALTHY, IncidentKind.CRASH_LOOP, IncidentKind.JOB_FAILED, IncidentKind.GROUP_DOWN)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,9 +49,11 @@ def advance(
     for incident in incidents.values():
         grouped.setdefault(key_for(incident.sign, rules.group_by), []).append(incident)
     known = {key: (before or {}).get(key) or Alert() for key in grouped}
-    causes = {cause for key, members in grouped.items() for cause in causes_in(known[key], members, rules, now)} if rules.inhibit else set()
+    held = consequences(incidents, {name for alert in known.values() for name in alert.told}, rules, now) if rules.inhibit else set()
+    told_by_itself = {key: [each for each in members if each.sign.key not in held] for key, members in grouped.items()}
+    causes = {cause for key in grouped for cause in causes_in(known[key], told_by_itself[key], rules, now)} if rules.inhibit else set()
     alerts, events = dict[str, Alert](), list[Event]()
-    for key, members in grouped.items():
+    for key, members in told_by_itself.items():
         alert = known[key]
         audible = [each for each in members if each.shows and is_audible(each.sign, causes, rules, now)]
         if before is None:  # a new supervisor does not know since when a host is lost
@@ -75,6 +80,23 @@ def advance(
 
 def key_for(sign: Sign, group_by: GroupBy) -> str:
     return key_of(sign.kind, sign.group if group_by is not GroupBy.EVENT else "", sign.host if group_by is GroupBy.HOST else "")
+
+
+def consequences(incidents: Mapping[str, Incident], told: Collection[str], rules: IncidentRules, now: float) -> set[str]:
+    """The keys of what a shortage stands for. That of a group does so only if it was told: a crash loop may have been first."""
+    shortages: dict[tuple[str, str], float] = {}  # by group or host, when the last one began
+    for key, each in incidents.items():
+        if each.sign.kind in SHORTAGES and (key in told or not each.sign.group):
+            place = (each.sign.group, "" if each.sign.group else each.sign.host)
+            shortages[place] = max(each.first, shortages.get(place, 0.0))
+    found = set()
+    for key, each in incidents.items():
+        if each.sign.kind in CONSEQUENCES and key not in told:
+            at = now if each.sign.kind is IncidentKind.GROUP_DOWN else each.first
+            began = (shortages.get(place) for place in ((each.sign.group, ""), ("", each.sign.host)))
+            if any(first is not None and abs(at - first) < rules.group_interval_s for first in began):
+                found.add(key)
+    return found
 
 
 def causes_in(alert: Alert, members: Iterable[Incident], rules: IncidentRules, now: float) -> Iterator[tuple[IncidentKind, str]]:
@@ -110,12 +132,18 @@ def described(signs: Sequence[Sign]) -> dict[str, str]:
     trouble, down = first.trouble, sorted({group for sign in signs for group in sign.down})
     changed = {"changed": trouble.changed, "changed_at": stamp(trouble.changed_at)} if trouble.changed else {}
     more = {"down": ", ".join(down[:LISTED])} if down else {}
-    page = first.page if len({sign.page for sign in signs}) == 1 else "/"
-    return {**places(signs), "because": trouble.because, "since": stamp(trouble.since), **changed, **more, "next": first.next, "page": page}
+    more |= {"split": "yes"} if any(sign.split for sign in signs) else {}
+    helps = {"next": first.next, "page": page_of(signs)}
+    return {**places(signs), "because": trouble.because, "since": stamp(trouble.since), **changed, **more, **helps}
+
+
+def page_of(signs: Sequence[Sign]) -> str:
+    """That of the first one, if all are about the same group or host."""
+    return earliest(signs).page if len({sign.group or sign.host for sign in signs}) == 1 else "/"
 
 
 def resolved(key: str, signs: Sequence[Sign], now: float) -> Event:
-    detail = {"event": str(signs[0].kind), **places(signs), "since": stamp(earliest(signs).trouble.since)}
+    detail = {"event": str(signs[0].kind), **places(signs), "since": stamp(earliest(signs).trouble.since), "page": page_of(signs)}
     return Event(kind=EventKind.RESOLVED, subject=key, at=now, detail=detail)
 
 

@@ -6,12 +6,13 @@ Rules
 - The others keep an event until they see it sent. When the sender is lost, or cannot send, the next one takes over.
 - An event that the sender has not noticed is none, such as a halt that only a late host saw.
 - The host that has sent an incident sends its end, too: in a ring that was split, the others have not seen it.
+- A host that was cut off from the ring and from the receiver does not report the others as lost after its return.
 - An event is thus sent once; twice only when its sender is lost before it has published that, or while the ring is split.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from hashlib import blake2b
@@ -115,14 +116,14 @@ def share(
     sent = _last_sent([*reports.values(), *lost])
     send, keep, give_up = list[Event](), list[Event](), list[Event]()
     own = _last_sent([reports[me]])
-    for event in events:
+    for event in without_own_absence([*events]):
         began_here = event.kind is EventKind.RESOLVED and own.get(event.opposite, 0.0) > own.get(event.key, 0.0)
         if began_here and event.at > now - NOTIFY_KEPT_S and reports[me].ability is not Ability.UNABLE:
             send.append(event)
             continue
         if is_sent(event, sent):
             continue
-        missed = event.at <= now - NOTIFY_MISSED_S and first != me and reports[first].ability is Ability.READY
+        missed = abs(now - event.at) >= NOTIFY_MISSED_S and first != me and reports[first].ability is Ability.READY  # or the clock was set
         mine = first == me or (missed and reports[me].ability is Ability.UNABLE)  # only this host noticed it, and could not send it
         if event.at <= now - NOTIFY_KEPT_S:
             give_up += [event] if mine else []
@@ -131,6 +132,13 @@ def share(
         elif not missed:
             keep.append(event)
     return Share(send=tuple(send), keep=tuple(keep), give_up=tuple(give_up))
+
+
+def without_own_absence(unsent: Sequence[Event]) -> list[Event]:
+    """Without the loss of most hosts, and its end, if that has come before the loss was sent."""
+    keys = {event.key for event in unsent}
+    over = {key for event in unsent if "split" in event.detail and event.opposite in keys for key in (event.key, event.opposite)}
+    return [event for event in unsent if event.key not in over]
 
 
 def is_sent(event: Event, sent: Mapping[bytes, float]) -> bool:

@@ -14,6 +14,7 @@ from hart.limits import HOST_WATCH_S, KIB
 from hart.threads.background import load
 from supervisor import clock
 from supervisor.holder import procfs
+from supervisor.holder.cgroup import is_out_of_memory
 from supervisor.monitoring import host_troubles
 from supervisor.monitoring.host_troubles import KILLED_S, Troubles
 from supervisor.monitoring.incidents import IncidentKind
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
 
 MEMORY: Final = re.compile(rb"MemTotal:\s+(\d+) kB.*?MemAvailable:\s+(\d+) kB", re.DOTALL)
 DISK, LOW_MEMORY, CLOCK = (IncidentKind.DISK_FULL, ""), (IncidentKind.OUT_OF_MEMORY, ""), (IncidentKind.CLOCK, "")
-KILLED: Final = "out of memory ("  # in the reason of a crash: holder/cgroup.py
 
 
 class HostWatch(HostPart):
@@ -49,7 +49,8 @@ class HostWatch(HostPart):
                 CLOCK: await self._jump(),
                 **{(IncidentKind.OUT_OF_MEMORY, group): because for group, because in self._killed().items()},
             }
-            before, self._troubles = self._troubles, host_troubles.followed(self._troubles, reasons, clock.wall())
+            now = clock.now() + self._offset_s  # as other hosts have it, also after a jump of the clock
+            before, self._troubles = self._troubles, host_troubles.followed(self._troubles, reasons, now)
             for kind, group in before.keys() ^ self._troubles.keys():
                 if not group:  # its crash is an event already
                     text = f"{kind}: {reasons[kind, group]}" if reasons[kind, group] else f"{kind}: resolved"
@@ -70,7 +71,7 @@ class HostWatch(HostPart):
         """The reasons of loaded services that were killed for their memory lately, by group."""
         loaded = {str(each.spec.service_group) for each in self._host.services.values()}
         crashes = (each for each in self._host.own_entries.entries if each.kind == EntryKind.CRASH and each.group in loaded)
-        return {each.group: each.text for each in crashes if KILLED in each.text and clock.wall() - each.at < KILLED_S}
+        return {each.group: each.text for each in crashes if is_out_of_memory(each.text) and clock.wall() - each.at < KILLED_S}
 
 
 def full_disk(paths: Iterable[Path], *, was: bool) -> str:

@@ -23,13 +23,14 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.census import Census, GroupMember, Trouble
 from supervisor.groups.jobs import JobReport
 from supervisor.lifecycle.events import ServiceState
+from supervisor.text import some
 
 UNHEALTHY_S: Final = 30.0
 DOWN_S: Final = 5.0  # longer than a crashed service needs to start again
 DOWN_IN_ROLLOUT_S: Final = 60.0
 HOST_S: Final = 20.0  # longer than between two looks of a host at itself
 RECENT_S: Final = 86_400.0  # within which a change may be the cause
-NAMED_MAX: Final = 3  # members in a reason
+NAMED_MAX: Final = 3  # different reasons of a group's members
 
 
 class IncidentKind(StrEnum):
@@ -54,8 +55,8 @@ CALM_S: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sign:
-    """Something that does not work now. `host`: empty for a group. `next`: the command that helps. `down`: the groups that have
-    no member without this lost host."""
+    """Something that does not work now. `host`: empty for a group. `next`: the command that helps. Of a lost host: `down`, the groups
+    that have no member without it; `split`, this host may be the one that is cut off."""
 
     kind: IncidentKind
     group: str
@@ -64,6 +65,7 @@ class Sign:
     next: str
     waits_s: float = 0.0
     down: tuple[str, ...] = ()
+    split: bool = False
 
     @property
     def page(self) -> str:
@@ -189,17 +191,22 @@ def without_hosts(census: Census, rollouts: Mapping[str, str]) -> tuple[dict[str
 def lost_host(host: str, *, since: int, down: Sequence[str], waiting: Sequence[str], seen: str = "") -> Sign:
     """`seen`: how few hosts are left, if those may be the ones that are cut off."""
     because = f"the rollout of {', '.join(waiting)} may wait for it" if waiting else "no other host gets an answer from it"
-    because = f"{seen}, so the ring may be split" if seen else because
+    because = f"{seen}: the others are down, or the network between them is" if seen else because
     command = f"stead deploy status {waiting[0]}" if waiting else "stead ring members"
     trouble = Trouble(because=because, since=since)
-    return Sign(kind=IncidentKind.HOST_LOST, group="", host=host, trouble=trouble, next=command, down=tuple(down))
+    return Sign(kind=IncidentKind.HOST_LOST, group="", host=host, trouble=trouble, next=command, down=tuple(down), split=bool(seen))
 
 
 def group_down(group: str, members: Sequence[GroupMember], rollout: str, now: float) -> Sign:
     """`rollout`: how its last rollout stands; empty: it had none."""
     known = [member.trouble for member in members if member.present and member.trouble is not None]
-    reasons = [f"{each.sys.hostname}: {each.trouble.because if each.trouble else 'it fails'}" for each in members if each.present]
-    reasons += [f"{each.sys.hostname} is unreachable" for each in members if not each.present]
+    hosts: dict[str, list[str]] = {}  # by reason; empty: unreachable
+    for each in sorted(members, key=lambda each: (not each.present, each.sys.hostname)):
+        hosts.setdefault((each.trouble.because if each.trouble else "it fails") if each.present else "", []).append(each.sys.hostname)
+    reasons = [
+        f"{some(names)}: {because}" if because else f"{some(names)} {'are' if names[1:] else 'is'} unreachable"
+        for because, names in hosts.items()
+    ]
     more = f"; and {len(reasons) - NAMED_MAX} more" if len(reasons) > NAMED_MAX else ""
     changed = max(known, key=lambda trouble: trouble.changed_at, default=None)
     present = next((member for member in members if member.present), None)

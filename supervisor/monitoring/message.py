@@ -47,7 +47,7 @@ SENTENCES: Final = {
 }
 OF_ROLLBACKS: Final = {
     EventKind.STARTED: "The rollback of {group} from {to} has begun, by {by}.",
-    EventKind.ROLLED_BACK: "The rollback of {group} from {to} is done: {because}",
+    EventKind.ROLLED_BACK: "The rollback of {group} from {to} is done.",
 }
 ENDS: Final = {
     EventKind.CRASH_LOOP: "{group} on {host} no longer crashes",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -51,11 +52,17 @@ def not_ahead(trouble: Trouble) -> Trouble:
     return replace(trouble, since=min(trouble.since, round(clock.wall())))
 
 
+def waiting_rollouts(host: HostPort, observed: ObservedRollouts, member: str) -> list[str]:
+    """The groups whose rollouts may wait for a lost host."""
+    return without_hosts(host.census, {name: each.word for name, each in situations(observed).items()})[1].get(member, [])
+
+
 def lost_hosts(host: HostPort, rollouts: Mapping[str, str]) -> Iterator[Sign]:
     lost = [each for each in host.ring.members if each.health is MemberHealth.DEAD]
     down, waiting = without_hosts(host.census, rollouts) if lost else ({}, {})
-    left = sum(each.health <= MemberHealth.SUSPECT for each in host.ring.members) if lost else 0
-    seen = f"{host.sys.hostname} reaches only {left} of {left + len(lost)} hosts" if len(lost) > left else ""
+    healths = Counter(each.health for each in host.ring.members) if lost else Counter[MemberHealth]()
+    reached, silent = healths[MemberHealth.ALIVE], healths[MemberHealth.SUSPECT] + len(lost)  # one that is cut off suspects them slowly
+    seen = f"{host.sys.hostname} reaches only {reached} of {reached + silent} hosts" if silent > reached else ""
     for each in lost:
         name, since = each.id.hex(), round(clock.wall() - clock.now() + each.since)
         yield lost_host(each.text, since=since, down=down.get(name, ()), waiting=waiting.get(name, ()), seen=seen)

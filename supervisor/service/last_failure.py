@@ -17,6 +17,7 @@ from hart.lazy_pattern import regex
 from hart.limits import FACT_BECAUSE, FAILED_START_MAX, LOG_WORDS, LOG_WORDS_LINE, LOG_WORDS_LINES
 from supervisor import clock
 from supervisor.groups.census import Trouble
+from supervisor.holder.cgroup import is_out_of_memory
 from supervisor.holder.log_writer import timestamp
 from supervisor.lifecycle.events import ServiceState
 from supervisor.lifecycle.job_runs import JobOutcome, Run
@@ -99,8 +100,8 @@ def without_trace(lines: list[str], most: int) -> list[str]:
 
 def with_last_words(because: str, conflict: str, last_lines: list[str]) -> str:
     """Why something is rolled back, in one line: the end of the process, and what is known of its cause. Pure.
-    `conflict`: the other process that has its port. Programs, and tracebacks, end with the cause."""
-    said = conflict or (last_lines[-1] if last_lines else "")
+    `conflict`: the other process that has its port. Programs, and tracebacks, end with the cause; not one that the kernel kills."""
+    said = conflict or (last_lines[-1] if last_lines and not is_out_of_memory(because) else "")
     return because if not said or said in because else f"{because}: {said}"
 
 
@@ -120,7 +121,7 @@ class TroubleReport:
         at, because = machine.trouble
         is_new = self._known is None or self._known[0] != machine.trouble
         if is_new and machine is self._service.machine and machine.state is ServiceState.READY:  # a failed check seldom says why
-            because = "; its last output: ".join([because, *self._service.start_log.last_lines()[-1:]])
+            because = self._with_output(because)
         return self._report(machine.trouble, clock.wall() - (clock.now() - at), because)
 
     def of_run(self, run: Run | None) -> Trouble | None:
@@ -128,7 +129,11 @@ class TroubleReport:
         if run is None or run.outcome in (JobOutcome.OK, JobOutcome.STOPPED):
             return None
         because = run.because if run.outcome is JobOutcome.FAILED else f"{run.outcome}: {run.because}"
-        return self._report(because, run.ended_at, because)
+        is_new = self._known is None or self._known[0] != because
+        return self._report(because, run.ended_at, self._with_output(because) if is_new else because)
+
+    def _with_output(self, because: str) -> str:
+        return "; its last output: ".join([because, *self._service.start_log.last_lines()[-1:]])
 
     def _report(self, what: object, since: float, because: str) -> Trouble:
         service = self._service

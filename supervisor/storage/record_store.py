@@ -52,7 +52,7 @@ def _change(before: ServiceRecord, changes: Mapping[str, Any]) -> str:
     """What a running service gets that it did not have before, in words; empty: the same."""
     release, revision = changes.get("release", before.run.release), changes.get("revision", before.run.revision)
     said = [f"release {release}, before it {before.run.release}"] if before.run.release not in (None, release) else []
-    if revision != before.run.revision:
+    if before.run.release is not None and revision != before.run.revision:
         said.append(f"configuration {revision}, before it {before.run.revision or 'none'}")
     return "; ".join(said)
 

@@ -166,5 +166,5 @@ def test_leaving_dismissal_and_death_are_shown_with_their_reasons(tmp_path: Path
         first.until("it is held dead", lambda: status(first)["counts"]["dead"] == 1)
         (away,) = status(first)["away"]
         assert (away["member"], away["health"]) == (identity, "dead")
-        assert "suspected for" in away["because"]
+        assert "no sign of life for" in away["because"]
         assert f"({identity[:8]}) dead for" in stead(first, "ring", "status").stdout

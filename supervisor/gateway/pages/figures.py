@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from hart.dataclass import dataclass
-from hart.errors import NotFoundError, SteadError
+from hart.errors import DeniedError, NotFoundError, SteadError
 from hart.limits import FIGURES_HOSTS
 from supervisor import clock
 from supervisor.figures.graph import Graph, graphs_of, times_of
@@ -110,7 +110,8 @@ async def _ask(context: PageContext, member: str, span: Span, subject: Mapping[s
     except TimeoutError:
         return HostFigures(series={}, capacity={}, trouble=f"no answer within {ANSWER_S:g} s")
     except SteadError as error:
-        return HostFigures(series={}, capacity={}, trouble=OLDER if is_unknown(error, "figures") else error.cause)
+        cause = f"{error.thing} {error.cause}" if isinstance(error, DeniedError) else error.cause
+        return HostFigures(series={}, capacity={}, trouble=OLDER if is_unknown(error, "figures") else cause)
     capacity = {name: measurement(value) for name, value in said["capacity"].items()}
     return HostFigures(series=from_wire(said["figures"], span.steps), capacity=capacity, trouble=said["trouble"] or "")
 

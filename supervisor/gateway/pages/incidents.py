@@ -34,6 +34,8 @@ class IncidentLine:
     hosts: Sequence[str]
     trouble: Trouble
     page: str
+    next: str
+    out_of_memory: bool
 
 
 def incident_lines(
@@ -53,6 +55,8 @@ def incident_lines(
             hosts=sorted({sign.host for sign in found if sign.host}),
             trouble=found[0].trouble if census.present(group) or found[0].host else replace(found[0].trouble, since=0),
             page=pages[group] if found[0].kind is IncidentKind.JOB_FAILED else found[0].page,
+            next=found[0].next,
+            out_of_memory=any(sign.kind is IncidentKind.OUT_OF_MEMORY for sign in found),
         )
         for group, found in by_group.items()
     ]

@@ -50,7 +50,7 @@ from supervisor.gateway.responses import problem
 from supervisor.groups.jobs import all_jobs
 from supervisor.journal import history
 from supervisor.logs.query import LogQuery, to_wire
-from supervisor.monitoring.ring_signs import signs_of_hosts
+from supervisor.monitoring.ring_signs import signs_of_hosts, waiting_rollouts
 from supervisor.ring.lookup import find_member
 from supervisor.settings import show_address
 from supervisor.spec.spec import ServiceGroup
@@ -241,6 +241,7 @@ async def host_page(context: PageContext, member: str) -> Shown:
     own = {
         "events": await events.last_events(context, hosts=[line.name]),
         "troubles": [sign for sign in signs_of_hosts(context.host) if sign.host == line.name],
+        "waiting": [] if line.reachable else waiting_rollouts(context.host, context.host.rollouts, member),
         "figures": None if silent else await figures.of_host(context, member, line.name),
     }
     return "host.html", {"host": line, "rows": rows, "silent": silent, **own}

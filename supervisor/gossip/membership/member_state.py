@@ -249,9 +249,8 @@ class MemberStates:
                 if member.last_packet_at > suspicion.since:
                     self._broadcasts.notify(member)
                 continue
-            count = len(suspicion.accusers)
             names = ", ".join(sorted(self.text(each) for each in suspicion.accusers))
-            because = f"suspected for {lasted:.1f} s by {count} ({names}), and not refuted"
+            because = f"no answer to {names}, and no sign of life for {lasted:.1f} s"
             self._become_dead(member, self._key.id, member.standing.incarnation, now, because)
 
     def forget_old(self, now: float) -> list[MemberId]:

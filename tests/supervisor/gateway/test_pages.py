@@ -10,11 +10,13 @@ import pytest
 from aiohttp import CookieJar
 
 from hart.ident import Ident
+from supervisor.gateway.pages import pages
 from supervisor.gateway.pages.context import COOKIE
 from supervisor.gateway.pages.rendering import TEXT, log_text, plain
 from supervisor.gateway.server import Gateway
 from supervisor.gossip.messages import MemberHealth
 from supervisor.lifecycle.release_choice import ReleaseChoice
+from supervisor.remote.operators import OperatorRole
 from supervisor.service.processes.process import OtherProcess
 from tests.supervisor.fake_host import become_ready
 from tests.supervisor.fleet.many import many_members
@@ -48,6 +50,16 @@ async def test_what_hosts_say_is_shown_as_text_and_not_endless(tmp_path: Path) -
             assert "\x1b" not in text
             assert len(text) < 30_000
         assert "\\x1b[31m\\x07" in text
+
+
+@pytest.mark.asyncio
+async def test_the_page_of_a_lost_host_has_the_ways_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pages, "waiting_rollouts", lambda *_: ["web.default"])
+    async with served(tmp_path) as (found, made):
+        lost = found.ring.meet(2, "h2", health=MemberHealth.DEAD)
+        text = await page(made, operator(found, OperatorRole.OPERATE), f"/hosts/{lost.id.hex()}")
+        for way in ("Continue the rollout of web.default without h2?", "check the network", "stead ring depart"):
+            assert way in text
 
 
 @pytest.mark.asyncio

@@ -59,7 +59,7 @@ def test_an_incident_is_told_when_it_has_lasted_and_when_it_has_ended():
         "web.default on h2 is unhealthy since 00:01 UTC: HTTP 500. Last change, 30 s before: release me/web/2, before it me/web/1. "
         "Next: stead --on h2 why web"
     )
-    assert text(ended) == "web.default on h2 is healthy again, or was stopped, after 5 min 10 s."
+    assert text(ended) == "web.default on h2 is healthy again, or was stopped, after 5 min 10 s.\n/groups/web.default"
 
 
 def test_two_hundred_hosts_are_one_message_and_one_end():
@@ -185,3 +185,44 @@ def test_hosts_that_recover_one_by_one_are_few_messages_and_the_last_is_not_take
     _, partly, last = sent(lambda now: [lost(f"h{at}") for at in range(500, 600, 10) if now < at])
     assert (partly.at, last.at) == (500, 590)
     assert partly.key != last.key
+
+
+def short(kind, group="", host="h2"):
+    return replace(sick(host, kind, group), waits_s=0)
+
+
+def test_what_follows_a_full_disk_on_its_host_is_not_told():
+    """Unlike what fails on another host, or long after the disk got nearly full."""
+    full, job = short(IncidentKind.DISK_FULL), sick(kind=IncidentKind.JOB_FAILED, group="report.default")
+    assert times(sent(lambda now: [full, sick(), job] * (now < 700))) == [("disk full", 110), ("resolved", 728)]
+    assert times(sent(lambda _: [full, sick("h3")])) == [("disk full", 110), ("unhealthy", 130)]
+    assert times(sent(lambda now: [full, *[sick()] * (now >= 500)])) == [("disk full", 110), ("unhealthy", 530)]
+    assert times(sent(lambda now: [*[full] * (now < 200), sick()]))[1:] == [("unhealthy", 228), ("resolved", 228)]
+
+
+def test_a_leak_is_one_message_unless_the_outage_lasts():
+    killed, loop = short(IncidentKind.OUT_OF_MEMORY, "web.default"), short(IncidentKind.CRASH_LOOP, "web.default")
+    down = short(IncidentKind.GROUP_DOWN, "web.default", "")
+    assert times(sent(lambda now: [killed, *[loop] * (now >= 250), *[down] * (270 <= now < 310)])) == [("out of memory", 110)]
+    assert times(sent(lambda now: [killed, *[down] * (now >= 270)])) == [("out of memory", 110), ("group down", 400)]
+    assert times(sent(lambda _: [killed, loop])) == [("crash loop", 110)]
+    lasting = sent(lambda now: [killed, *[loop] * (now >= 250)], until=15_000, step=10)
+    assert times(lasting) == [("out of memory", 110), ("out of memory", 110 + 4 * 3600)]
+
+
+def test_a_job_that_fails_on_several_hosts_leads_to_its_page_on_the_first():
+    signs = [sick(host, IncidentKind.JOB_FAILED, "report.default") for host in ("a", "b")]
+    assert [event.detail["page"] for event in sent(lambda now: signs * (now < 200))] == ["/hosts/a/services/report"] * 2
+
+
+def test_a_host_that_was_cut_off_from_all_does_not_report_the_others_afterwards():
+    """One that has seen a single host go and return while the receiver was down does."""
+    for seen, count in (("h1 reaches only 1 of 3 hosts", 0), ("", 2)):
+        events = sent(lambda now, seen=seen: [lost_host("a", since=90, down=(), waiting=(), seen=seen)] * (now < 200), until=210)
+        assert len(share(events, b"1", {b"1": SenderReport(since=1)}, 210).send) == count
+
+
+def test_what_a_host_noticed_while_its_clock_was_ahead_is_not_sent_later():
+    (event,) = sent(lambda _: [sick()], until=200)
+    reports = {b"1": SenderReport(since=1).with_sent([event]), b"2": SenderReport(since=2)}
+    assert share([replace(event, at=event.at + 7200)], b"2", reports, 300).keep == ()

@@ -86,6 +86,11 @@ def test_the_command_helps_in_this_situation(rollout: str, trouble: Mapping[str,
     assert (str(sign.kind), sign.next) == ("group down", command)
 
 
+def test_members_with_the_same_reason_have_it_once() -> None:
+    (sign,), _ = signs_of(census(SICK, LOST, SICK, CRASHES, LOST), [], {}, 1000.0)
+    assert sign.trouble.because == "h1, h3: HTTP 500; h4: exited with code 3; h2, h5 are unreachable"
+
+
 def test_a_failed_job_is_told_at_once_and_until_a_run_succeeds() -> None:
     job = JobReport(group=ServiceGroup.parse("backup.default"), release="me/backup/1", schedule="every 1h")
     failed = replace(job, trouble=Trouble(because="failed: exited with code 3", since=1000))

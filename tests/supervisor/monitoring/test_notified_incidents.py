@@ -24,7 +24,7 @@ HEALTH = {
     "service.toml": '[health]\nexec = "test ! -e {{pkg.svc_data_path}}/sick"\ninterval_s = 0.2\nfailures = 2\nsuccesses = 1\nsplay_s = 0\n'
 }
 JOB = {
-    "hooks/run": "#!/bin/sh\ntest ! -e {{pkg.svc_data_path}}/full || exit 3\n",
+    "hooks/run": "#!/bin/sh\ntest ! -e {{pkg.svc_data_path}}/full || { echo no room; exit 3; }\n",
     "service.py": "",
     "config/service.json": "",
     "service.toml": "",
@@ -109,7 +109,7 @@ def test_incidents_are_told_once_with_reason_change_and_remedy(tmp_path: Path, m
 
         put("backup", "full", on=[last])
         run()
-        failed = ("job failed", {"group": "backup.default", "host": "h2", "because": "exited with code 3"})
+        failed = ("job failed", {"group": "backup.default", "host": "h2", "because": "exited with code 3; its last output: no room"})
         until(sick, down, *ends, failed)
         put("backup", "full", on=[last], there=False)
         run()

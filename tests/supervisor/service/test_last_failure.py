@@ -52,6 +52,7 @@ def test_a_start_that_said_nothing_still_has_how_it_ended(tmp_path: Path) -> Non
         ),
         ("the process exited with code 1", "port 80 is in use", ["EADDRINUSE"], "the process exited with code 1: port 80 is in use"),
         ("the init hook exited with code 1: no disk", "", ["no disk"], "the init hook exited with code 1: no disk"),
+        ("out of memory (limit 64 MiB)", "", ["listening"], "out of memory (limit 64 MiB)"),
         ("it was not ready within 60 s", "", [], "it was not ready within 60 s"),
     ],
 )

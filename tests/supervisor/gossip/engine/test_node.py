@@ -261,7 +261,7 @@ def test_a_crash_is_found_and_every_step_says_why() -> None:
     assert any("no answer to this host for" in because and "3 confirmed it" in because for because in reasons)
     assert any("could not reach it" in because for because in reasons)
     assert any("confirm" in because for because in reasons)
-    assert any("suspected for" in because and "not refuted" in because for because in reasons)
+    assert any("no answer to" in because and "no sign of life for" in because for because in reasons)
 
 
 def test_of_two_members_the_other_is_found_dead_too() -> None:
