@@ -392,11 +392,11 @@ def offered_by(module: str) -> Callable[[str], Any]:
     def attribute(name: str) -> Any:
         if name.startswith("__"):  # `from MODULE import …` asks for `__path__`
             raise AttributeError(name)
+        package = module.rpartition(".")[0]
+        if any(finder.find_spec(f"{package}.{name}", sys.modules[package].__path__) for finder in sys.meta_path):
+            raise AttributeError(name)  # Python imports a submodule itself
         from importlib import import_module
-        from importlib.util import find_spec
 
-        if find_spec(f"{module.rpartition('.')[0]}.{name}"):  # Python imports a submodule itself
-            raise AttributeError(name)
         return getattr(import_module(module), name)
 
     return attribute

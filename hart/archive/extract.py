@@ -16,11 +16,10 @@ import stat
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO, Protocol
+from typing import TYPE_CHECKING, BinaryIO, Protocol
 
 from hart.archive import members
 from hart.archive.archive_index import ArchiveIndex, decode
-from hart.archive.block_files import BlockFiles
 from hart.archive.block_reader import BlockReader, stored_index
 from hart.archive.directories import Directories, complete_file, make_directory, write_all
 from hart.archive.members import DEFAULT, ArchiveCaps, Parts
@@ -34,6 +33,9 @@ from hart.files import storage
 from hart.ident import Ident
 from hart.limits import METAFILE_MAX, METAFILES_MAX
 from hart.metafiles import INDEXED, METAFILES
+
+if TYPE_CHECKING:
+    from hart.archive.block_files import BlockFiles
 
 __all__ = ["DEFAULT", "Announced", "ArchiveCaps", "Extracted", "announced", "extract", "make_directory", "read_metafiles"]
 
@@ -215,6 +217,8 @@ def extract(
     format: at the first block, with the verified `index`; with the directory of a `previous` release it is a patch. Absolute links may
     point to releases in `stores` and to the directory of the package's service below `root`. After an error the caller removes `into`.
     """
+    from hart.archive.block_files import BlockFiles
+
     thing = f"package {ident}"
     reader: Members
     if index is None:
