@@ -32,7 +32,7 @@ from supervisor.service.status import between_runs, status_reason
 
 if TYPE_CHECKING:
     from hart.checks.collect import CheckPlace
-from supervisor.service.instance import Service
+    from supervisor.service.instance import Service
 
 FILE: Final = "checks.toml"  # in a package
 READY: Final = "service ready"
