@@ -6,9 +6,9 @@
 Each rollout is good, bad (crashes, never ready, sickens, hangs) or a configuration, good or bad. While it goes on, one thing happens by
 chance: the supervisor of the member in its turn, of the proposer or of any member is killed, a service is, or a supervisor is stopped for
 some seconds. Counted are violations: more than one member away because of us at a sample, a bad target that more than one member has begun,
-one that is left somewhere at the end; and what is stuck: a change that is open after 20 s for each member, and three minutes at least. A
-service that is killed is away by itself, which is not held against us. Prints one line for each rollout, ends with 1 if anything was
-counted.
+one that is left somewhere at the end, a good one that is not done without any fault; and what is stuck: a change that is open after 20 s
+for each member, and three minutes at least. A service that is killed is away by itself, which is not held against us. Prints one line for
+each rollout, with the reason if a good target is not done. Ends with 1 if anything was counted.
 
 With `--promotions` nothing fails: releases of an HTTP service are promoted in a depot, and go out to three hosts with default settings.
 Prints how long that takes, from the begin of `stead pkg promote`, also in proportion to the sum of the hosts' health-check periods.
@@ -23,7 +23,8 @@ import signal
 import sys
 import tempfile
 import time
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from statistics import median
@@ -33,6 +34,7 @@ PROJECT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(PROJECT))
 
 from benchmarks.quick import arguments  # noqa: E402  the project is where this file is
+from builder.orphan_reaper import adopted, children, descendants  # noqa: E402
 from hart.errors import SteadError  # noqa: E402
 from hart.ident import Ident  # noqa: E402
 from hart.root import Root  # noqa: E402
@@ -43,7 +45,7 @@ from tests.ports import free_port  # noqa: E402
 from tests.supervisor.real_depot import TestDepot, depot  # noqa: E402
 from tests.supervisor.real_supervisor import Supervised, supervised  # noqa: E402
 
-POLICY = {"min_healthy_time": "1s", "deadline": "6s"}
+DEADLINE_S, MEMBERS_PER_CORE = 6.0, 5  # of a turn, with up to so many members for each core; it grows with more
 STUCK_S = 20.0  # for each member; at least for nine
 NATURES: tuple[dict[str, Any], ...] = (
     {},
@@ -54,20 +56,51 @@ NATURES: tuple[dict[str, Any], ...] = (
     {"fails": "sickens", "after_s": 0.5},
     {"fails": "hangs"},
 )
-PARTS_S = 0.6 + 0.05 + 0.2 + 1.0  # drain, stop, start and proof of one member, as tests/e2e/web.py and POLICY have them
+PARTS_S = 2.0 + 0.05 + 0.2 + 1.0  # drain, stop, start and health-check period of one member, as in tests/e2e/web.py and `policy`
 HOSTS, MIN_HEALTHY_S, PAUSE_S = 3, 10.0, 12.0  # of the promotions: hosts, the default of --min-healthy-time, the longest pause between two
 ACTIVE = ("switching", "failing", "reverting")
+ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+
+
+def policy(members: int) -> dict[str, Any]:
+    """All members share this machine, and each one reads every step of the others: a turn takes longer with more of them."""
+    crowding = max(1.0, members / (MEMBERS_PER_CORE * len(os.sched_getaffinity(0))))
+    return {"min_healthy_time": "1s", "deadline": f"{round(DEADLINE_S * crowding)}s"}
+
+
+@contextmanager
+def place_for_hosts() -> Iterator[Path]:
+    """A folder. When the block ends, also by a signal, no process that was started in it is left."""
+
+    def end(number: int, _: object) -> None:
+        for each in ENDING:
+            signal.signal(each, signal.SIG_IGN)  # `timeout` sends two, and the second must not interrupt the cleanup
+        stop_hosts()
+        sys.exit(128 + number)
+
+    for each in ENDING:
+        signal.signal(each, end)
+    with tempfile.TemporaryDirectory() as place, adopted():
+        yield Path(place)
+
+
+def stop_hosts() -> None:
+    """Tell all holders at once: each takes seconds to drain its service. A supervisor may have been stopped as a fault."""
+    for number, pids in ((signal.SIGCONT, [*descendants(os.getpid())]), (signal.SIGTERM, children())):
+        for pid in pids:
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
 
 
 def promotions(count: int, *, quick: bool) -> None:
     """Promote so many releases, and print the median and the range of both durations."""
     min_healthy_s, pause_s = (1.0, 1.0) if quick else (MIN_HEALTHY_S, PAUSE_S)
     chance, first, whole = random.Random(1), list[float](), list[float]()  # noqa: S311  a seed is a run
-    with tempfile.TemporaryDirectory() as place, depot(Path(place) / "depot") as store, ExitStack() as stack:
+    with place_for_hosts() as place, depot(place / "depot") as store, ExitStack() as stack:
         store.stead("pkg", "promote", publish(store, 0), "stable")
         ports, hosts = [free_port() for _ in range(HOSTS)], list[Supervised]()
         for number, port in enumerate(ports):
-            root = Root(Path(place) / f"h{number}")
+            root = Root(place / f"h{number}")
             store.trusted_by(root)
             give_port(root, free_port())
             ring = [f"--listen-gossip=127.0.0.1:{port}", f"--peer=127.0.0.1:{ports[0 if number else 1]}", "--http-disable"]
@@ -117,6 +150,7 @@ class Rollouts:
         self.violations: list[str] = []
         self.stuck: list[str] = []
         self.good = ""
+        self.because = ""  # of the last result
         self.overheads: list[float] = []
 
     def one(self, index: int) -> str:
@@ -149,7 +183,10 @@ class Rollouts:
         took_s = time.monotonic() - began
         if result == "done" and target and fault == "nothing":
             self.overheads.append(took_s / (len(made.members) * PARTS_S))
-        return f"{what} {nature.get('fails') or ('bad' if bad else 'good')}, {fault}: {result} after {took_s:.1f} s"
+        cause = f": {self.because}" if not bad and result not in ("done", "stuck") else ""
+        if cause and fault == "nothing":
+            self.violations.append(f"{index}: a good target without a fault is {result}{cause}")
+        return f"{what} {nature.get('fails') or ('bad' if bad else 'good')}, {fault}: {result} after {took_s:.1f} s{cause}"
 
     def asked(self, act: Any) -> Any:
         """The answer; a supervisor that was just killed is asked again."""
@@ -191,6 +228,7 @@ class Rollouts:
         begun: set[str] = set()
         deadline = time.monotonic() + STUCK_S * max(9, len(self.made.members))
         while time.monotonic() < deadline:
+            time.sleep(0.05)
             with suppress(SteadError):
                 found = self.made.status()
                 if names not in str(found.get("to")) or found["to"] == found["from"]:
@@ -204,8 +242,8 @@ class Rollouts:
                 if not found["open"]:
                     if bad and len(begun) > 1:
                         self.violations.append(f"{index}: a bad target was begun on {len(begun)} members: {sorted(begun)}; {self.lately()}")
+                    self.because = str(found.get("because"))
                     return str(found["result"])
-            time.sleep(0.05)
         self.stuck.append(f"{index}: {self.made.told()}")
         return "stuck"
 
@@ -243,7 +281,8 @@ def main() -> int:
         promotions(1 if asked.quick else asked.promotions, quick=asked.quick)
         return 0
     began = time.monotonic()
-    with tempfile.TemporaryDirectory() as place, fleet(Path(place), asked.members, **POLICY) as made:
+    with place_for_hosts() as place, fleet(place, asked.members, **policy(asked.members)) as made, ExitStack() as stack:
+        stack.callback(stop_hosts)
         rollouts = Rollouts(made, random.Random(asked.seed))  # noqa: S311  a seed is a run
         said = 0
         for index in range(asked.count):
