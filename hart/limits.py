@@ -451,6 +451,7 @@ CHANGE_TOLD: Final = 16  # members whose reasons stand whole in the document of 
 CHANGE_TOLD_MAX: Final = 40  # and bytes of those of the others
 CHANGE_NAMED: Final = 10  # members that one message about a rollout names
 CHANGE_ID_MAX: Final = 32  # characters of a change's id
+CHANGE_REASON_S: Final = 0.5  # until a member in its turn publishes a new reason to wait: most states of a restart pass sooner
 CHANGE_LOOK_S: Final = (0.1, 1.0)  # between looks at a part that is active, and one that is not; whatever is heard is looked at at once
 CHANGE_PROOFS: Final = 3  # good answers to its health check, at least, before a member is done: one may be luck
 CHANGE_REBOOT_S: Final = 600.0  # that a change waits for a host that was stopped in an orderly way

@@ -209,10 +209,8 @@ class RolloutDriver(HostPart):
         """Publish changes of the report other than its step. `me`: this member, if its present state is known."""
         if not part.mine.report.change:
             return
-        change = self.observed.change(part.group)
-        fresh = refreshed(part.mine, me or part.me(change, clock.now()), change)
-        if fresh != part.mine:
-            part.refresh(fresh)
+        change, now = self.observed.change(part.group), clock.now()
+        if part.refresh(refreshed(part.mine, me or part.me(change, now), change), now):
             self.host.sync.publish()
 
     async def _do(self, part: LocalMember, change: Rollout | None, decision: RolloutDecision, view: View, now: float) -> bool:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from hart.errors import SteadError
 from hart.ident import Ident
-from hart.limits import CHANGE_LOOK_S, CHANGE_WRITE_S
+from hart.limits import CHANGE_LOOK_S, CHANGE_REASON_S, CHANGE_WRITE_S
 from supervisor import clock
 from supervisor.lifecycle.events import UP, ServiceState
 from supervisor.lifecycle.health_counter import GOOD
@@ -21,6 +21,7 @@ from supervisor.rollout.preparation import RolloutPreparation
 from supervisor.rollout.proposal import apart, misfit
 from supervisor.rollout.steps import ACTIVE, LocalState, RolloutStep
 from supervisor.rollout.target import RolloutTarget
+from supervisor.rollout.transitions import is_new_reason
 from supervisor.spec.spec import ServiceGroup, Strategy
 from supervisor.spec.windows import closed_because
 from supervisor.text import one_line
@@ -46,6 +47,7 @@ class LocalMember:
         self.decision = RolloutDecision(RolloutAction.WAIT, "it has just started")
         self.trouble = ""
         self._write_at = 0.0
+        self._reason_due = 0.0  # when a new reason is published; 0: there is none
 
     @property
     def service(self) -> Service | None:
@@ -74,9 +76,15 @@ class LocalMember:
         """The service gets another state."""
         self.failure, self.serves_since = "", None
 
-    def refresh(self, mine: LocalState) -> None:
-        """Publish this. It is not stored: the next process finds it out again."""
-        self.mine = mine
+    def refresh(self, mine: LocalState, now: float) -> bool:
+        """Take this, and return whether it is to be published. It is not stored: the next process finds it out again.
+        Every host reads each report, so a restart's passing states do not get one each: a mere new reason waits for a moment."""
+        if mine != self.mine and is_new_reason(self.mine, mine):
+            self._reason_due = self._reason_due or now + CHANGE_REASON_S
+            if now < self._reason_due:
+                return False
+        changed, self.mine, self._reason_due = mine != self.mine, mine, 0.0
+        return changed
 
     def claim_write(self, now: float) -> bool:
         """Whether it writes for all members now. It can do so again after a while."""

@@ -104,6 +104,11 @@ def refreshed(mine: LocalState, me: Me, change: Rollout | None) -> LocalState:
     return replace(mine, report=replace(report, at=mine.place(me.runs), serving=me.carries, because=because, initialized=initialized))
 
 
+def is_new_reason(before: LocalState, now: LocalState) -> bool:
+    """Whether a member in its turn differs only in the words for what it waits for."""
+    return now.report.step is RolloutStep.SWITCHING and replace(now, report=replace(now.report, because=before.report.because)) == before
+
+
 def left(mine: LocalState, because: str) -> LocalState:
     """The state after the member was out of the ring: it has no part in the present rollout."""
     return replace(mine, report=replace(mine.report, step=RolloutStep.WITHDRAWN, because=because)) if mine.report.change else mine

@@ -126,10 +126,13 @@ class ServiceDriver:
 
     async def _carry_out(self, effects: Sequence[Effect]) -> None:
         self._service.published.update()  # first: the service must leave the census before it stops
+        down = (ServiceState.DOWN, ServiceState.CRASH_LOOPING)
+        if not effects and self._service.machine.state not in down:  # as after most health checks
+            return
         for effect in effects:
             with self._service.isolation.border(f"carrying out {type(effect).__name__}"):  # one failed effect does not prevent the others
                 await self._act(effect)
-        if self._service.machine.state in (ServiceState.DOWN, ServiceState.CRASH_LOOPING):
+        if self._service.machine.state in down:
             await self._service.overlap.close()
         self._service.published.update()
 

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import replace
+from functools import lru_cache
 
 from hart.errors import SteadError
 from hart.limits import PROBE_INTERVAL_MIN_S
@@ -38,6 +39,7 @@ from supervisor.service.run.gate import PROBES_FROM
 from supervisor.service.run.probe import ProbeAnswer
 
 Work = Callable[[], Coroutine[None, None, None]]
+_compiled = lru_cache(maxsize=512)(compile_template)  # compiling took as long as an HTTP probe; enough for two of each service
 
 
 class Watch(ServicePart):
@@ -197,7 +199,7 @@ class Watch(ServicePart):
         assert prepared is not None
         strict = prepared.package.metadata.strict_templates
         is_command = asked.kind is not None and PROBES[asked.kind].is_command
-        template = compile_template(asked.what, name=f"service.toml of {prepared.package.ident}", strict=strict, hook=is_command)
+        template = _compiled(asked.what, name=f"service.toml of {prepared.package.ident}", strict=strict, hook=is_command)
         if rendering is not None and reads_peers(template):
             context = present_context(service.host, service.spec, prepared, rendering, service.host.census)
         elif rendering is not None:
