@@ -458,6 +458,7 @@ CHANGE_REBOOT_S: Final = 600.0  # that a change waits for a host that was stoppe
 CHANGE_SPREAD_S: Final = 0.05  # by member, that hosts wait by chance before they ask the depot for a release: 200 come within ten seconds
 CHANGE_TOGETHER: Final = 4  # hosts that need not wait for that
 CHANGE_LISTEN_S: Final = 10.0  # between checks of rollouts of groups without a member on this host
+CHANGE_CONFIG_S: Final = 300.0  # for the configuration of a rollout to arrive: several push/pulls, and a reboot of its host
 CHANGE_RETRY_S: Final = (1.0, 60.0)  # between attempts to prepare: a depot that is away is not asked by a thousand hosts each second
 CHANGE_WISH_S: Final = 60.0  # time in which a requested rollout is repeated if another one has replaced it
 CHANGE_STARTER_S: Final = 5.0  # that each host has to start a kept request before the next one does: its record has arrived by then

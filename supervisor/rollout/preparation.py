@@ -3,6 +3,7 @@
 Rules
 - A permanent fault refuses the rollout on this host: a package that is no service, invalid configuration, a template that does not render.
 - A temporary one (the depot does not answer, a full disk) is reported and retried with growing pauses.
+- A configuration that does not arrive refuses it after a while: the only host that had it may be lost.
 - A missing bind is no fault of the target.
 - After a successful preparation, neither the target nor the way back needs the depot.
 """
@@ -14,9 +15,11 @@ import shutil
 from typing import TYPE_CHECKING
 
 from hart.backoff import backoff_s
+from hart.cli.duration import lasted
 from hart.errors import NotFoundError, SteadError, StorageError
-from hart.limits import CHANGE_DISK_FREE, CHANGE_RETRY_S, CHANGE_SPREAD_S, CHANGE_TOGETHER, MIB
+from hart.limits import CHANGE_CONFIG_S, CHANGE_DISK_FREE, CHANGE_RETRY_S, CHANGE_SPREAD_S, CHANGE_TOGETHER, MIB
 from hart.recovery import Recovery, recovery_of
+from supervisor import clock
 from supervisor.groups.config import NONE_YET, ConfigDocument
 from supervisor.render.binds import NotFedError
 from supervisor.render.release import prepare_release
@@ -45,7 +48,7 @@ class RolloutPreparation:
         self._task.cancel()
 
     async def _run(self) -> None:
-        failures = 0
+        failures, overdue = 0, clock.now() + CHANGE_CONFIG_S
         if self.state.release is not None and self.host.tree.find(self.state.release) is None:
             spread_s = max(0, self._members - CHANGE_TOGETHER) * CHANGE_SPREAD_S  # spread the downloads of many hosts
             await asyncio.sleep(spread_s * self.host.chance.random())
@@ -56,7 +59,9 @@ class RolloutPreparation:
             except NotFedError:
                 self.ready, self.lacks = True, ""
             except NotFoundError as error:  # not in the depot, or not here yet
-                self.lacks = str(error)
+                self.lacks, config = str(error), self.state.config
+                if config and clock.now() >= overdue and config not in self.host.groups.versions(self.service.spec.service_group):
+                    self.refusal = f"configuration {config} has not arrived within {lasted(CHANGE_CONFIG_S)}: its host may be lost"
             except (SteadError, OSError) as error:
                 if recovery_of(error) is Recovery.NEVER:
                     self.refusal = f"it cannot take {self.state}: {error}"
