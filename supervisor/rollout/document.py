@@ -228,8 +228,10 @@ class Rollout:
         return replace(self, roster=tuple(order), command_reason=because)
 
     def closed(self, result: Result, outcomes: Iterable[RolloutOutcome], *, bad: QuarantinedRelease | None = None) -> Rollout:
-        """The end of this rollout. A failed release is in quarantine from now on."""
-        kept = [each for each in self.quarantine if bad is None or each.release != bad.release]
+        """The end of this rollout. A failed release is in quarantine from now on. The one that the group keeps is not, though a restore
+        has put it there to leave it."""
+        stays = replace(self, result=result).desired.release
+        kept = [each for each in self.quarantine if each.release != stays and (bad is None or each.release != bad.release)]
         quarantine = tuple([*kept, *([bad] if bad is not None else [])][-CHANGE_QUARANTINE_MAX:])
         return replace(self, result=result, outcomes=tuple(outcomes), quarantine=quarantine)
 

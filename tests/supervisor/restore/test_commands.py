@@ -119,6 +119,8 @@ def test_a_failure_stops_later_groups_and_says_what_runs_where(made: Scene) -> N
         made.host.ask("deploy restore status", wait_s=1)
     with pytest.raises(ConflictError, match="--despite-quarantine"):
         made.restore(at)
+    quarantine = made.host.ask("deploy status", group="api")["quarantine"]
+    assert [row["release"] for row in quarantine] == [ident("api", 1)], "the release that still runs is not in quarantine"
 
 
 @pytest.mark.simulation
