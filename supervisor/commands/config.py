@@ -13,6 +13,7 @@ Not here: the next document (config_change.py), the fallback of a member that ca
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -26,7 +27,7 @@ from hart.ident import Ident
 from hart.limits import COMMAND_WAIT_S, RING_CONFIG_KEPT
 from supervisor.commands import update_view
 from supervisor.commands.command import disclosure_to
-from supervisor.commands.config_change import Order, compose, conflict, emptied
+from supervisor.commands.config_change import Order, compose, conflict, emptied, guessed_keys
 from supervisor.commands.deploy_view import configured_group, followed
 from supervisor.control.client import Say
 from supervisor.control.request import Request
@@ -49,6 +50,7 @@ from supervisor.service.instance import Service
 from supervisor.spec import update_policy
 from supervisor.spec.spec import ServiceGroup, ServiceSpec
 from supervisor.spec.update_policy import Policy
+from supervisor.text import some
 
 ROLLBACK_S = 3.0  # from a member's report that its service fails to the version that its host writes: a disk write and a round of gossip
 
@@ -245,7 +247,10 @@ async def store(host: Host, order: Order, say: Say, disclosure: Disclosure, *, d
     group = order.group
     for last in (False, True):
         current, before = host.groups.version(group), host.proposer.counting(group)
-        document = compose(order, before, current)
+        guessed = []
+        if dry_run and not order.privileged:
+            guessed = guessed_keys(order, before, partial(disclosed, kit_of_group(host, group), disclosure=disclosure))
+        document = compose(replace(order, version=current + 1) if guessed and order.version is None else order, before, current)
         is_new = document is not before
         if is_new and host.proposer.rolls(group):
             document = replace(document, rolled=True)
@@ -253,7 +258,7 @@ async def store(host: Host, order: Order, say: Say, disclosure: Disclosure, *, d
             host.proposer.refuse_members(group)
         if here := members(host, group):
             await host.secrets.read(references(document.table(group)).values())
-        effects = [effect_on(host, service, document, disclosure) for service in here]
+        effects = [effect_on(host, service, document, disclosure, guessed) for service in here]
         if dry_run or not is_new:
             break
         try:
@@ -272,13 +277,13 @@ def members(host: Host, group: ServiceGroup) -> list[Service]:
     return [service for service in host.services.values() if service.spec.service_group == group and not service.gone]
 
 
-def effect_on(host: Host, service: Service, document: ConfigDocument, disclosure: Disclosure) -> Effect:
-    """Check a document for one member, and return its effect. Raises the fault."""
+def effect_on(host: Host, service: Service, document: ConfigDocument, disclosure: Disclosure, guessed: Sequence[str] = ()) -> Effect:
+    """Check a document for one member, and return its effect. Raises the fault. `guessed`: keys that count as changed in any case."""
     prepared = service.run.prepared or prepared_release_of(host, service.spec)
     before = service.run.cfg if service.run.cfg is not None else configure_newest(host, service.spec, prepared, host.groups).result[0]
     secrets = service.secrets.offered(starting=False)
     cfg, _ = configure(host, service.spec, prepared, document, secrets)
-    keys = differences(disclosed(prepared, before, disclosure), disclosed(prepared, cfg, disclosure), before, cfg)
+    keys = differences(disclosed(prepared, before, disclosure), disclosed(prepared, cfg, disclosure), before, cfg, also=guessed)
     try:
         bound, _ = members_of_binds(service.spec, prepared.package.metadata, host.census, service.run.bound_members, waiting=False)
         rendering = render_release(host, service.spec, prepared, document=document, census=host.census, binds=bound, secrets=secrets)
@@ -290,6 +295,9 @@ def effect_on(host: Host, service: Service, document: ConfigDocument, disclosure
         )
     if service.machine.state not in UP:
         return Effect(service=service, act=None, because=f"it is {service.machine.state}", keys=keys, rendering=rendering)
+    if guessed:
+        because = f"at most: only the role administer can compare the hidden value of {some(guessed)}"
+        return Effect(service=service, act=FileAction.RESTART, because=because, keys=keys, rendering=rendering)
     last = service.records.current.run
     verdict = restart_or_reload.decide(last.applied, rendering.digests, last.basis, rendering.inputs)
     return Effect(service=service, act=verdict.act, because=verdict.because, keys=keys, rendering=rendering)

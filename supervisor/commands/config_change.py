@@ -6,6 +6,7 @@ without a right to secrets cannot add a reference to a secret, or move one: the 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -84,6 +85,19 @@ def fitted(order: Order, given: ConfigDocument) -> ConfigDocument:
     table = given.table(order.group)
     wanted = as_declared(placed(table, order.schema) if order.typed else table, order.schema, words=order.typed)
     return given if same(wanted, table) else replace(given, text=dumps(wanted))
+
+
+def guessed_keys(order: Order, before: ConfigDocument | None, shown: Callable[[dict[str, Any]], dict[str, Any]]) -> list[str]:
+    """The dotted keys with hidden values that the order sets or removes. Whether they change would confirm a guess.
+    `shown`: a table as the caller may see it."""
+
+    def hidden(table: dict[str, Any]) -> set[str]:
+        seen = flat(shown(table))
+        return {key for key, value in flat(table).items() if not same(seen.get(key), value)}
+
+    given, base = fitted(order, parse_document(order.group, 1, order.raw)).table(order.group), table_of(before, order.group)
+    kept = {} if order.whole else without(merge(base, given), order.unset, order.group)
+    return sorted(hidden(given) | (hidden(base) - flat(kept).keys()))
 
 
 def emptied(order: Order, before: ConfigDocument | None) -> str:

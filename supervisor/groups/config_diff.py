@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from hart.config.redacted import REDACTED
@@ -11,15 +11,20 @@ from supervisor.text import flat, plain
 
 
 def differences(
-    before: Mapping[str, Any], after: Mapping[str, Any], real_before: Mapping[str, Any], real_after: Mapping[str, Any]
+    before: Mapping[str, Any],
+    after: Mapping[str, Any],
+    real_before: Mapping[str, Any],
+    real_after: Mapping[str, Any],
+    *,
+    also: Collection[str] = (),
 ) -> list[dict[str, Any]]:
     """Changed keys with their values as they are shown. A changed value that is hidden is named although both look alike, and a table that
-    was empty, or is now, by its keys alone."""
+    was empty, or is now, by its keys alone. `also`: keys that are named without a comparison."""
     old, new = flat(before), flat(after)
     old_real, new_real = flat(real_before), flat(real_after)
     keys = {*old_real, *new_real}
     filled = {key for key in keys if old_real.get(key, new_real.get(key)) == {} and any(other.startswith(f"{key}.") for other in keys)}
-    changed = sorted(key for key in keys - filled if not same(old_real.get(key), new_real.get(key)))
+    changed = sorted(key for key in keys - filled if key in also or not same(old_real.get(key), new_real.get(key)))
     return [
         {
             "key": key,
