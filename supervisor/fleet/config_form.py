@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from datetime import date, time
 from enum import StrEnum
 from typing import Any, Final
 
@@ -126,6 +127,8 @@ def inline(value: Any) -> str:
         return "{" + ", ".join(f"{dotted([key])} = {inline(inner)}" for key, inner in value.items()) + "}"
     if isinstance(value, list):
         return f"[{', '.join(map(inline, value))}]"
+    if isinstance(value, date | time):
+        return value.isoformat()
     return escaped(json.dumps(value, ensure_ascii=False), "utf-8", toml=True)
 
 

@@ -10,6 +10,7 @@ from typing import Any
 from hart.config.layers import dotted, layered
 from hart.dataclass import shallow_dict
 from hart.errors import NotFoundError
+from hart.toml import dumps
 from supervisor.commands.command import disclosure_to
 from supervisor.commands.config import members, prepared_release_of
 from supervisor.commands.config_change import table_of
@@ -25,7 +26,8 @@ from supervisor.text import plain
 
 
 async def config_form(host: Host, request: Request, _: Say) -> dict[str, Any]:
-    """`expect`: for `config apply`. `own`: the shown keys that the group sets. `fields` None: the package has no schema."""
+    """`expect`: for `config apply`. `own`: the shown keys that the group sets. `fields` None: the package has no schema.
+    `toml`: as `config`, in which dates are texts."""
     group, disclosure = configured_group(host, request), disclosure_to(request)
     service = next(iter(members(host, group)), None)
     if service is None:
@@ -34,12 +36,13 @@ async def config_form(host: Host, request: Request, _: Say) -> dict[str, Any]:
     table = table_of(document, group)
     with host.journal.quotes.errors_restored(privileged=request.privileged):
         cfg, _origins = layered([*layers_of(host, service.spec, prepared, None), (str(group), table)])
-    shown = plain(disclosed(prepared, cfg, disclosure))
+    shown = disclosed(prepared, cfg, disclosure)
     return {
         "member": host.ring.members.me.id.hex(),
         "version": document.version if document is not None else None,
         "expect": host.groups.version(group),
-        "config": shown,
+        "config": plain(shown),
+        "toml": dumps(shown),
         "own": [dotted(path) for path in leaves(shown) if value_at(table, [*path]) is not None],
         "fields": None if prepared.schema is None else [shallow_dict(each) for each in fields_of(prepared.schema.document, shown)],
         "notice": notice(prepared, disclosure, cfg),

@@ -23,7 +23,7 @@ from aiohttp import web
 
 from hart.dataclass import dataclass
 from hart.errors import ConflictError, SteadError, UnavailableError, UsageError
-from hart.toml import dumps
+from hart.toml import dumps, loads
 from supervisor.fleet.config_form import ConfigEdit, FormField, as_text, edit_of_fields, edit_of_text, inline
 from supervisor.gateway.pages.context import PageContext
 from supervisor.gateway.pages.figures import is_unknown
@@ -93,7 +93,7 @@ async def answer(context: PageContext, group: str) -> web.Response:
         "whole": lambda value: "none" if value is None else inline(value),
         "declared": declared,
         "as_toml": not declared or context.query("as") == "toml",
-        "text": as_text(base["config"]),
+        "text": as_text(_shown(base)),
         "draft": draft,
         "carried": json.dumps([draft.typed, draft.unset]),
         "why": form.get("why", ""),
@@ -127,9 +127,14 @@ async def _base(context: PageContext, group: str) -> tuple[str, Any]:
     raise UnavailableError(f"configuration of {group}", "cannot be edited here: no host that runs the group answers", next=otherwise)
 
 
+def _shown(base: Mapping[str, Any]) -> Mapping[str, Any]:
+    """The configuration with its dates. A host with an earlier version sends them as texts only."""
+    return loads(base["toml"], thing="the configuration") if "toml" in base else dict(base["config"])
+
+
 def _edit(draft: Draft, declared: list[FormField], base: Mapping[str, Any]) -> ConfigEdit:
     if WHOLE in draft.typed:
-        return edit_of_text(base["config"], draft.typed[WHOLE], base["own"])
+        return edit_of_text(_shown(base), draft.typed[WHOLE], base["own"])
     return edit_of_fields(declared, draft.typed, draft.unset, base["own"])
 
 

@@ -109,3 +109,17 @@ def test_a_change_meanwhile_is_not_undone_and_what_was_typed_stays(host: Supervi
     host.ask("config apply", group="app.default", body=b'password = "hidden, so the page looks the same"', wait_s=0)
     assert form.send(form.fields("Apply"))[0] == 409
     assert "word" not in stored(host, "app")
+
+
+def test_dates_stay_dates_in_a_list_that_is_edited(host: Supervised) -> None:
+    host.ask("config apply", group="app.default", body=b'days = [2026-12-24, "2026-12-25", 12:30:00]', wait_s=0)
+    for address, field in (("", "days"), ("?as=toml", "")):
+        form = Form(host, "app.default", "administer")
+        form.address += address
+        form.send(None)
+        form.review(**{field: form.fields("Show the difference")[f"value:{field}"].replace('"2026-12-25"', '"2026-12-25", 1')})
+        form.send(form.fields("Apply"))
+        form.address = "/groups/app.default/configuration"
+        form.send(None)
+        assert form.fields("Show the difference")["value:days"].startswith('[2026-12-24, "2026-12-25", 1, ')
+    assert form.fields("Show the difference")["value:days"] == '[2026-12-24, "2026-12-25", 1, 1, 12:30:00]'
