@@ -23,8 +23,9 @@ QUIET = (
 
 
 @asynccontextmanager
-async def browser_page(url: str, *, width: int = 1200, scripts: bool = True) -> AsyncIterator[Page]:
-    """An empty page for a site. Afterwards: no error in its console, and no request to another site."""
+async def browser_page(url: str, *, width: int = 1200, scripts: bool = True, expected: str = "") -> AsyncIterator[Page]:
+    """An empty page for a site. Afterwards: no error in its console, and no request to another site.
+    `expected`: a part of an error that the test causes."""
     from playwright.async_api import async_playwright  # takes long, and files with fast tests import this one
 
     complaints = list[str]()
@@ -34,7 +35,7 @@ async def browser_page(url: str, *, width: int = 1200, scripts: bool = True) -> 
             yield await _page(browser, url, width, complaints, scripts=scripts)
         finally:
             await browser.close()
-    assert not complaints
+    assert not [each for each in complaints if not (expected and expected in each)], complaints
 
 
 async def _page(browser: Browser, url: str, width: int, complaints: list[str], *, scripts: bool) -> Page:

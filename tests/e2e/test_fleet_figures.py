@@ -11,6 +11,7 @@ from playwright.async_api import Page, expect
 from hart.keys.cache import generate_ring_key
 from tests.browser import browser_page, needs_chromium
 from tests.e2e.fleet import GROUP, Fleet, fleet
+from tests.page_checks import tab_to
 from tests.supervisor.fleet.many import busy_figures
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.asyncio, needs_chromium]
@@ -35,14 +36,6 @@ async def sign_in(page: Page, made: Fleet) -> None:
     await page.get_by_label("Token").fill(token)
     await page.keyboard.press("Enter")
     await expect(page.locator("#figures")).to_be_visible(timeout=SOON_MS)
-
-
-async def tab_to(page: Page, selector: str) -> None:
-    for _ in range(60):
-        await page.keyboard.press("Tab")
-        if await page.locator(f"{selector}:focus").count():
-            return
-    pytest.fail(f"the keyboard does not reach {selector}")
 
 
 async def test_graphs_and_the_form_work_by_keyboard_and_without_scripts(made: Fleet) -> None:

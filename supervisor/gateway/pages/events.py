@@ -11,6 +11,7 @@ from hart.limits import EVENTS_SHOWN
 from supervisor import clock
 from supervisor.duration import period
 from supervisor.gateway.pages.context import PAGE, PageContext
+from supervisor.monitoring.incidents import IncidentKind
 from supervisor.timeline.entry import EntryKind
 
 LAST: Final = 8  # on the page of a group or a host
@@ -34,5 +35,7 @@ async def last_events(context: PageContext, **wanted: Any) -> list[dict[str, Any
 
 
 async def incidents(context: PageContext) -> tuple[str, dict[str, Any]]:
+    """Groups that are down first, what is silenced last."""
     found = await context.ask("incident list")
-    return "incidents.html", {"incidents": found["incidents"][:PAGE], "silences": found["silences"], "lengths": SILENCES}
+    rows = sorted(found["incidents"], key=lambda row: (bool(row["silence"]), row["event"] != IncidentKind.GROUP_DOWN))
+    return "incidents.html", {"incidents": rows[:PAGE], "silences": found["silences"], "lengths": SILENCES}

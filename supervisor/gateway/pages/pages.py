@@ -41,7 +41,7 @@ from supervisor.gateway.pages import configuration, events, figures, group, live
 from supervisor.gateway.pages.actions import request_of
 from supervisor.gateway.pages.context import ASKED, PAGE, PageContext, number, operator_of
 from supervisor.gateway.pages.hosts import briefs_of, line_of, lines_of
-from supervisor.gateway.pages.incidents import incident_lines
+from supervisor.gateway.pages.incidents import IncidentLine, incident_lines
 from supervisor.gateway.pages.rendering import see_other, show, static
 from supervisor.gateway.pages.session import set_cookie
 from supervisor.gateway.paths import INDEX
@@ -68,7 +68,7 @@ Shown = tuple[str, dict[str, Any]]  # a template and its values
 
 async def answer(host: Host, request: web.BaseRequest) -> web.StreamResponse:
     """The page for this path; an error is a page too."""
-    path = request.path
+    path, found = request.path, None
     try:
         if path.startswith("/static/"):
             return static(path.removeprefix("/static/"))
@@ -82,7 +82,7 @@ async def answer(host: Host, request: web.BaseRequest) -> web.StreamResponse:
         context = PageContext(host=host, request=request, token=found[0], operator=found[1], form=form)
         return await _route(context)
     except SteadError as error:
-        values = {"heading": error.thing, "cause": error.cause, "next": error.next, "operator": ""}
+        values = {"heading": error.thing, "cause": error.cause, "next": error.next, "operator": found[1] if found is not None else ""}
         return show("error.html", values, problem(error).status)
 
 
@@ -159,13 +159,12 @@ async def home(context: PageContext) -> Shown:
     start = number(context.query("from"))
     shown = await _groups(context)
     attention = [line for line in shown.groups if line.under_way or line.offer is not None]
-    rollouts = {line.name: line.status["result"] for line in shown.groups}
-    jobs = all_jobs(host.records, host.ring.members)
-    incidents = incident_lines(overview.without_the_well(host.census), jobs, rollouts, clock.wall(), signs_of_hosts(host))
+    known = {line.name for line in shown.groups}
+    incidents = _incidents(host, shown)
     return "home.html", {
         "incidents": incidents[:LINES],
         "more_incidents": len(incidents[LINES:]),
-        "lately": [line for line in changed_lately(host) if line.group in rollouts][:LINES],
+        "lately": [line for line in changed_lately(host) if line.group in known][:LINES],
         "ring": host.ring.name,
         "totals": overview.totals(found, host.census),
         "zones": sorted({line.zone for line in found if line.zone}),
@@ -205,6 +204,11 @@ async def _groups(context: PageContext) -> ShownGroups:
     return ShownGroups(sorted(lines, key=lambda line: (line.level, line.name)), found["frozen"])
 
 
+def _incidents(host: Host, shown: ShownGroups) -> list[IncidentLine]:
+    jobs, rollouts = all_jobs(host.records, host.ring.members), {line.name: line.status["result"] for line in shown.groups}
+    return incident_lines(overview.without_the_well(host.census), jobs, rollouts, clock.wall(), signs_of_hosts(host))
+
+
 async def groups(context: PageContext) -> Shown:
     found, start = await _groups(context), number(context.query("from"))
     text = context.query("q")
@@ -214,6 +218,7 @@ async def groups(context: PageContext) -> Shown:
     return "groups.html", {
         "jobs": [row for row in jobs if all(word in str(row[1].group) for word in text.lower().split())][:PAGE],
         "groups": fitting[start : start + PAGE],
+        "incidents": {line.group: line for line in _incidents(context.host, found)},
         "total": len(fitting),
         "start": start,
         "count": PAGE,

@@ -6,6 +6,7 @@ Rules: what hosts say is text: control characters are escaped, long texts shorte
 from __future__ import annotations
 
 import json
+import re
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
@@ -21,8 +22,11 @@ from hart.errors import NotFoundError
 from hart.web.pages import HEADERS, STATIC, Pages, ago, shortened, static_file
 from supervisor import clock
 from supervisor.fleet import groups
-from supervisor.fleet.service_level import NOTEWORTHY, level, state_word
+from supervisor.fleet.service_level import NOTEWORTHY, StatusLevel, job_level, level, state_word
+from supervisor.gossip.messages import MemberHealth
+from supervisor.monitoring.timeline_recorder import PRESENCE
 from supervisor.text import some
+from supervisor.timeline.entry import EntryKind
 
 NAMED: Final = 5  # hosts in a question
 TEXT: Final = 2000  # characters of a value: a hook can have written a megabyte
@@ -39,12 +43,29 @@ def _templates() -> Pages:
         "stamp": clock.stamp,
         "since": since,
         "service_level": lambda row: level(row).word,
-        "state_word": state_word,
+        "state_word": state_shown,
+        "bad_news": is_bad_news,
         "notes": lambda row: [str(row[key]) for key in NOTEWORTHY if row.get(key)],
         "as_json": as_json,
         "random_id": lambda: secrets.token_hex(16),
     }
     return Pages(Path(__file__).parent / "templates", base="", site="Stead", more=functions, text=plain)
+
+
+def state_shown(row: Mapping[str, Any]) -> str:
+    """The state of a service. For a job between two runs, the colour alone would say that the last one has failed."""
+    word = state_word(row)
+    return "last run failed" if word == "scheduled" and job_level(row) is StatusLevel.FAILED else word
+
+
+def is_bad_news(event: Mapping[str, Any]) -> bool:
+    """Whether an event is to catch the eye in a list."""
+    kind, what = event["kind"], str(event["what"])
+    if kind == EntryKind.HEALTH:
+        return what != "serves again" and not what.endswith(": resolved")
+    if kind == EntryKind.ROLLOUT:
+        return re.match(r"[^:]*(?<! began): (rolled back|aborted)", what) is not None
+    return bool(kind == EntryKind.CRASH or (kind == EntryKind.MEMBERSHIP and what == PRESENCE[MemberHealth.DEAD]))
 
 
 def plain(value: Any) -> Any:
