@@ -87,7 +87,7 @@ class Follow:
             if greeted := [address for address in chosen if greetings.take(now())]:
                 self._join(greeted)
             try:
-                async with asyncio.timeout(wait_s * self._chance.uniform(0.8, 1.2)):
+                async with asyncio.timeout(wait_s * self._chance.uniform(0.8, 1.2) if any(self.found.values()) else None):
                     await self._news.wait()
             except TimeoutError:
                 wait_s = min(wait_s * 2, most) if missing else least

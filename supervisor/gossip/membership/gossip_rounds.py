@@ -2,7 +2,7 @@
 
 Rules: after a quiet interval the first round starts at once, then one each `gossip_s`. A round is one packet to each of `gossip_fanout`
 members, up to PACKETS when much waits. Recently failed members are included, so that they can refute. Suspects that are to be notified
-directly get a ping each, RING_TOLD in a round. Without broadcasts there is no round and no timer.
+directly get a ping each, RING_TOLD in a round. Without broadcasts or other members there is no round and no timer.
 
 Not here: the content of a packet (broadcast_queue.py).
 """
@@ -26,7 +26,7 @@ TRIES: Final = 4  # draws for one receiver; then the round has one fewer
 
 
 class Rounds:
-    """Selects the receivers. `next` is the time of the next round, NEVER while no broadcast waits."""
+    """Selects the receivers. `next` is the time of the next round, NEVER while there is none."""
 
     __slots__ = ("_broadcasts", "_chance", "_members", "_packet_sender", "_preset", "last")
 
@@ -40,7 +40,9 @@ class Rounds:
 
     @property
     def next(self) -> float:
-        return self.last + self._preset.gossip_s if not self._broadcasts.idle else NEVER
+        if self._broadcasts.idle or not (self._members.living or self._members.dead):
+            return NEVER
+        return self.last + self._preset.gossip_s
 
     def hold(self, now: float, number: int) -> None:
         """Run one round. `number` is for pings whose ACK is ignored."""
