@@ -31,17 +31,24 @@ DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 Owner = tuple[int, int]  # uid and gid
 
 
+def _owner_of(account: Account) -> Owner:
+    return (os.geteuid(), os.getegid()) if account.uid is None or account.gid is None else (account.uid, account.gid)
+
+
+def has_owner(service: Path, account: Account) -> bool:
+    """Whether `change_owner` has nothing to do, as without the right to change users. It reads one small file. StorageError."""
+    with storage(service):
+        return not may_switch() or recorded(service) == [_owner_of(account)]
+
+
 def change_owner(service: Path, account: Account) -> str:
     """Change the owner of the previous user's files; returns a message, empty if the user is the same. Blocking, for seconds with many
     files. After a StorageError it must be called again."""
-    if not may_switch():
-        return ""  # without the right to change users
-    ours = (os.geteuid(), os.getegid())
-    new = ours if account.uid is None or account.gid is None else (account.uid, account.gid)
+    if has_owner(service, account):
+        return ""
+    ours, new = (os.geteuid(), os.getegid()), _owner_of(account)
     with storage(service):
         known = recorded(service)
-        if known == [new]:
-            return ""
         last = [owner for owner in known or first_owner(service, account) if owner[0] != new[0]]
         if last:
             _record(service, [*last, new])

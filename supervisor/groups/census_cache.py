@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from operator import is_
 from typing import Protocol
 
 from hart.errors import InputError
@@ -45,6 +46,7 @@ class CensusCache:
         self._read: dict[MemberId, dict[str, ReadFact]] = {}
         self._seats: dict[MemberId, dict[Seat, GroupMember]] = {}  # of other hosts, as the census has them
         self._own: dict[Seat, GroupMember] = {}
+        self._listed: tuple[GroupMember, ...] = ()  # the same, as they were given
         self._records, self._presence = ChangeReader[str](), ChangeReader[MemberId]()
         self._news: list[str] = []
         self._census = Census()
@@ -59,8 +61,10 @@ class CensusCache:
     ) -> Census:
         """The present census. `me` is this member: its records may be older than the state of its services. `presence`: the hosts whose
         health has changed; without it all are asked for theirs."""
-        changes = differences(self._own, mine := by_seat(own))
-        self._own = mine
+        changes: dict[Seat, GroupMember | None] = {}
+        if len(own) != len(self._listed) or not all(map(is_, own, self._listed)):  # most calls find the same objects
+            changes = differences(self._own, mine := by_seat(own))
+            self._own, self._listed = mine, tuple(own)
         for host in self._changed_hosts(records, presence) - {me}:
             seats = by_seat(self._members_of(host, records, health_of(host)))
             changes |= differences(self._seats.pop(host, {}), seats)

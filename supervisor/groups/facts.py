@@ -75,7 +75,7 @@ def publishable_facts(
     written.clear()
     for member in members:
         key = f"{SERVICE}{member.group}"
-        if place(f"{ANY_MEMBER}{key}") is None:
+        if key not in before and place(f"{ANY_MEMBER}{key}") is None:
             unpublished[str(member.group)] = "other hosts cannot see it: its name is too long for the ring"
             continue
         known = before.get(key)

@@ -43,6 +43,8 @@ class GoodState:
         """Whether the process runs in the same way."""
         if other is None or self.release != other.release:
             return False
+        if self.spec == other.spec:  # as after nearly each crash, and parsing would delay the restart
+            return True
         mine, its = self.read(), other.read()
         return mine is None or its is None or with_settings(mine, its) == mine
 

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 PRESENCE: Final = {MemberHealth.DEAD: "is unreachable", MemberHealth.DEPARTED: "has left the ring, or was stopped"}
 REACHABLE: Final = "is reachable again"
 MARGIN_S: Final = 600.0  # for clocks that differ, and news that was on its way
+AFTER_CHANGE_S: Final = 0.05  # the restart of a crashed service comes first
 IDLE_S: Final = 60.0  # until the next attempt to write
 
 
@@ -71,6 +72,7 @@ class Recorder(HostPart):
             await self._write()
             await asyncio.sleep(EVENTS_PAUSE_S)
             await host.changed.after(count, IDLE_S)
+            await asyncio.sleep(AFTER_CHANGE_S)
 
     async def close(self) -> None:
         self._add(self._news())

@@ -17,7 +17,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from hart.limits import ACQUAINTANCE_S, CRASH_LOOP_FAILURES
 from hart.recovery import Recovery, recovery_of
-from hart.runtime.file_ownership import change_owner
+from hart.runtime.file_ownership import change_owner, has_owner
 from hart.runtime.service_dir import is_directory, make_directories
 from supervisor import clock
 from supervisor.condition import is_set
@@ -103,7 +103,8 @@ class Preparation(ServicePart):
         make_directories(prepared.service_dir, prepared.account, packages=self._needed(package))
         if prepared.view is not None:  # the place has to exist
             make_directories(prepared.view.shown.parent, prepared.account)
-        if said := await asyncio.to_thread(change_owner, prepared.service_dir, prepared.account):
+        owned = has_owner(prepared.service_dir, prepared.account)  # nearly always, and a thread would delay a restart
+        if not owned and (said := await asyncio.to_thread(change_owner, prepared.service_dir, prepared.account)):
             service.host.journal.write("owner", service.name, said)
         service.configuration.put(prepared, rendering)
         service.files.put(prepared, all_of_them=True)

@@ -105,6 +105,8 @@ class RecordStore:
 
     def keep_run(self, run: RunRecord | None) -> None:
         """This process counts for the next supervisor, though another one is being started; None: the last one counts."""
+        if run is None and self._serving is None and not self.trouble:
+            return  # as after each start without a second copy
         self._serving = run
         self._write(self.current, durable=True)
 

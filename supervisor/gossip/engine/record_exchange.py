@@ -10,6 +10,7 @@ Not here: which record wins (records/records.py), tombstones of own facts (recor
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Final
 
 from hart.errors import FormatError, InputError, LimitError, NotFoundError, SteadError
@@ -21,7 +22,7 @@ from supervisor.gossip.membership.member_state import MemberStates
 from supervisor.gossip.membership.members import Members, RingMember
 from supervisor.gossip.membership.packet_sender import PacketSender
 from supervisor.gossip.messages import Dismissed, Learned, MemberId, Noted, Notice, Record, RecordVersion
-from supervisor.gossip.record_types import FLOOR, departed_key, fact_prefix, place
+from supervisor.gossip.record_types import FLOOR, RecordPlace, departed_key, fact_prefix, place
 from supervisor.gossip.records.digest import bucket_of, hash16
 from supervisor.gossip.records.fact_tombstones import upkeep
 from supervisor.gossip.records.records import RecordEntry, Records, content_hash
@@ -184,9 +185,15 @@ class RecordExchange:
             refuse_fact(name, body)
 
 
+@lru_cache(maxsize=RING_FACTS)
+def _own_place(name: str) -> RecordPlace | None:
+    """Each publication checks all facts of this member, and nearly all have the names that they had."""
+    return place(ANY_MEMBER + name)
+
+
 def refuse_fact(name: str, body: bytes) -> None:
     """FormatError or LimitError for a fact that members refuse."""
-    where = place(ANY_MEMBER + name)
+    where = _own_place(name)
     if where is None or not where.kind.fact or name == FLOOR:
         raise FormatError(f"fact {name[:40]!r}", "is not a name of a fact: it is too long, or of another kind", next="service/NAME.GROUP")
     if len(body) > where.kind.body_max:
