@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
 from depot.address import token_warning
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from depot.client.role_token import RoleTokens
 
 Say = Callable[[str], None]
+PLAIN_CLIENT: Final = ("depot.client.api", "depot.client.plain_transport", "depot.client.signed_channels.follower")
 
 
 class Depots:
@@ -56,9 +57,10 @@ class Depots:
         self._role_tokens: RoleTokens | None = None  # each request opens the depot again
 
     @asynccontextmanager
-    async def _open(self, url: str | None, *, once_s: float | None = None) -> AsyncIterator[Depot]:
-        """`once_s`: do not try again when the depot has not answered in this time."""
-        await load("depot.client.install")
+    async def _open(self, url: str | None, *, once_s: float | None = None, plain: bool = False) -> AsyncIterator[Depot]:
+        """`once_s`: do not try again when the depot has not answered in this time. `plain`: see `Depot`."""
+        for module in PLAIN_CLIENT if plain else ("depot.client.install",):
+            await load(module)
         from depot.client.api import Depot
         from depot.client.requests import Pace
         from depot.client.retry import Backoff
@@ -71,7 +73,7 @@ class Depots:
         mine = server_of(chosen) == server_of(own)
         pace = None if once_s is None else Pace(request_s=once_s, read_s=once_s, backoff=Backoff(tries=1, connect_tries=1))
         own_token, proxy = token if mine else None, self._variable("STEAD_PROXY")
-        depot = Depot(chosen, token=own_token, proxy=proxy, pace=pace, role_tokens=self._role_tokens)
+        depot = Depot(chosen, token=own_token, proxy=proxy, pace=pace, role_tokens=self._role_tokens, plain=plain)
         depot.trust = ChannelTrust(self.tree.root.channels, self.keys)
         if depot.has_token and not self._warned and (warning := token_warning(depot.url)):
             self._warned = True
@@ -99,6 +101,12 @@ class Depots:
             from depot.client.install import newest
 
             return await newest(depot, wanted, channel=channel, target=str(host_target()))
+
+    async def newest_to_show(self, url: str | None, wanted: Ident, *, channel: str) -> Ident | None:
+        """As `newest`, with less memory and with errors that explain little."""
+        async with self._open(url, plain=True) as depot:
+            record = await depot.latest(wanted, channel=channel, target=str(host_target()))
+            return None if record is None else record.ident
 
     async def head(self, url: str | None, wanted: Ident, *, channel: str, known: Ident | None, wait_s: float) -> Ident | None:
         """The head of a channel, asked once. The depot may wait for `wait_s` until that is another one than `known`."""

@@ -43,6 +43,7 @@ from hart.limits import (
 from hart.text import decode_text
 
 if TYPE_CHECKING:
+    from depot.client.plain_transport import PlainTransport
     from depot.client.role_token import RoleTokens
     from depot.client.transport import Transport
     from hart.keys.cache import KeyName
@@ -85,15 +86,18 @@ def default_user_agent() -> str:
     return routes.user_agent(VERSION, str(host_target()), "linux")
 
 
+def _headers(token: str | None, user_agent: str | None) -> dict[str, str]:
+    return {"User-Agent": user_agent or default_user_agent()} | ({"Authorization": f"Bearer {token}"} if token else {})
+
+
 def _new_transport(base: str, token: str | None, user_agent: str | None, role_tokens: RoleTokens | None, **options: Any) -> Transport:
     from depot.client.transport import Transport
 
-    headers = {"User-Agent": user_agent or default_user_agent()}
     if token == AWS_STS:
         from depot.client.role_token import RoleTokens
 
-        return Transport(base, headers, role_tokens=role_tokens or RoleTokens(), **options)
-    return Transport(base, headers | ({"Authorization": f"Bearer {token}"} if token else {}), **options)
+        return Transport(base, _headers(None, user_agent), role_tokens=role_tokens or RoleTokens(), **options)
+    return Transport(base, _headers(token, user_agent), **options)
 
 
 class ChannelFollower(Protocol):
@@ -122,8 +126,10 @@ class Depot:
         retrying: Retrying = lambda _error, _wait_s: None,
         token_from: str = "STEAD_TOKEN",  # noqa: S107  the name of the variable or option, for messages
         role_tokens: RoleTokens | None = None,
+        plain: bool = False,
     ) -> None:
-        """`token`: also `aws-sts`, for the identity of this host's AWS role. `role_tokens`: those that this process has by it."""
+        """`token`: also `aws-sts`, for the identity of this host's AWS role. `role_tokens`: those that this process has by it.
+        `plain`: it only reads, and nobody sees its errors; without a proxy or a role it then needs no aiohttp (plain_transport.py)."""
         self.url = routes.base_url(url)
         token = None if token is None else decode_text(token, thing=f"the token in {token_from}").strip()  # a file or editor adds a newline
         if token is not None and not (token.isascii() and token.isprintable() and " " not in token):
@@ -137,6 +143,12 @@ class Depot:
                 proxy = depot_proxy(proxy)
             except ProxyError as error:
                 raise UsageError("proxy", str(error)) from None
+        pace, chance = pace or Pace(), chance or random.SystemRandom()
+        self._plain: PlainTransport | None = None
+        if plain and proxy is None and token != AWS_STS and self.url.isascii():
+            from depot.client.plain_transport import PlainTransport
+
+            self._plain = PlainTransport(self.url, _headers(token, user_agent), pace, chance, sleep)
         self._make_transport: Callable[[], Transport] = partial(
             _new_transport,
             self.url,
@@ -144,8 +156,8 @@ class Depot:
             user_agent,
             role_tokens,
             proxy=proxy,
-            pace=pace or Pace(),
-            chance=chance or random.SystemRandom(),
+            pace=pace,
+            chance=chance,
             sleep=sleep,
             retrying=retrying,
             token_from=token_from,
@@ -159,7 +171,7 @@ class Depot:
         return made
 
     async def _ask(self, question: HttpQuestion) -> HttpAnswer:
-        return await self._transport.ask(question)
+        return await (self._plain or self._transport).ask(question)
 
     ask = _ask  # for the requests of other files
 

@@ -12,6 +12,7 @@ from hart.dataclass import KW_ONLY, dataclass, field
 from hart.errors import SteadError, UsageError
 from hart.limits import DEPOT_ANSWER_MAX, DEPOT_CONNECT_S, DEPOT_READ_S, DEPOT_REQUEST_S, UPLOAD_ANSWER_S
 
+ACCEPTED = f"application/json, {routes.PROBLEM_JSON}, */*"
 Retrying = Callable[[SteadError, float], None]  # called before each retry with the error and the wait in seconds
 Sleep = Callable[[float], Awaitable[None]]
 

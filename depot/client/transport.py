@@ -24,7 +24,7 @@ import yarl
 from depot import routes
 from depot.client import download, responses
 from depot.client.connector import Blocks, Connections, translated
-from depot.client.requests import HttpAnswer, HttpQuestion, Pace, Retrying, Sleep
+from depot.client.requests import ACCEPTED, HttpAnswer, HttpQuestion, Pace, Retrying, Sleep
 from depot.client.role_token import RoleTokens
 from hart.backoff import retry_after_s
 from hart.cli.console import Progress
@@ -35,7 +35,6 @@ from hart.http.library import aiohttp
 from hart.limits import CHUNK, DEPOT_ANSWER_MAX, DEPOT_STORE_AGAIN_S
 from hart.recovery import Recovery, recovery_of
 
-ACCEPTED = f"application/json, {routes.PROBLEM_JSON}, */*"
 FIRST_BYTE = 2.5  # times `request_s`, 300 s: until a download's first byte. Habitat's Builder loads the whole artifact from its store first
 
 

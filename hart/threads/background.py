@@ -18,6 +18,7 @@ from hart.errors import UnavailableError
 
 T = TypeVar("T")
 NICE: Final = 10
+_loaded = set[str]()  # completely: `sys.modules` also has what another thread is still importing
 
 
 async def aside(work: Callable[[], T], *, name: str, nice: int = NICE) -> T:
@@ -55,4 +56,7 @@ async def aside(work: Callable[[], T], *, name: str, nice: int = NICE) -> T:
 
 async def load(module: str) -> Any:
     """Import a large module without blocking the event loop."""
-    return await aside(partial(import_module, module), name=f"import of {module}", nice=0)
+    if module not in _loaded:
+        await aside(partial(import_module, module), name=f"import of {module}", nice=0)
+        _loaded.add(module)
+    return import_module(module)
