@@ -238,6 +238,7 @@ BASIS_MAX: Final = 32 * KIB  # keys with their digests in a service's record, wh
 TEMPLATES_MAX: Final = 1000  # templates of one package
 TEMPLATE_FILE_MAX: Final = 1 * MIB  # one template of a package
 WATCH_S: Final = 1.0  # between checks of spec files, user.toml and group documents
+IDLE_LOOK_S: Final = 30.0  # between looks of a part that waits for changes, if none is announced: for what changes without notice
 UPDATE_PERIOD_S: Final = 60.0  # between requests to the depot; Habitat's value. A network preset can have another
 UPDATE_PERIOD_MIN_S: Final = 1.0  # a shorter period would overload the depot
 UPDATE_SPREAD: Final = 0.2  # jitter, as part of the period: a hundred hosts do not send requests at once

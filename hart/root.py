@@ -65,5 +65,9 @@ class Root:
     def service(self, name: str) -> Path:
         return self.path / "svc" / name
 
+    @property
+    def user(self) -> Path:
+        return self.path / "user"
+
     def user_config(self, name: str) -> Path:
         return self.path.joinpath("user", name, "config", "user.toml")

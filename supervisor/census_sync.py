@@ -11,7 +11,7 @@ from hart.about import build
 from hart.errors import SteadError
 from hart.limits import ACQUAINTANCE_S, FIRST_JOIN_S
 from supervisor import clock
-from supervisor.condition import Soon
+from supervisor.condition import ChangeCondition, Soon
 from supervisor.groups import facts, jobs, release_hooks
 from supervisor.groups.census import Census, GroupMember, LeaderCache
 from supervisor.groups.census_cache import CensusCache
@@ -32,7 +32,8 @@ ANNOUNCE_SHARE: Final = 0.2  # of the event loop's time, at most: each of 200 st
 
 class CensusSync(HostPart):
     """`complete`: the initial sync with the ring is complete, or there are no other members.
-    `unpublished`: by group, the data of its service that cannot be published."""
+    `unpublished`: by group, the data of its service that cannot be published.
+    `announced`: notified after a change of the census, the ring's records or the specs; unlike `host.changed`, not by each health check."""
 
     name = "initial sync"
 
@@ -41,6 +42,7 @@ class CensusSync(HostPart):
         self.complete = False
         self._found_ring = False  # or waited long enough for it
         self.unpublished: dict[str, str] = {}
+        self.announced = ChangeCondition()
         self._written: facts.Written = {}
         self._soon = Soon(self._notify_services, least_s=ANNOUNCE_S, most_s=ANNOUNCE_MOST_S, share=ANNOUNCE_SHARE)
         self._publish_pending = False  # a service of this host has changed since the last publication
@@ -138,6 +140,7 @@ class CensusSync(HostPart):
         for service in list(self._host.services.values()):
             with service.isolation.border("reading the census"):
                 service.retry_or_rerender()
+        self.announced.notify_all()
         self._host.changed.notify_all()
 
     def _acquainted(self) -> bool:
@@ -169,4 +172,5 @@ class CensusSync(HostPart):
                 with service.isolation.border("reading the census"):
                     service.inputs_changed(census)
             host.rollout_driver.wake()
+            self.announced.notify_all()
             host.changed.notify_all()

@@ -5,6 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from hart.limits import IDLE_LOOK_S
+from supervisor import clock
+
 
 class ChangeCondition:
     """`notify_all` wakes all tasks that wait now. They then read the present state: no message is passed. `count`: of all changes."""
@@ -35,6 +38,27 @@ class ChangeCondition:
         except TimeoutError:
             return true()
         return True
+
+
+class ChangeWatch:
+    """One reader's place in a condition, for work that grows with the number of services: it is due at first, after a change, and after
+    IDLE_LOOK_S without one."""
+
+    def __init__(self, condition: ChangeCondition) -> None:
+        self._condition, self._count, self._due_at = condition, condition.count, 0.0
+
+    def take(self) -> bool:
+        """Whether the work is due. If so, the caller does it now."""
+        if self._count == self._condition.count and clock.now() < self._due_at:
+            return False
+        self._count, self._due_at = self._condition.count, clock.now() + IDLE_LOOK_S
+        return True
+
+    async def until_due(self, until: float | None = None) -> None:
+        """Wait until the work is due, or the clock shows `until`."""
+        end = self._due_at if until is None else min(until, self._due_at)
+        if (left_s := end - clock.now()) > 0:
+            await self._condition.after(self._count, left_s)
 
 
 class Soon:
@@ -71,6 +95,11 @@ class Soon:
             self._not_before = ended + min(self._most_s, (ended - began) / self._share)
             if self.waiting:
                 self._schedule()
+
+
+async def next_tick(period_s: float) -> None:
+    """Sleep until the next multiple of the period, so that periodic tasks share their wake-ups: one costs more than most of them do."""
+    await asyncio.sleep(period_s - asyncio.get_running_loop().time() % period_s)
 
 
 async def is_set(event: asyncio.Event, timeout_s: float) -> bool:

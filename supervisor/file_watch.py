@@ -5,14 +5,17 @@ They are looked at every WATCH_S seconds: inotify would miss changes on network 
 
 from __future__ import annotations
 
-import asyncio
 import os
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from hart.errors import SteadError
 from hart.limits import WATCH_S
+from hart.root import Root
+from supervisor.condition import next_tick
 from supervisor.service import manager, takeover
 from supervisor.service.error_isolation import Borders
+from supervisor.storage.spec_store import FileMark, stat_mark
 
 if TYPE_CHECKING:
     from supervisor.host import Host
@@ -20,7 +23,7 @@ if TYPE_CHECKING:
 
 async def follow(host: Host) -> None:
     """Run until cancelled."""
-    marks: dict[str, object] = {}
+    marks: dict[str, FileMark] = {}
     trouble, borders = "", Borders(host, "following the spec files")
     while True:
         with borders.around("specs"):
@@ -31,18 +34,19 @@ async def follow(host: Host) -> None:
                 if str(error) != trouble:
                     host.journal.write("spec", "specs", str(error))
                 trouble = str(error)
-        for name, service in list(host.services.items()):
-            mark = stat_mark(str(host.root.user_config(name)))
-            if marks.get(name) != mark:  # also at first sight: it may have changed since it was rendered
-                marks[name] = mark
+        before, marks = marks, user_config_marks(host.root, host.services)
+        for name in {name for name, _ in before.items() ^ marks.items()}:  # also at first sight: it may have changed since it was rendered
+            if (service := host.services.get(name)) is not None:
                 service.retry_or_rerender()
-        await asyncio.sleep(WATCH_S)
+        await next_tick(WATCH_S)
 
 
-def stat_mark(path: str) -> tuple[int, int, int] | None:
-    """Differs after a file was replaced or written, or a name in a directory has changed."""
+def user_config_marks(root: Root, names: Collection[str]) -> dict[str, FileMark]:
+    """Of the services that have a user.toml. Few have, and one listing tells which may."""
     try:
-        found = os.stat(path)  # noqa: PTH116  a text is all there is
+        names = set(os.listdir(root.user)).intersection(names)  # noqa: PTH208  texts are faster
+    except FileNotFoundError:
+        return {}
     except OSError:
-        return None
-    return found.st_ino, found.st_mtime_ns, found.st_size
+        pass  # its files may be readable nevertheless
+    return {name: mark for name in names if (mark := stat_mark(str(root.user_config(name)))) is not None}

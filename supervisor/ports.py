@@ -58,6 +58,7 @@ class Sync(Protocol):
 
     complete: bool
     unpublished: dict[str, str]
+    announced: ChangeCondition
 
     @property
     def awaited(self) -> str: ...

@@ -120,6 +120,12 @@ def requests(records: RecordReader, group: str) -> dict[str, Record]:
     return {name: record for name, record in found if record is not None and NAME.fullmatch(name)}
 
 
+def groups_in(keys: Iterable[str]) -> set[str]:
+    """The groups that have an authority or a request among these keys of groups."""
+    named = ((key.split("/")[1], key) for key in keys)
+    return {group for group, key in named if key == authority_key(group) or key.startswith(prefix_of(group))}
+
+
 def request_key(group: str, name: str) -> str:
     return f"{prefix_of(group)}{file_name(name)}"
 

@@ -7,6 +7,7 @@ turns. Not here: whose turn it is (schedule.py), what is stored (documents.py), 
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -23,6 +24,7 @@ from supervisor.certificates.documents import ACCOUNT, BINDING, StoredCertificat
 from supervisor.certificates.order_process import begin_order
 from supervisor.certificates.schedule import CertificateRequest, Stage, Standing
 from supervisor.certificates.service_files import CERTIFICATES, ServiceFiles
+from supervisor.condition import ChangeWatch
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.groups.at_risk import hosts_at_risk
 from supervisor.groups.web_routes import domains_of
@@ -59,10 +61,12 @@ class Certificates(HostPart):
 
     async def run(self) -> None:
         """Run until cancelled."""
+        changes, groups = ChangeWatch(self._host.sync.announced), list[str]()
         while True:
             answers: list[str] = []
-            groups = sorted({str(service.spec.service_group) for service in self._host.services.values()})
-            self._forget(self._groups.difference(groups))
+            if changes.take():
+                groups = self._concerned()
+                self._forget(self._groups.difference(groups))
             for group in groups:
                 with self._borders.around(group.partition(".")[0]):
                     answers += self._look(group)
@@ -71,6 +75,18 @@ class Certificates(HostPart):
                 self._host.sync.publish()
                 self._host.changed.notify_all()
             await asyncio.sleep(LOOK_S)
+            if not groups:
+                await changes.until_due()
+
+    def _concerned(self) -> list[str]:
+        """The groups of this host that have to do with certificates. Most have not."""
+        records, found = self._host.records, set[str]()
+        known = self._groups | documents.groups_in(records.keys("group/"))
+        for service in self._host.services.values():
+            group = str(service.spec.service_group)
+            if group in known or records.get(sealed.record_key(group, ACCOUNT)) is not None or self._has_folder(service.name):
+                found.add(group)
+        return sorted(found)
 
     def _forget(self, groups: Collection[str]) -> None:
         """Their last service was unloaded here."""
@@ -156,7 +172,10 @@ class Certificates(HostPart):
     def _has_files(self, group: str) -> bool:
         """Perhaps of certificates that were removed while this host was down."""
         services = (each for each in self._host.services.values() if str(each.spec.service_group) == group)
-        return any((self._host.root.service(each.name) / CERTIFICATES).is_dir() for each in services)
+        return any(self._has_folder(each.name) for each in services)
+
+    def _has_folder(self, service: str) -> bool:
+        return os.path.isdir(f"{self._host.root.service(service)}/{CERTIFICATES}")  # noqa: PTH112  no error for a closed folder
 
     def _is_removed(self, group: str, name: str) -> bool:
         record = self._host.records.get(documents.request_key(group, name))

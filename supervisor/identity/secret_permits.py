@@ -13,7 +13,6 @@ Rules
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from hashlib import blake2b
@@ -34,6 +33,7 @@ from hart.threads.background import load
 from hart.wire import decode_map, encode
 from supervisor import clock
 from supervisor.cloud import Clouds
+from supervisor.condition import next_tick
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import Record
 from supervisor.gossip.record_types import fact_prefix
@@ -124,7 +124,7 @@ class SecretPermits(HostPart):
 
     async def run(self) -> None:
         while True:
-            await asyncio.sleep(SECRET_PERMIT_LOOK_S)
+            await next_tick(SECRET_PERMIT_LOOK_S)
             if self._proves:
                 with self._telling("secrets"):
                     await self._ask()

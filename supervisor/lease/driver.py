@@ -21,6 +21,7 @@ from hart.files import make_dirs, read_optional, write_atomic
 from hart.limits import LEASE_SUITS_S
 from hart.wire import decode, encode
 from supervisor import clock
+from supervisor.condition import ChangeWatch
 from supervisor.gossip.messages import MemberId
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.groups.at_risk import hosts_at_risk, risk_reason
@@ -190,7 +191,9 @@ class Leases(HostPart):
     async def run(self) -> None:
         """Run until cancelled."""
         await self.host.sync.until_complete(60.0)
+        changes = ChangeWatch(self.host.sync.announced)
         while True:
+            changes.take()
             busy = False
             if not self.host.ring.departed:
                 for group in self._own_groups():
@@ -198,6 +201,9 @@ class Leases(HostPart):
                         busy |= self._update_lease(group)
             with self._borders.around("leases"), suppress(SteadError, OSError):
                 self.see()
+            if not self.parts and not self._sights:  # no group has an electorate
+                await changes.until_due()
+                continue
             with suppress(TimeoutError):
                 async with asyncio.timeout(BUSY_S if busy else self._rest_s()):
                     await self.host.changed.wait()

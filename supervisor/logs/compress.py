@@ -17,6 +17,7 @@ import time
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from gzip import GzipFile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -24,6 +25,7 @@ from typing import TYPE_CHECKING, Final
 from hart.dataclass import dataclass
 from hart.errors import SteadError
 from hart.limits import CHUNK, PACK_HOOK_S, PACK_PERIOD_S, PACK_SHARE
+from hart.root import Root
 from hart.runtime.processes import SECOND_RUN
 from hart.threads.background import aside
 from supervisor import clock
@@ -146,17 +148,22 @@ def tidy(directory: Path, share: float = PACK_SHARE) -> str:
     return trouble
 
 
+def _tidy_all(root: Root, services: Iterable[str]) -> dict[str, str]:
+    """One thread for all: its start costs more than a look at a directory."""
+    return {name: tidy(root.service(name) / "logs") for name in services}
+
+
 async def compress_periodically(host: HostPort) -> None:
     """Compress the logs of this host's services periodically, until cancelled."""
     said: dict[str, str] = {}
     while True:
         await asyncio.sleep(PACK_PERIOD_S * (0.5 + host.chance.random()))
-        for name in list(host.services):
-            directory = host.root.service(name) / "logs"
-            try:
-                trouble = await aside(lambda directory=directory: tidy(directory), name="pack")  # type: ignore[misc]
-            except (SteadError, OSError) as error:
-                trouble = f"its logs are not compressed: {error}"
+        names = list(host.services)
+        try:
+            troubles = await aside(partial(_tidy_all, host.root, names), name="pack")
+        except (SteadError, OSError) as error:
+            troubles = dict.fromkeys(names, f"its logs are not compressed: {error}")
+        for name, trouble in troubles.items():
             if trouble and said.get(name) != trouble:
                 host.journal.write("service", name, trouble, level="warning")
-            said[name] = trouble
+        said = troubles

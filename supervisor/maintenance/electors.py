@@ -9,12 +9,12 @@ Rules
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
 from hart.errors import SteadError
 from hart.limits import ELECTORS_LOOK_S
 from supervisor import clock
+from supervisor.condition import next_tick
 from supervisor.gossip.engine.record_exchange import has_left
 from supervisor.gossip.messages import MemberId
 from supervisor.gossip.record_types import departed_key
@@ -45,7 +45,7 @@ class Electors(HostPart):
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
-            await asyncio.sleep(ELECTORS_LOOK_S)
+            await next_tick(ELECTORS_LOOK_S)
             led = {group: token for group in list(self._leases.parts) if (token := self._leases.token(group)) is not None}
             known = {group: since for group, since in self._led.items() if led.get(group) == since[0]}
             self._led = {group: known.get(group, (token, clock.now())) for group, token in led.items()}

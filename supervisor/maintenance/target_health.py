@@ -6,13 +6,13 @@ much more often, with one call, and tells the ring which targets get no requests
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
 from hart.errors import SteadError
 from hart.limits import TARGETS_LOOK_S, TARGETS_NOTICE_S
 from supervisor import clock
 from supervisor.balancers import unhealthy_targets
+from supervisor.condition import next_tick
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.part import HostPart
@@ -41,7 +41,7 @@ class TargetHealth(HostPart):
     async def run(self) -> None:
         """Run until cancelled."""
         while True:
-            await asyncio.sleep(TARGETS_NOTICE_S)
+            await next_tick(TARGETS_NOTICE_S)
             if self._registered.own.targets or self._seen:
                 await self.check()
 

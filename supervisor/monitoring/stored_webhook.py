@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from hart.errors import SteadError, with_next
 from hart.limits import NOTIFY_LOOK_S, NOTIFY_SAME_S
 from supervisor import clock
+from supervisor.condition import ChangeWatch
 from supervisor.monitoring.message import ADDRESS, GROUP, SIGNING, checked_address
 from supervisor.monitoring.notifier import Notifier
 from supervisor.monitoring.webhook import Webhook, send_each
@@ -37,7 +38,9 @@ class StoredWebhook(HostPart):
     async def run(self) -> None:
         host, known = self._host, None
         await host.sync.until_complete(60.0)
+        changes = ChangeWatch(host.sync.announced)
         while True:
+            changes.take()
             records = [host.records.get(sealed.record_key(GROUP, name)) for name in (ADDRESS, SIGNING)]
             if records != known:
                 known = records
@@ -45,6 +48,8 @@ class StoredWebhook(HostPart):
             if self._notifier is not None:
                 await self._notifier.check()
             await asyncio.sleep(NOTIFY_LOOK_S)
+            if self._notifier is None:
+                await changes.until_due()
 
     def _read(self) -> Webhook | None:
         host = self._host

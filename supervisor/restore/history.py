@@ -197,6 +197,13 @@ class GroupHistory:
         since = min(wall_s, max(member.since + 0.5 if member.since else wall_s for member in members))  # members round it
         return replace(self, sightings=(*self.sightings, Sighting(since if before is None or since > before.at else wall_s, release)))
 
+    def is_settled(self, members: Sequence[GroupMember], wall_s: float) -> bool:
+        """Whether time alone cannot change what `observing` finds."""
+        if not self.rollouts:
+            return True
+        same = len({member.pkg for member in members}) == 1 and all(member.present for member in members)
+        return same and 0 < self.rollouts[-1].ended <= wall_s - HISTORY_SETTLE_S
+
     def since(self, begins: float) -> GroupHistory:
         """Without what only earlier moments need, and without configurations that were never in force."""
         begins = max(begins, self.begins)

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hart.errors import ConflictError, LimitError, SteadError
@@ -19,6 +20,7 @@ from hart.installed.pins import restorable_file, restorable_releases
 from hart.limits import HISTORY_GROUPS, HISTORY_LOOK_S, HISTORY_RECHECK_S, HISTORY_S
 from hart.toml import dumps
 from supervisor import clock
+from supervisor.condition import ChangeWatch
 from supervisor.gossip.messages import MemberId
 from supervisor.groups import config
 from supervisor.groups.facts import RESTORES
@@ -64,23 +66,31 @@ class HistoryRecorder(HostPart):
     def __init__(self, host: Host) -> None:
         self._host = host
         self._recorded: dict[str, object] = {}  # by group: the records and releases at the last look
+        self._settled = set[str]()  # groups whose stored history changes only with those
         self._releases: dict[ServiceGroup, tuple[object, list[Ident]]] = {}  # with the records that they were found in
+        self._earlier: dict[str, list[tuple[Ident, Path]]] = {}  # by service: the releases of its history that it does not run
         self._unused: dict[str, float] = {}  # by key: since when its group has had no members
         self._noted: set[Ident] | None = None
         self._trouble = ""
 
     async def run(self) -> None:
         await self._host.sync.until_complete(60.0)
-        recheck_at = 0.0
+        changes, recheck_at, pending = ChangeWatch(self._host.sync.announced), 0.0, True
         while True:
             await asyncio.sleep(HISTORY_LOOK_S)
+            if not pending and not self._earlier:
+                await changes.until_due(recheck_at)
             if recheck := clock.now() >= recheck_at:  # time passes without a record
                 recheck_at = clock.now() + HISTORY_RECHECK_S
                 self._releases.clear()
+            pending |= changes.take() or recheck
             try:
-                await self._keep_releases()
-                if is_first(self._host) and not self._host.stopping:
+                if pending:
+                    await self._keep_releases()
+                self._show_lacking()
+                if pending and is_first(self._host) and not self._host.stopping:
                     await self._record_all(recheck=recheck)
+                pending = False
             except (SteadError, OSError) as error:
                 self._warn(error)
 
@@ -98,14 +108,17 @@ class HistoryRecorder(HostPart):
 
     async def _keep_releases(self) -> None:
         host, found = self._host, dict[ServiceGroup, tuple[object, list[Ident]]]()
+        self._earlier = {}
         for service in list(host.services.values()):
             group, releases = service.spec.service_group, list[Ident]()
             if service.spec.strategy is Strategy.ROLLING:
                 known, records = self._releases.get(group), self._records(group)
                 releases = known[1] if known is not None and known[0] == records else history_of(host, group).releases(clock.wall())
                 found[group] = records, releases
-            lacking = (each for each in releases if each != service.release and not host.root.package(each).is_dir())
-            service.published.show_lacking(tuple(lacking))
+            if earlier := [(each, host.root.package(each)) for each in releases if each != service.release]:
+                self._earlier[service.name] = earlier
+            else:
+                service.published.show_lacking(())
         self._releases = found
         wanted = {release for _, releases in found.values() for release in releases}
         if self._noted is None:
@@ -115,17 +128,26 @@ class HistoryRecorder(HostPart):
             await asyncio.to_thread(write_atomic, restorable_file(host.root), text.encode())
             self._noted = wanted
 
+    def _show_lacking(self) -> None:
+        """Commands install and remove releases without the supervisor."""
+        for name, earlier in self._earlier.items():
+            if (service := self._host.services.get(name)) is not None:
+                service.published.show_lacking(tuple(release for release, path in earlier if not path.is_dir()))
+
     # --- the ring
 
     async def _record_all(self, *, recheck: bool) -> None:
         host = self._host
-        groups = {name: ServiceGroup.parse(name) for name in host.census.groups}
+        census = host.census
+        groups = {name: ServiceGroup.parse(name) for name in census.groups}
         self._recorded = {name: seen for name, seen in self._recorded.items() if name in groups}
+        self._settled.intersection_update(groups)
         jobs: set[str] | None = None
         for name, group in groups.items():
-            seen = self._records(group), {member.pkg for member in host.census.present(group)}
-            if self._recorded.get(name) == seen and not recheck:
+            seen = self._records(group), {member.pkg for member in census.present(group)}
+            if self._recorded.get(name) == seen and (not recheck or name in self._settled):
                 continue
+            self._settled.discard(name)
             jobs = job_groups(host) if jobs is None else jobs
             with suppress(ConflictError):  # another host has written it
                 try:
@@ -142,6 +164,8 @@ class HistoryRecorder(HostPart):
         host, key = self._host, history.key_of(group)
         record = host.records.get(key)
         stored, made = history.read(record), history_of(host, group)
+        if made == stored and made.is_settled(host.census.members(group), clock.wall()):
+            self._settled.add(str(group))
         if stored is None or made == stored:  # an unreadable one may be of a later version
             return
         if stored.noted or len(host.records.keys(history.PREFIX)) < HISTORY_GROUPS:

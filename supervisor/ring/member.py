@@ -24,6 +24,7 @@ from hart.keys.cache import KeyCache
 from hart.limits import DRAIN_ROUNDS, RING_ALONE_S, RING_CONTACT_S, RING_LOOK_S, RING_SAVE_APART_S, RING_SAVE_S, RING_STIR_S
 from supervisor import clock
 from supervisor.cloud import Clouds
+from supervisor.condition import next_tick
 from supervisor.critical_section import CriticalSection
 from supervisor.gossip.discovery.follow import Follow
 from supervisor.gossip.discovery.mdns import Mdns
@@ -464,7 +465,7 @@ class Ring:
         """Periodic checks; save the member list soon after a change, else rarely. The first other member is saved at once: a host without
         peers finds its ring by this list alone."""
         while True:
-            await asyncio.sleep(RING_LOOK_S)
+            await next_tick(RING_LOOK_S)
             if self._taken:
                 self._give_up_identity()
             self._follow_address()

@@ -18,6 +18,7 @@ from hart.errors import SteadError, with_next
 from hart.limits import CHANGE_ALARMS_MAX, CHANGE_ALARMS_S
 from supervisor import clock
 from supervisor.cloud import AlarmFound
+from supervisor.condition import ChangeWatch
 from supervisor.part import HostPart
 from supervisor.rollout.alarms import FACT, Alarm, AlarmReading, AlarmState
 from supervisor.rollout.document import Mode, Rollout
@@ -49,10 +50,16 @@ class AlarmReader(HostPart):
 
     async def run(self) -> None:
         """Run until cancelled."""
+        changes, watched = ChangeWatch(self._host.sync.announced), False
         while True:
             await asyncio.sleep(LOOK_S)
             with self._borders.around("alarms"):
-                await self._read_alarms()
+                if changes.take():
+                    watched = bool(self._with_alarms())
+                if watched or self._readings:
+                    await self._read_alarms()
+            if not watched and not self._readings:
+                await changes.until_due()
 
     async def _read_alarms(self) -> None:
         wanted = {change.group: change for change in self._wanted()}
@@ -75,15 +82,12 @@ class AlarmReader(HostPart):
 
     def _wanted(self) -> list[Rollout]:
         """The rollouts whose alarms this host reads."""
-        found = []
-        for service in self._host.services.values():
-            group = service.spec.service_group
-            change = self._observed.change(group)
-            if change is None or not change.policy.alarms or not change.open or change.mode is not Mode.GO:
-                continue
-            if self._is_reader(change) and self._observed.going(group) is not None:
-                found.append(change)
-        return found
+        return [change for change in self._with_alarms() if self._is_reader(change) and self._observed.going(change.group) is not None]
+
+    def _with_alarms(self) -> list[Rollout]:
+        """The rollouts of this host's groups that alarms can stop."""
+        changes = (self._observed.change(service.spec.service_group) for service in self._host.services.values())
+        return [change for change in changes if change is not None and change.policy.alarms and change.open and change.mode is Mode.GO]
 
     def _is_reader(self, change: Rollout) -> bool:
         host = self._host

@@ -75,7 +75,8 @@ class Poller(HostPart):
         return polled
 
     def _begin(self, service: Service, poll: ChannelPoll) -> None:
-        followed = self._followed[poll_key(service)]
+        if (followed := self._followed.get(poll_key(service))) is None:
+            return  # its spec has just changed
         poll.begun(service.isolation.spawn(partial(self._poll, service, poll, followed), "following its channel"))
 
     def _update_outages(self, now: float) -> None:
@@ -118,9 +119,11 @@ class Poller(HostPart):
         now = clock.now()
         if result.answered:
             followed.answered_at = now
-            self._deaf.pop(group, None)
+            if self._deaf.pop(group, None) is not None:
+                host.sync.notify_services_soon()
         elif now - followed.answered_at >= UPDATE_DEAF * host.settings.update_period_s:
             self._deaf[group] = now + UPDATE_DEAF_S
+            host.sync.notify_services_soon()  # `_groups` then publishes it
         result = replace(result, took_s=now - began)
         followed.request = next_request(followed.request, result, host.settings.update_period_s, host.chance.random())
         poll.wait_until(now + followed.request.after_s)

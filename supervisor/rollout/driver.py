@@ -15,9 +15,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hart.errors import ConflictError, LimitError, SteadError, with_next
-from hart.limits import CHANGE_LOOK_S
+from hart.limits import CHANGE_LISTEN_S, CHANGE_LOOK_S
 from supervisor import clock
-from supervisor.condition import is_set
+from supervisor.condition import ChangeWatch, is_set
 from supervisor.gossip.messages import MemberHealth
 from supervisor.lifecycle.events import PAUSED, UP, ServiceState
 from supervisor.part import HostPart
@@ -112,21 +112,24 @@ class RolloutDriver(HostPart):
             for group in member_store.groups(self.host.settings.changes):
                 self.part_of(group)
         await self.host.sync.until_complete(60.0)
+        changes = ChangeWatch(self.host.sync.announced)
         while True:
+            is_new = changes.take() or self._woken.is_set()
             self._woken.clear()
-            await self._decide_all()
-            now = clock.now()
-            await is_set(self._woken, min((part.pause_s(now) for part in self.parts.values()), default=CHANGE_LOOK_S[1]))
+            await self._decide_all(find_new=is_new)
+            now, idle_s = clock.now(), CHANGE_LOOK_S[1] if self.proposer.has_requests else CHANGE_LISTEN_S / 2
+            await is_set(self._woken, min((part.pause_s(now) for part in self.parts.values()), default=idle_s))
 
-    async def _decide_all(self) -> None:
+    async def _decide_all(self, *, find_new: bool) -> None:
         """Decide for each group. An error of the disk is reported once and retried; it never stops the supervisor.
-        A host that is being stopped keeps its step, and continues with it after the restart."""
+        A host that is being stopped keeps its step, and continues with it after the restart.
+        `find_new`: also for the groups in which it has no part yet."""
         if self.host.stopping:
             return
         with self._borders.around("rollouts"):
             await self.proposer.insist()
             self.observed.listen()
-        loaded = [service.spec.service_group for service in self.host.services.values()]
+        loaded = [service.spec.service_group for service in self.host.services.values()] if find_new else []
         for group in dict.fromkeys([*self.parts, *(group for group in loaded if self.observed.change(group) is not None)]):
             with self._borders.around(group.service):
                 await self._decide_group(group)

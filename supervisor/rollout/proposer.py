@@ -18,7 +18,7 @@ from supervisor import clock
 from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.acknowledgements import named
 from supervisor.groups.config import ConfigDocument
-from supervisor.rollout import document
+from supervisor.rollout import document, kept_request
 from supervisor.rollout.closing import after_way_back
 from supervisor.rollout.document import Mode, Rollout
 from supervisor.rollout.kept_request import KeptRequest
@@ -85,6 +85,11 @@ class Proposer:
 
     def _wish(self, made: Rollout, over: Rollout | None, again: Callable[[Rollout], Awaitable[Rollout]]) -> None:
         self.wishes[made.group] = PendingRequest(made, over, again, clock.now() + CHANGE_WISH_S)
+
+    @property
+    def has_requests(self) -> bool:
+        """Whether `insist` may have work when time passes."""
+        return bool(self.wishes or self.host.records.keys(kept_request.PREFIX))
 
     async def insist(self) -> None:
         """Repeat the requests that were replaced, or that go back because of what was there before them. Start kept ones."""

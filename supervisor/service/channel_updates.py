@@ -21,6 +21,7 @@ from hart.dataclass import dataclass
 from hart.errors import InputError, ServiceError, SteadError
 from hart.ident import Ident
 from supervisor import clock
+from supervisor.condition import ChangeWatch
 from supervisor.lifecycle import release_choice
 from supervisor.lifecycle.events import PAUSED, ServiceState
 from supervisor.render.binds import NotFedError
@@ -30,7 +31,7 @@ from supervisor.service.host import ServicesHost
 from supervisor.service.instance import Service
 from supervisor.spec.spec import Strategy
 
-LOOK_S: Final = 1.0  # between looks at what is due
+LOOK_S: Final = 1.0  # at least, between looks at what is due
 
 
 @dataclass(slots=True)
@@ -62,20 +63,25 @@ async def keep_polling(
 ) -> None:
     """Run until cancelled. `begin` starts the poll that is due for one of the `wanted` services. Each key has its own schedule, so that
     requests are spread and a slow depot delays only its own services. The poll of a key that is not wanted any more is cancelled.
-    `first_s`: in which the first polls begin, instead of a period."""
+    `wanted` is called after each announcement of a change. `first_s`: in which the first polls begin, instead of a period."""
     polls: dict[Hashable, ChannelPoll] = {}
     period_s, borders = host.settings.update_period_s, Borders(host, "looking for updates")
+    changes = ChangeWatch(host.sync.announced)
+    services: Mapping[Hashable, Service] = {}
     while True:
-        services, now = wanted(), clock.now()
-        for key in polls.keys() - services.keys():
-            if (task := polls[key].task) is not None:
-                task.cancel()
-        polls = {key: polls.get(key) or ChannelPoll(now + (first_s or period_s) * host.chance.random()) for key in services}
+        now = clock.now()
+        if changes.take():
+            services = wanted()
+            for key in polls.keys() - services.keys():
+                if (task := polls[key].task) is not None:
+                    task.cancel()
+            polls = {key: polls.get(key) or ChannelPoll(now + (first_s or period_s) * host.chance.random()) for key in services}
         for key, poll in polls.items():
-            if (poll.task is None or poll.task.done()) and poll.due <= now and not host.stopping:
+            if poll.due <= now and (poll.task is None or poll.task.done()) and not host.stopping:
                 with borders.around(services[key].name):
                     begin(services[key], poll)
         await asyncio.sleep(min(LOOK_S, period_s / 2))
+        await changes.until_due(min((poll.due for poll in polls.values()), default=None))  # a poll that runs is still due
 
 
 async def follow(host: ServicesHost) -> None:
@@ -116,7 +122,7 @@ async def show_newest(host: ServicesHost, service: Service) -> bool:
     """Poll the newest release for the status only. Returns whether the depot has answered; an error is not reported here."""
     spec = service.spec
     try:
-        head = await host.depots.newest(spec.url, release_choice.asked_for(spec), channel=spec.channel)
+        head = await host.depots.newest_to_show(spec.url, release_choice.asked_for(spec), channel=spec.channel)
     except (SteadError, OSError):
         return False
     if service.spec is spec:

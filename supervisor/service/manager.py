@@ -92,8 +92,9 @@ def reconcile_all(host: ServicesHost) -> None:
         return
     seen = host.specs.read_changes()
     complaints, changed = dict(seen.complaints), False
-    unattached = {name for name, service in host.services.items() if service.run.unattached is not None}
-    for name in sorted({*host.services, *seen.specs} - seen.ignored - unattached):
+    differing = {name for name, service in host.services.items() if not _has_spec(service, seen.specs.get(name))}
+    unattached = {name for name in differing if host.services[name].run.unattached is not None}
+    for name in sorted(differing.union(seen.specs.keys() - host.services.keys()) - seen.ignored - unattached):
         try:
             changed |= reconcile_one(host, name, seen.specs.get(name))
         except Exception as error:  # noqa: BLE001  the others are not concerned
@@ -109,12 +110,16 @@ def reconcile_all(host: ServicesHost) -> None:
         host.sync.notify_services_soon()  # other services may wait for the new state
 
 
+def _has_spec(service: Service, spec: ServiceSpec | None) -> bool:
+    """Whether there is nothing to do for it: that is nearly every time."""
+    records = service.records
+    freed = records.held_back != "" and records.held_back != refusal(service)
+    return spec is service.spec and not service.gone and not records.trouble and not freed
+
+
 def reconcile_one(host: ServicesHost, name: str, spec: ServiceSpec | None) -> bool:
     """Returns whether there was anything to do for one service."""
     service = host.services.get(name)
-    freed = service is not None and service.records.held_back not in ("", refusal(service))
-    if service is not None and spec is service.spec and not service.gone and not service.records.trouble and not freed:
-        return False  # nothing has changed: that is nearly every time
     step = reconcile(service.spec if service is not None and not service.gone and not service.records.held_back else None, spec)
     apply_step(host, service, spec, step)
     return step.action is not ReconcileAction.KEEP

@@ -128,7 +128,7 @@ async def stop_copy(host: ServicesHost, name: str, held: HeldProcess, spec: Serv
 
 async def attach_processes(host: ServicesHost) -> None:
     """Take over the processes besides the main ones, after those. One whose package cannot be read is left alone, unless it is to stop."""
-    for service in list(host.services.values()):
+    for service in [each for each in host.services.values() if each.processes]:
         for process in list(service.processes.values()):
             held = process.run.unattached
             if held is None or service.run.unattached is not None:

@@ -35,6 +35,7 @@ from supervisor.storage.record import recorded_services
 
 SUFFIX = ".spec"
 FAILED = ".spec.failed"
+FileMark = tuple[int, int, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,24 +58,36 @@ def spec_file(specs: Path, name: str) -> Path:
 
 
 class SpecDir:
-    """`<root>/sup/default/specs`. `read_changes` only lists the directory when nothing has changed."""
+    """`<root>/sup/default/specs`. While no file changes, `read_changes` reads none, and returns the same object."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self._records = path.with_name("running")  # record.py
-        self._known: dict[str, tuple[tuple[int, int, int] | None, ServiceSpec | str]] = {}
+        self._known: dict[str, tuple[FileMark | None, ServiceSpec | str]] = {}
+        self._last: tuple[dict[str, FileMark | None], SeenSpec] | None = None  # the last result, with the marks of its files
         self._before: dict[str, Mapping[str, Any]] = {}  # by name: unknown fields of the last valid spec
 
     def expect(self, name: str, spec: ServiceSpec) -> None:
         """This spec was in use before."""
         self._before[name] = unknown_values(spec)
         self._known.pop(name, None)
+        self._last = None
 
     def read_changes(self) -> SeenSpec:
         """Read the files that have changed since the last call."""
+        marks = self._marks()
+        if self._last is not None and marks == self._last[0]:
+            return self._last[1]
+        self._last = None
+        seen = self._read_changed(marks)
+        if len(self._known) == len(marks) and None not in marks.values():  # all were read
+            self._last = marks, seen
+        return seen
+
+    def _read_changed(self, marks: Mapping[str, FileMark | None]) -> SeenSpec:
         seen, known = SeenSpec(), self._known
         self._known = {}
-        files, old = self._files(), set[str]()
+        files, old = [self.path / name for name in sorted(marks)], set[str]()
         if len(files) > SERVICES_MAX:
             old = {*recorded_services(self._records), *(name for name, (_, result) in known.items() if isinstance(result, ServiceSpec))}
             files.sort(key=lambda file: file.stem not in old)
@@ -83,7 +96,7 @@ class SpecDir:
             if number >= SERVICES_MAX and name not in old:
                 seen.complaints[name] = f"{file}: a host has no more than {SERVICES_MAX} services"
                 continue
-            mark = _mark(file)
+            mark = marks[file.name]
             before = known.get(name)
             result = before[1] if before is not None and mark is not None and before[0] == mark else self._parsed(file)
             if result is None:
@@ -100,11 +113,20 @@ class SpecDir:
         return seen
 
     def _files(self) -> list[Path]:
+        return [self.path / name for name in sorted(self._marks())]
+
+    def _marks(self) -> dict[str, FileMark | None]:
+        """By the name of the file. This runs each second: with paths it would take most of the time of an idle supervisor."""
         with storage(self.path):
             try:
-                return sorted(file for file in self.path.iterdir() if file.suffix == SUFFIX and not file.name.startswith("."))
+                fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             except FileNotFoundError:
-                return []
+                return {}
+            try:
+                names = os.listdir(fd)  # noqa: PTH208  of a descriptor
+                return {name: stat_mark(name, fd) for name in names if name.endswith(SUFFIX) and not name.startswith(".")}
+            finally:
+                os.close(fd)
 
     def _parsed(self, file: Path) -> ServiceSpec | str | None:
         """The spec, or the error in its file; None: the file has been removed meanwhile."""
@@ -223,10 +245,10 @@ def _file_text(spec: ServiceSpec) -> bytes:
     return dumps(durations.stored(loads(spec.render(), thing="spec"))).encode()
 
 
-def _mark(file: Path) -> tuple[int, int, int] | None:
-    """A value that changes when the file does; None: unknown, and the file is read each time."""
+def stat_mark(path: str, dir_fd: int | None = None) -> FileMark | None:
+    """A value that changes when the file is replaced or written; None: unknown, and a spec is read each time."""
     try:
-        found = file.stat()
+        found = os.stat(path, dir_fd=dir_fd)
     except OSError:
         return None
     return found.st_ino, found.st_mtime_ns, found.st_size

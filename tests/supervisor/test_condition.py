@@ -7,7 +7,10 @@ from collections.abc import Callable
 
 import pytest
 
-from supervisor.condition import ChangeCondition, Soon, is_set
+from hart.limits import IDLE_LOOK_S
+from supervisor import clock
+from supervisor.condition import ChangeCondition, ChangeWatch, Soon, is_set, next_tick
+from tests.sim import virtual_loop
 
 
 @pytest.mark.asyncio
@@ -153,3 +156,32 @@ def test_after_an_error_the_next_request_counts(loop: Clockwork) -> None:
     soon.ask()
     loop.run(2)
     assert len(runs) == 2
+
+
+def test_watched_work_is_due_at_first_after_a_change_and_rarely_without_one() -> None:
+    async def times() -> list[int]:
+        changed, loop, began = ChangeCondition(), asyncio.get_running_loop(), clock.now()
+        watch, found = ChangeWatch(changed), list[int]()
+        loop.call_later(5, changed.notify_all)
+        while len(found) < 3:
+            assert watch.take()
+            assert not watch.take()
+            found.append(round(clock.now() - began))
+            await watch.until_due()
+        changed.notify_all()  # while the work is done
+        await watch.until_due()
+        return [*found, round(clock.now() - began)]
+
+    assert virtual_loop.run(times()) == [0, 5, 5 + IDLE_LOOK_S, 5 + 2 * IDLE_LOOK_S]
+
+
+def test_periodic_tasks_wake_together() -> None:
+    async def woken(after_s: float, period_s: float) -> float:
+        await asyncio.sleep(after_s)
+        await next_tick(period_s)
+        return round(clock.now(), 3)
+
+    async def both() -> set[float]:
+        return set(await asyncio.gather(woken(0.3, 2.0), woken(1.6, 1.0)))
+
+    assert len(virtual_loop.run(both())) == 1

@@ -13,6 +13,7 @@ from typing import Any
 from hart.errors import UnavailableError
 from supervisor.cloud import Clouds
 from supervisor.clouds.aws.cloud import AwsCloud
+from supervisor.condition import ChangeCondition
 from supervisor.groups.facts import HostVersion
 from supervisor.rollout.alarm_reader import AlarmReader
 from supervisor.rollout.alarms import AlarmReading, AlarmState
@@ -39,7 +40,7 @@ class Place:
             census=SimpleNamespace(present=lambda _: members),
             settings=SimpleNamespace(update_period_s=60.0),
             sys=SimpleNamespace(member_id=me.hex()),
-            sync=SimpleNamespace(publish=lambda: None),
+            sync=SimpleNamespace(publish=lambda: None, announced=ChangeCondition()),
             rollout_driver=SimpleNamespace(wake=lambda: None),
             chance=Random(1),
             clouds=Clouds({}, {"aws": AwsCloud(connection)}),

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from supervisor.condition import ChangeCondition
 from supervisor.journal.writer import Journal
 from supervisor.service import channel_updates
 from supervisor.service.channel_updates import ChannelPoll, keep_polling
@@ -26,6 +27,7 @@ async def test_each_service_is_polled_once_a_period_and_less_often_without_an_an
     now, end = 0.0, 20 * PERIOD_S
     settings = SimpleNamespace(update_period_s=PERIOD_S)
     host: Any = SimpleNamespace(settings=settings, chance=Random(1), stopping="", journal=Journal(tmp_path / "journal"))
+    host.sync = SimpleNamespace(announced=ChangeCondition())
     services: dict[Any, Any] = {name: SimpleNamespace(name=name) for name in ("answered", "unanswered", "slow", "broken")}
     begun, first = Counter[str](), dict[str, float]()
 
