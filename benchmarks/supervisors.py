@@ -1,15 +1,20 @@
 """Stead beside runit, s6 and supervisord in one run: crash to running again, memory by number of services, processor when idle.
 
     apt-get install runit s6 supervisor     what is not there is left out, and said
-    python benchmarks/supervisors.py [--json] [--kills N] [--services N] [--idle SECONDS]
+    python benchmarks/supervisors.py [--json] [--kills N] [--services N] [--idle SECONDS] [--periods N]
 
 Each side runs the same services: a shell that writes its pid and becomes `sleep`. All have their defaults. A service is killed with KILL
 after it has been up for longer than ten seconds, since all hold back one that dies young; the time runs until another process has
 written its pid. The sides take turns, so that a slow moment of the machine meets all.
 
 Memory is the proportional set size of everything that supervises: a page that two processes share counts once. Stead keeps a rotated log of
-each service; runit and s6 do so by one more process a service, so they are measured without and with it. It says what was measured and
-fails nothing: a busy machine is not an error.
+each service; runit and s6 do so by one more process a service, so they are measured without and with it.
+
+Processor time is exact, of all threads and of the programs that they have run. Meanwhile Stead is in a ring with two more members, which
+have no key and no service; they have ended when memory is read, since they would share pages. Its first period is shown apart: in the
+minute after a service is loaded it asks the depot for its newest release, and then once an hour.
+
+It says what was measured and fails nothing: a busy machine is not an error.
 """
 
 from __future__ import annotations
@@ -42,6 +47,7 @@ from supervisor.settings import Settings
 STEAD = str(Path(sys.executable).with_name("stead"))
 LIVED_S = 11.0  # Stead starts at once what had been up for ten seconds, the others for one
 DEADLINE_S = 60.0
+MEMBERS = 3
 RUN = "#!/bin/sh\necho $$ > {file}\nexec sleep 100000\n"
 SUPERVISORD = "[supervisord]\nnodaemon=true\nlogfile={top}/log\npidfile={top}/pid\nchildlogdir={top}\n"
 PROGRAM = "[program:s{number}]\ncommand={top}/s{number}/run\nautorestart=true\n"
@@ -120,6 +126,10 @@ class Stead:
                 raise
             return None
 
+    def alive(self) -> int:
+        """The members of its ring that answer, with itself."""
+        return sum(member["health"] == "alive" for member in self.ask("ring members")["rows"])
+
     def stop(self) -> None:
         self.process.terminate()
         self.process.wait()
@@ -195,12 +205,30 @@ def side(name: str, services: int) -> Iterator[Side]:
             made.stop()
 
 
+@contextmanager
+def ring_around(one: Side, others: int) -> Iterator[None]:
+    """So many more members, if it is Stead."""
+    with ExitStack() as stack:
+        if not isinstance(one, Stead):
+            yield
+            return
+        address = one.ask("ring status")["address"]
+        for _ in range(others):
+            member = stack.enter_context(side("stead", 0))
+            assert isinstance(member, Stead)
+            member.ask("ring join", addresses=[address])
+        until(lambda: one.alive() == 1 + others, "the ring is complete")
+        yield
+        if one.alive() != 1 + others:
+            raise SystemExit("a member of the ring was lost during the measurement")
+
+
 def there(names: list[str]) -> list[str]:
     return [name for name in names if name == "stead" or shutil.which(PEERS[name])]
 
 
-def restarts(kills: int, services: int, lived_s: float) -> dict[str, Any]:
-    """Milliseconds from the crash of one of so many services to its next process, and the median's ratio to runit's."""
+def restart_samples(kills: int, services: int, lived_s: float) -> dict[str, list[float]]:
+    """By side, the milliseconds from each crash of one of so many services to its next process."""
     with ExitStack() as stack:
         sides = {name: stack.enter_context(side(name, max(kills, services))) for name in there(["stead", "runit", "s6", "supervisord"])}
         taken: dict[str, list[float]] = {name: [] for name in sides}
@@ -208,6 +236,12 @@ def restarts(kills: int, services: int, lived_s: float) -> dict[str, Any]:
         for number in range(kills):
             for name, one in sides.items():
                 taken[name].append(crash(one.pid_file(number)) * 1000)
+    return taken
+
+
+def restarts(kills: int, services: int, lived_s: float) -> dict[str, Any]:
+    """A summary of the samples, with the median's ratio to runit's."""
+    taken = restart_samples(kills, services, lived_s)
     runit = statistics.median(taken["runit"]) if "runit" in taken else None
     return {
         name: {
@@ -215,25 +249,36 @@ def restarts(kills: int, services: int, lived_s: float) -> dict[str, Any]:
             "p90_ms": round(sorted(times)[len(times) * 9 // 10], 1),
             "worst_ms": round(max(times), 1),
             "ratio": round(statistics.median(times) / runit, 2) if runit else None,
+            "samples_ms": times,
         }
         for name, times in taken.items()
     }
 
 
-def footprint(name: str, services: int, idle_s: float, lived_s: float) -> dict[str, float]:
-    """KiB of everything that supervises, processes, and processor milliseconds in a second of doing nothing."""
+def idle_sample(pids: list[int], seconds: float) -> float:
+    """Milliseconds of processor time a second."""
+    before, began = sum(map(processor_s, pids)), time.monotonic()
+    time.sleep(seconds)
+    return round((sum(map(processor_s, pids)) - before) * 1000 / (time.monotonic() - began), 2)
+
+
+def footprint(name: str, services: int, idle_s: float, lived_s: float, periods: int = 1) -> dict[str, Any]:
+    """KiB of everything that supervises, processes, and processor milliseconds in a second of doing nothing: one sample for each period of
+    `idle_s`, and their mean, in which rare work counts."""
     with side(name, services) as one:
-        time.sleep(lived_s)  # what loading has begun is over
-        pids = one.supervising()
-        before = sum(map(processor_s, pids))
-        time.sleep(idle_s)
-        used = sum(map(processor_s, pids)) - before
+        with ring_around(one, MEMBERS - 1 if idle_s else 0):
+            time.sleep(lived_s)  # what loading has begun is over
+            pids = one.supervising()
+            first = idle_sample(pids, idle_s) if idle_s and name == "stead" else None
+            samples = [idle_sample(pids, idle_s) for _ in range(periods if idle_s else 0)]
         sizes = [memory_kib(pid) for pid in pids]
         return {
             "pss_kib": sum(size["Pss"] for size in sizes),
             "rss_kib": sum(size["Rss"] for size in sizes),
             "processes": len(pids),
-            "idle_ms_per_s": round(used * 1000 / idle_s, 2) if idle_s else 0.0,
+            "idle_ms_per_s": round(statistics.mean(samples), 2) if samples else 0.0,
+            "idle_samples_ms_per_s": samples,
+            "first_ms_per_s": first,
         }
 
 
@@ -243,15 +288,16 @@ def memory_kib(pid: int) -> dict[str, int]:
 
 
 def processor_s(pid: int) -> float:
+    """By the clock of the process (clock_getcpuclockid(3)), which also has its ended threads. Its ended children count in ticks."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return time.clock_gettime(~pid << 3 | 2) + (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
 
 
-def footprints(most: int, idle_s: float, lived_s: float) -> dict[str, Any]:
+def footprints(most: int, idle_s: float, lived_s: float, periods: int = 1) -> dict[str, Any]:
     few = max(1, most // 5)
     found: dict[str, Any] = {}
     for name in there(["stead", *PEERS]):
-        one, many = footprint(name, few, 0.0, lived_s), footprint(name, most, idle_s, lived_s)
+        one, many = footprint(name, few, 0.0, lived_s), footprint(name, most, idle_s, lived_s, periods)
         found[name] = {
             **many,
             "few_pss_kib": one["pss_kib"],
@@ -270,6 +316,8 @@ def show(results: Mapping[str, Any]) -> None:
     for name, row in memory["sides"].items():
         sizes = f"{row['pss_kib'] / 1024:>20.1f} MiB{row['few_pss_kib'] / 1024:>8.1f} MiB{row['kib_per_service']:>8} KiB"
         print(f"{name:<16}{sizes}{row['processes']:>11}{row['idle_ms_per_s']:>8} ms/s")
+        if row["first_ms_per_s"] is not None:
+            print(f"{'  in its first period':<75}{row['first_ms_per_s']:>8} ms/s")
     for name in PEERS:
         if name not in memory["sides"]:
             print(f"{name}: not installed, left out")
@@ -280,13 +328,14 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     parser.add_argument("--kills", type=int, default=20)
     parser.add_argument("--services", type=int, default=100)
-    parser.add_argument("--idle", type=float, default=30.0, metavar="SECONDS")
+    parser.add_argument("--idle", type=float, default=60.0, metavar="SECONDS", help="of one period; Stead has work once a minute")
+    parser.add_argument("--periods", type=int, default=1)
     parser.add_argument("--lived", type=float, default=LIVED_S, metavar="SECONDS", help="before a service is killed")
     given = arguments(parser, kills=1, services=2, idle=0.0, lived=0.5)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # ends what it has started
     results = {
         "restart": restarts(given.kills, given.services, given.lived),
-        "memory": footprints(given.services, given.idle, given.lived),
+        "memory": footprints(given.services, given.idle, given.lived, given.periods),
     }
     if given.json:
         print(json.dumps(results, indent=2))
