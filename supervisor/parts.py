@@ -9,13 +9,10 @@ from typing import TYPE_CHECKING
 from supervisor import file_watch
 from supervisor.certificates.keeper import Certificates
 from supervisor.logs.compress import compress_periodically
-from supervisor.logs.journald import Journald
 from supervisor.maintenance.electors import Electors
 from supervisor.maintenance.target_health import TargetHealth
-from supervisor.monitoring.cloudwatch import CloudWatch
 from supervisor.monitoring.host_watch import HostWatch
 from supervisor.monitoring.notifier import Notifier
-from supervisor.monitoring.release_reporter import ReleaseReporter
 from supervisor.monitoring.stored_webhook import StoredWebhook
 from supervisor.monitoring.targets import sender_to
 from supervisor.part import FunctionPart, HostPart
@@ -32,7 +29,7 @@ if TYPE_CHECKING:
 
 def parts_of(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     """In the order in which they begin. They end in the reverse one: logs are sent before leases are given back, and after that the host
-    leaves its Auto Scaling group."""
+    leaves its Auto Scaling group. A part that needs an option is imported only with it."""
     settings = host.settings
     yield host.lifecycle
     yield host.sync
@@ -57,6 +54,8 @@ def parts_of(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield host.permits
     yield Certificates(host)
     if settings.journald:
+        from supervisor.logs.journald import Journald
+
         yield Journald(host)
     for target in dict.fromkeys(settings.notify):
         yield Notifier(host, host.rollouts, target, sender_to(target, ring=settings.ring.name, environ=host.environ, clouds=host.clouds))
@@ -64,6 +63,10 @@ def parts_of(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield HostWatch(host)
     yield host.timeline
     if settings.report_releases:
+        from supervisor.monitoring.release_reporter import ReleaseReporter
+
         yield ReleaseReporter(host)
     if settings.cloudwatch:
+        from supervisor.monitoring.cloudwatch import CloudWatch
+
         yield CloudWatch(host, settings.cloudwatch)

@@ -6,6 +6,7 @@ This module keeps its name: it is part of the command line of running holders.
 from __future__ import annotations
 
 import asyncio
+import gc
 import sys
 from contextlib import suppress
 
@@ -17,6 +18,8 @@ from supervisor.settings import parse
 
 def main() -> int:
     settings = parse(sys.argv[1:])
+    gc.collect()
+    gc.freeze()  # the modules stay: a full collection, which stops the event loop, need not look at them
     try:
         with exit_watchdog.reason_kept(settings.holder.parent):
             asyncio.run(supervise(settings))

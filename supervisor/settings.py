@@ -281,7 +281,10 @@ def _shown(value: Any) -> str:
 def parse(arguments: Sequence[str]) -> Settings:
     """From the supervisor process's own command line, which only `arguments` writes."""
     parser = argparse.ArgumentParser(
-        prog="supervisor", description="Started by the holder; people use `stead sup run`.", argument_default=argparse.SUPPRESS
+        prog="supervisor",
+        description="Started by the holder; people use `stead sup run`.",
+        argument_default=argparse.SUPPRESS,
+        formatter_class=lambda prog: argparse.HelpFormatter(prog, width=100),  # else it imports shutil, for the terminal's width
     )
     for name, where, read in ARGUMENTS:
         if isinstance(read, bool):

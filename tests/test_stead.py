@@ -179,6 +179,35 @@ def test_the_supervisor_loads_the_http_library_when_a_request_needs_it() -> None
     assert (done.returncode, done.stdout) == (0, "set()\n"), done.stderr
 
 
+@pytest.mark.slow
+def test_an_idle_supervisor_and_its_holder_keep_no_needless_module(tmp_path: Path) -> None:
+    """Together these are a fifth of their memory. Each service asks the depot for its newest release, also one that follows no channel."""
+    needless = {"aiohttp", "http.client", "email", "html", "shutil", "zoneinfo", "rich", "click", "depot.client.install"}
+    needless |= {"supervisor.monitoring.cloudwatch", "supervisor.rollout.simulation", "hart.checks.check_file"}
+    code = f"""
+import asyncio, sys, supervisor.run
+from hart.ident import Ident
+from supervisor import daemon, settings
+
+async def answer(reader, writer):
+    await reader.readuntil(b"\\r\\n\\r\\n")
+    writer.write(b"HTTP/1.1 404 Not Found\\r\\n\\r\\n")
+    writer.close()
+
+async def ask():
+    depots = daemon.bare_place(settings.parse(["--root={tmp_path}"]), {{}}).depots
+    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+        url = "http://127.0.0.1:%d" % server.sockets[0].getsockname()[1]
+        return await depots.newest_to_show(url, Ident.parse("t/web"), channel="stable")
+
+print(asyncio.run(ask()), {needless} & set(sys.modules))
+"""
+    done = python(code)
+    assert (done.returncode, done.stdout) == (0, "None set()\n"), done.stderr
+    done = python("import sys, supervisor.holder.main; print({'dataclasses', 'inspect', 'pathlib'} & set(sys.modules))")
+    assert (done.returncode, done.stdout) == (0, "set()\n"), done.stderr
+
+
 def test_an_unknown_command_is_answered_with_the_nearest_one() -> None:
     """A typing error costs one line to mend."""
     done = forked.stead("pkg", "instal")

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from hart.errors import ConflictError, FormatError, NotFoundError, ServiceError
 from hart.limits import CHANGE_NAMED, REHEARSAL_RUNS
+from hart.threads.background import load
 from supervisor import clock
 from supervisor.commands import freeze
 from supervisor.commands.command import Command, operate, view
@@ -27,8 +28,6 @@ from supervisor.rollout import status
 from supervisor.rollout.document import CALLED_BACK, Mode, Result, Rollout
 from supervisor.rollout.freeze import frozen_because
 from supervisor.rollout.proposal import last_good
-from supervisor.rollout.simulation import Injection, Player, summary
-from supervisor.rollout.simulation import rehearse as rehearsed
 from supervisor.rollout.target import RolloutTarget
 from supervisor.spec import update_policy
 from supervisor.spec.spec import ServiceGroup, Strategy
@@ -153,6 +152,10 @@ async def rehearse(host: Host, request: Request, say: Say) -> dict[str, Any]:
         raise FormatError("rehearsal", "has nothing to go to", next="--release RELEASE, --config VERSION, or both")
     if config:
         host.groups.at(group, config)
+    await load("supervisor.rollout.simulation")
+    from supervisor.rollout.simulation import Injection, Player, summary
+    from supervisor.rollout.simulation import rehearse as rehearsed
+
     found = host.proposer.candidates(group)
     injections = [Injection.parse(text) for text in request.texts("inject")]
     injections += [Injection("silent", each.name, each.name) for each in found if each.health is MemberHealth.DEAD]

@@ -6,10 +6,10 @@ from typing import Any
 
 from hart.errors import NotFoundError
 from hart.limits import VERIFY_SHOWN
+from hart.threads.background import load
 from supervisor.control.client import Say
 from supervisor.control.request import Request
 from supervisor.host import Host
-from supervisor.maintenance.package_checks import check_service
 from supervisor.service.instance import Service
 
 
@@ -26,6 +26,9 @@ async def verify_checks(host: Host, request: Request, say: Say) -> dict[str, Any
     chosen = chosen_services(host, request)
     texts = request.texts("texts") if "texts" in request.fields else None
     rows = []
+    await load("supervisor.maintenance.package_checks")
+    from supervisor.maintenance.package_checks import check_service
+
     for service in chosen:
         say(f"checking {service.name}")
         rows += [{"service": service.name, **result.row()} for result in await check_service(service, texts)]

@@ -16,9 +16,8 @@ import signal
 import time
 from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import field, replace
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.limits import HOLDER_SWEEP_S
 from supervisor.holder import procfs
 from supervisor.holder.cgroup import ControlGroup

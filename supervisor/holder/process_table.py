@@ -12,9 +12,9 @@ import signal
 import time
 from collections.abc import Callable, Mapping, MutableSequence, Sequence
 from contextlib import ExitStack, closing, suppress
-from dataclasses import replace
 from typing import Any
 
+from hart.dataclass import replace
 from hart.limits import HOLDER_SERVICES, KIB, LOG_PIPE, LOG_REST_S, NOTIFY_REST_S
 from supervisor.holder import procfs
 from supervisor.holder.cgroup import Site

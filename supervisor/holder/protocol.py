@@ -44,10 +44,9 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import field, fields
 from typing import Any
 
-from hart.dataclass import dataclass, shallow_dict
+from hart.dataclass import dataclass, field, fields, shallow_dict
 from hart.errors import ServiceError
 from hart.limits import LOG_KEEP, LOG_KEEP_MIN, LOG_RATE, READY_FD
 

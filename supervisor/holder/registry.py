@@ -17,10 +17,9 @@ import re
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import field, replace
 from typing import Any
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.limits import LOG_KEEP, LOG_RATE
 from supervisor.holder.protocol import SERVICE, HeldProcess, check, decode, is_count, is_path, to_dict, to_held
 

@@ -18,10 +18,9 @@ import signal
 import time
 from collections.abc import Mapping, MutableMapping, Sequence
 from contextlib import suppress
-from dataclasses import field, replace
 from typing import NoReturn
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field, replace
 from hart.limits import HOLDER_CHECK_S
 
 MODULE = ("-P", "-m", "supervisor.holder.main")

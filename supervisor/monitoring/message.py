@@ -14,7 +14,6 @@ import hmac
 import json
 from contextlib import suppress
 from datetime import UTC, datetime
-from html import escape
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -93,6 +92,8 @@ def text(event: Event) -> str:
 def body(event: Event, ring: str, *, chat: bool = False) -> bytes:
     """`chat`: `text` is for Slack and the like, which read `<…>` as a link, or as a call to everybody. `data` is as it is."""
     at = datetime.fromtimestamp(event.at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    from html import escape  # its table of entities takes half a MiB
+
     told = escape(text(event), quote=False) if chat else text(event)
     value = {"type": str(event.kind), "timestamp": at, "text": told, "data": {"ring": ring, **event.detail}}
     return json.dumps(value, ensure_ascii=False).encode()

@@ -11,7 +11,7 @@ Rules
 from __future__ import annotations
 
 import asyncio
-import shutil
+import os
 from typing import TYPE_CHECKING
 
 from hart.backoff import backoff_s
@@ -81,7 +81,8 @@ class RolloutPreparation:
             self.lacks = f"it fetches {release}"
         package = await host.depots.provide(service.spec.url, release, channel=service.spec.channel)
         service.records.save(coming=release)  # garbage collection keeps it
-        free = shutil.disk_usage(host.root.path).free
+        disk = os.statvfs(host.root.path)
+        free = disk.f_bavail * disk.f_frsize
         if free < CHANGE_DISK_FREE:
             raise StorageError(str(host.root.path), f"has {free // MIB} MiB free, fewer than {CHANGE_DISK_FREE // MIB}", next="make room")
         await host.depots.run_install_hooks(package, service.spec.hook_timeouts.get("install"))

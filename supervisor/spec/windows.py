@@ -15,7 +15,6 @@ import datetime as dt
 import re
 from collections.abc import Sequence
 from typing import Final
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from hart.dataclass import dataclass
 from hart.errors import FormatError
@@ -92,6 +91,8 @@ def zone_of(name: str) -> dt.tzinfo:
     """UTC needs no data of the host. FormatError: the zone is unknown."""
     if name in UTC:
         return dt.UTC
+    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
+
     try:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):

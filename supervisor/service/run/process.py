@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -74,7 +73,7 @@ class ServiceProcess:
         self.containment = ""  # how the process and its children are contained
         self.less: tuple[str, ...] = ()  # limits and privileges that this host does not support
         self._expected = False  # the holder has not answered the start request yet
-        self._ended = deque[str](maxlen=ENDED_KEPT)  # start ids
+        self._ended: tuple[str, ...] = ()  # start ids
         self._ready = ""  # start id of the last process that reported that it is ready
 
     @property
@@ -169,7 +168,7 @@ class ServiceProcess:
         `wait` until it is removed; the next start comes after that in any case."""
         if event.start_id in self._ended:
             return False
-        self._ended.append(event.start_id)
+        self._ended = (*self._ended, event.start_id)[-ENDED_KEPT:]
         forgetting = self._host.tasks.create_task(self._forget(event.start_id, unless_left=run_on), name=f"{self.name} forget")
         if wait:
             await forgetting

@@ -57,7 +57,7 @@ def test_an_abbreviation_without_summer_time_is_named() -> None:
 
 def test_utc_needs_no_data_of_the_host(monkeypatch: pytest.MonkeyPatch) -> None:
     """A host without tzdata keeps the usual windows, and understands the others."""
-    monkeypatch.setattr(windows, "ZoneInfo", without_data)
+    monkeypatch.setattr("zoneinfo.ZoneInfo", without_data)
     assert closed_because([Window.parse("daily 00:00-24:00 UTC")], 0.0) == ""
     assert "Europe/Berlin" in closed_because([Window.parse("mon-fri 09:00-17:00 Europe/Berlin")], 0.0)
 
