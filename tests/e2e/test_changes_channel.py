@@ -104,7 +104,7 @@ def test_the_group_follows_its_channel_there_and_back(tmp_path: Path) -> None:
             made.hosts[0].ask("deploy start", group=GROUP, release=f"{FIRST[:-4]}7777", by="ann")
         made.hosts[2].ask("deploy retry", group=GROUP, by="ann")
         made.until_all_run(SECOND)
-        asked = [host for host in made.hosts if "channel stable has" in str(host.row("web")["update"])]
+        asked = [host for host in made.hosts if "channel stable" in str(host.row("web")["update"])]
         assert len(asked) == 1, "more than one host asks the depot"
         made.depot.demote(SECOND)
         made.until_all_run(FIRST)
