@@ -20,11 +20,18 @@ from typing import NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import RATIO, record
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 MB = 1_000_000
 SIZE, FILES = 100, 2500
 ROWS = ("build", "default", "changed", "install", "install-habitat", "small")
+FIGURES = {  # by row, the name on the page and the goal
+    "build": ("build of 100 MB in Stead's format, to `tar`, `zstd -3 -T2` and `b2sum`", 1.5),
+    "default": ("first default build, in both formats, to the same", 9.0),
+    "changed": ("the same after one changed file", 4.0),
+    "install": ("verified install, to `zstd -d` and `tar x`, which verify nothing", 1.25),
+}
 PLAN = """
 [package]
 name = "{name}"
@@ -160,6 +167,12 @@ class Comparison(NamedTuple):
         ratio = f"{statistics.median(ratios):6.2f} x  ({ratios[0]:.2f} to {ratios[-1]:.2f})"
         return f"{self.title:32} {ratio}   {ours_s:.3f} s to {theirs_s:.3f} s   processor {processor:.2f} x"
 
+    def record(self) -> None:
+        name, goal = FIGURES.get(self.row, (self.title, None))
+        ours_s, theirs_s = (statistics.median(times.processor_s for times in side) for side in zip(*self.pairs, strict=True))
+        ratios = (ours.elapsed_s / theirs.elapsed_s for ours, theirs in self.pairs)
+        record(name, ratios, RATIO, at_most=goal, processor=f"{ours_s:.2f} s to {theirs_s:.2f} s")
+
 
 class Sizes(NamedTuple):
     """Of our file and theirs, in bytes."""
@@ -171,6 +184,9 @@ class Sizes(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.title:32} {self.ours / self.theirs:6.2f} x"
+
+    def record(self) -> None:
+        record("size of the file for Habitat, to that of `xz -6`", [self.ours / self.theirs], RATIO, at_most=1.25)
 
 
 def timed(work: Callable[[], None]) -> Times:
@@ -243,6 +259,7 @@ def main() -> None:
     given = arguments(options, pairs=1, megabytes=1)
     for result in measure(given.rows or ROWS, pairs=given.pairs, megabytes=given.megabytes):
         print(result, flush=True)
+        result.record()
 
 
 if __name__ == "__main__":
