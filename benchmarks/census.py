@@ -25,6 +25,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.fleet_pages import resident_mib
 from benchmarks.quick import arguments
+from benchmarks.report.figure import record
 from hart.root import Root
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.groups import facts
@@ -38,6 +39,7 @@ from tests.supervisor.real_supervisor import SERVICE_TOML, lay_package
 from tests.supervisor.rollout.crowd import key_of, signed, tell, without_gossip
 from tests.supervisor.simulated_supervisor import Simulated
 
+GOALS_MS = {1024: 2.0, 5000: 5.0}  # by the number of hosts
 SERVICES, GROUP_MAX, ROUNDS = 5, 1000, 60
 GROUP = ServiceGroup("app-0", "default")
 SHOP = WebTable(("shop.example.org",), port=8080)
@@ -133,6 +135,11 @@ if __name__ == "__main__":
     parser.add_argument("--list-peers", action="store_true", help="the services have a file with the address of each peer")
     given = arguments(parser, hosts=[10])
     columns = [measure(each, profile=given.profile, list_peers=given.list_peers) for each in given.hosts]
+    for hosts, column in zip(given.hosts, columns, strict=True):
+        for case, value in column.items() if hosts in GOALS_MS else ():
+            record(
+                f"{hosts:,} hosts: {case}", [value], "MiB" if case == MEMORY else "ms", at_most=None if case == MEMORY else GOALS_MS[hosts]
+            )
     print("| Changed |", *(f"{each:,} hosts |" for each in given.hosts), "\n|---|" + "---|" * len(columns))
     for case in columns[0]:
         print(f"| {case} |", *(f"{column[case]:.0f} MiB |" if case == MEMORY else f"{column[case]:.1f} ms |" for column in columns))
