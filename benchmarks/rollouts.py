@@ -34,6 +34,7 @@ PROJECT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(PROJECT))
 
 from benchmarks.quick import arguments  # noqa: E402  the project is where this file is
+from benchmarks.report.figure import RATIO, record  # noqa: E402
 from builder.orphan_reaper import adopted, children, descendants  # noqa: E402
 from hart.errors import SteadError  # noqa: E402
 from hart.ident import Ident  # noqa: E402
@@ -118,6 +119,8 @@ def promotions(count: int, *, quick: bool) -> None:
             whole.append((clock.wall() - began) / (HOSTS * min_healthy_s))
             first.append(min(started_at(host, number) for host in hosts) - began)
             print(f"{number:4d}  first start after {first[-1]:.2f} s, done after {whole[-1]:.3f} times the periods", flush=True)
+    record("until the first host starts the release", first, "s", at_most=2)
+    record(f"until all {HOSTS} are done, to the sum of their health-check periods", whole, RATIO, at_most=1.15)
     print(f"promote to the first start: median {median(first):.2f} s, {min(first):.2f} to {max(first):.2f} s")
     ratios = f"median {median(whole):.2f}, {min(whole):.2f} to {max(whole):.2f}"
     print(f"promote to done on {HOSTS} hosts, to the sum of the health-check periods: {ratios}")
