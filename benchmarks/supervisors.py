@@ -37,6 +37,7 @@ from typing import Any, Protocol
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import arguments
+from benchmarks.report.figure import record
 from hart.errors import UnavailableError
 from hart.root import Root
 from hart.target import host_target
@@ -47,6 +48,8 @@ from supervisor.settings import Settings
 STEAD = str(Path(sys.executable).with_name("stead"))
 LIVED_S = 11.0  # Stead starts at once what had been up for ten seconds, the others for one
 DEADLINE_S = 60.0
+PEER_IDLE_S = 5.0  # peers have no rare work
+FEW = 15  # services, for a second series of crashes
 MEMBERS = 3
 RUN = "#!/bin/sh\necho $$ > {file}\nexec sleep 100000\n"
 SUPERVISORD = "[supervisord]\nnodaemon=true\nlogfile={top}/log\npidfile={top}/pid\nchildlogdir={top}\n"
@@ -242,6 +245,8 @@ def restart_samples(kills: int, services: int, lived_s: float) -> dict[str, list
 def restarts(kills: int, services: int, lived_s: float) -> dict[str, Any]:
     """A summary of the samples, with the median's ratio to runit's."""
     taken = restart_samples(kills, services, lived_s)
+    for name, times in taken.items():
+        record(f"{name}: crash to next process, {services} services", times, "ms", at_most=25 if name == "stead" else None)
     runit = statistics.median(taken["runit"]) if "runit" in taken else None
     return {
         name: {
@@ -297,7 +302,11 @@ def footprints(most: int, idle_s: float, lived_s: float, periods: int = 1) -> di
     few = max(1, most // 5)
     found: dict[str, Any] = {}
     for name in there(["stead", *PEERS]):
-        one, many = footprint(name, few, 0.0, lived_s), footprint(name, most, idle_s, lived_s, periods)
+        ours = name == "stead"
+        settles_s, period_s = (lived_s, idle_s) if ours else (min(lived_s, 1.0), min(idle_s, PEER_IDLE_S))
+        one, many = footprint(name, few, 0.0, settles_s), footprint(name, most, period_s, settles_s, periods if ours else 1)
+        record(f"{name}: memory for {most} services", [many["pss_kib"] / 1024], "MiB", at_most=48 if ours else None)
+        record(f"{name}: processor time when idle", many["idle_samples_ms_per_s"], "ms/s", at_most=4 if ours else None)
         found[name] = {
             **many,
             "few_pss_kib": one["pss_kib"],
@@ -308,7 +317,8 @@ def footprints(most: int, idle_s: float, lived_s: float, periods: int = 1) -> di
 
 def show(results: Mapping[str, Any]) -> None:
     print(f"{'crash to next process':<24}{'median':>11}{'90 %':>11}{'worst':>11}{'to runit':>10}")
-    for name, row in results["restart"].items():
+    of_few = {f"{name}, {FEW} services": row for name, row in results.get("restart_of_few", {}).items()}
+    for name, row in (results["restart"] | of_few).items():
         ratio = "-" if row["ratio"] is None else f"{row['ratio']:.2f}"
         print(f"{name:<24}{row['median_ms']:>8} ms{row['p90_ms']:>8} ms{row['worst_ms']:>8} ms{ratio:>10}")
     memory = results["memory"]
@@ -334,6 +344,7 @@ def main() -> None:
     given = arguments(parser, kills=1, services=2, idle=0.0, lived=0.5)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # ends what it has started
     results = {
+        **({"restart_of_few": restarts(min(given.kills, FEW), FEW, given.lived)} if given.services > FEW else {}),
         "restart": restarts(given.kills, given.services, given.lived),
         "memory": footprints(given.services, given.idle, given.lived, given.periods),
     }

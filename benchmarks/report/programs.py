@@ -23,7 +23,7 @@ PROGRAMS: Final = {
     "change": Program("From a changed line to the new answer", "benchmarks/change.py"),
     "workspace": Program("Builds of a workspace", "benchmarks/workspace.py --plans 16"),
     "template": Program("Templates", "benchmarks/template.py"),
-    "supervisors": Program("Supervision", "benchmarks/supervisors.py"),
+    "supervisors": Program("Supervision", "benchmarks/supervisors.py --periods 3"),
     "promotions": Program("From a promotion to three hosts", "benchmarks/rollouts.py --promotions 3"),
     "depot": Program("Depot, repeated requests", "benchmarks/depot.py --seconds 1"),
     "ring": Program("Ring of real supervisors", "benchmarks/ring_real.py spread crash idle --crashes 3 --seconds 20"),
