@@ -12,6 +12,7 @@ from hart.limits import ARCHIVE_MEMORY, ARCHIVE_THREADS_MAX
 
 if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor
+    from contextlib import AbstractContextManager
 
 T = TypeVar("T")
 
@@ -30,7 +31,8 @@ def pool(threads: int) -> ThreadPoolExecutor:
 def for_each(jobs: Iterable[Callable[[], object]], threads: int) -> None:
     """Do the jobs in so many threads, of which the caller's is one. The threads take them in turn, which may wait for the network.
 
-    After an error no job is taken any more. That of the earliest job is raised, when all threads have ended.
+    After an error no job is taken any more. That of the earliest job is raised, when all threads have ended. An interrupt of that wait
+    still waits for the jobs that have begun, and no other begins.
     """
     if threads <= 1:
         for job in jobs:
@@ -41,30 +43,33 @@ def for_each(jobs: Iterable[Callable[[], object]], threads: int) -> None:
     source, turn, numbers = iter(jobs), Lock(), count()
     errors: dict[int, BaseException] = {}
 
-    def work() -> None:
+    def work(working: AbstractContextManager[object]) -> None:
         number = -1
         try:
             while True:
                 with turn:
                     number = next(numbers)
                     job = None if errors else next(source, None)
-                if job is None:
-                    return
-                job()
+                with working:
+                    if job is None or -1 in errors:
+                        return
+                    job()
         except BaseException as error:  # noqa: BLE001  the caller gets it
             errors[number if isinstance(error, Exception) else -1] = error  # an interrupt comes first
 
-    others = []
+    locks = [Lock() for _ in range(threads - 1)]  # held during a job: after an interrupted `join`, Python takes a thread for ended
     try:
-        for _ in range(threads - 1):
-            (thread := Thread(target=work)).start()
-            others.append(thread)
-        work()
-    except BaseException as error:  # noqa: BLE001  a thread did not start: the others stop
-        errors[-1] = error
-    finally:
+        others = [Thread(target=work, args=(lock,)) for lock in locks]
+        for thread in others:
+            thread.start()
+        work(Lock())
         for thread in others:
             thread.join()
+    except BaseException as error:  # noqa: BLE001  an interrupt, or a thread did not start: the others stop
+        errors[-1] = error
+    for lock in locks:
+        with lock:
+            pass
     if errors:
         raise errors[min(errors)]
 

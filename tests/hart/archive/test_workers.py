@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import signal
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from threading import Barrier, Event, active_count
+from threading import Barrier, Event, active_count, current_thread, main_thread
 
 import pytest
 
@@ -86,3 +88,24 @@ def test_the_error_of_the_earliest_job_is_raised_after_all_have_ended() -> None:
         for_each([first, second, partial(rest.append, 1)], 2)
     assert not rest
     assert active_count() <= threads
+
+
+def test_an_interrupt_of_the_waiting_caller_is_raised_after_the_jobs_have_ended() -> None:
+    """The caller then closes the directory that they write to, and removes it."""
+    both, ended = Barrier(2), Event()
+
+    def job() -> None:
+        both.wait(60)
+        if current_thread() is not main_thread():
+            time.sleep(0.05)  # the caller has no job left
+            signal.pthread_kill(main_thread().ident or 0, signal.SIGUSR1)
+            time.sleep(0.05)
+            ended.set()
+
+    before = signal.signal(signal.SIGUSR1, signal.default_int_handler)
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            for_each([job, job], 2)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    assert ended.is_set()
