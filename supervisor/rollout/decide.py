@@ -10,6 +10,7 @@ Forward
 - It also needs that failures are within the budget, that no member has stopped, and that every member k or more places before is at rest.
   So all members that are active forward lie within k places.
 - The first member runs the init and release hooks of a new release alone: they may migrate a database, and few tools take a lock for that.
+  If it leaves or fails, the next one does.
 
 Back
 - After too many failures, a stop or the command to go back, no further turn begins. A member that still has the base is settled at once.
@@ -387,7 +388,7 @@ def waits_for(board: RolloutProgress, place: int, me: Me) -> str:
         return f"{seat.name} is before it and {board.step(seat)}"
     if canaries <= place and (seat := board.first(restless & before(canaries))) is not None:
         return f"canary {seat.name} is {board.step(seat)}"
-    if me.first_alone and place and (seat := board.first(restless & only(0) & board.where_not(is_initialized))) is not None:
+    if me.first_alone and not board.where(is_initialized) and (seat := board.first(restless & before(place))) is not None:
         return f"{seat.name} runs the hooks of the new release first, and is {board.step(seat)}"
     return ""
 

@@ -227,7 +227,10 @@ def is_prepared(board: RolloutProgress, seat: RosterEntry) -> bool:
 
 
 def is_initialized(board: RolloutProgress, seat: RosterEntry) -> bool:
-    return (report := board.report(seat)) is not None and report.step is RolloutStep.SWITCHING and report.initialized
+    """Whether the init and release hooks of the target have succeeded there."""
+    if (report := board.report(seat)) is None:
+        return False
+    return report.step is RolloutStep.DONE or (report.step is RolloutStep.SWITCHING and report.initialized)
 
 
 def is_at_risk(board: RolloutProgress, seat: RosterEntry) -> bool:

@@ -67,6 +67,19 @@ def test_the_first_member_runs_the_hooks_of_a_new_release_alone() -> None:
     assert decided(second, view(started, PREPARED, PREPARED)).action is RolloutAction.WAIT
 
 
+@pytest.mark.parametrize("step", [RolloutStep.WITHDRAWN, RolloutStep.FAILED])
+def test_the_next_member_runs_the_hooks_alone_if_the_first_has_not_run_them(step: RolloutStep) -> None:
+    """The first was unloaded or skipped, or has failed within the budget."""
+    all_at_once = replace(CHANGE.policy, max_unavailable=Amount(3), failure_budget=1)
+    second, third = (replace(me(RolloutStep.PREPARED, number=number), first_alone=True) for number in (1, 2))
+    out, migrates = report(step), report(RolloutStep.SWITCHING)
+    assert decided(second, view(out, PREPARED, PREPARED), policy=all_at_once).action is RolloutAction.BEGIN
+    for waited_for in (PREPARED, migrates):
+        assert decided(third, view(out, waited_for, PREPARED), policy=all_at_once).because.startswith("h2 runs the hooks")
+    for enough in ((out, replace(migrates, initialized=True)), (DONE, migrates)):
+        assert decided(third, view(*enough, PREPARED), policy=all_at_once).action is RolloutAction.BEGIN
+
+
 def test_a_member_is_initialized_while_the_target_runs_in_its_turn() -> None:
     def published(step, started):
         member = replace(me(step), started=started)
