@@ -83,10 +83,11 @@ def key_for(sign: Sign, group_by: GroupBy) -> str:
 
 
 def consequences(incidents: Mapping[str, Incident], told: Collection[str], rules: IncidentRules, now: float) -> set[str]:
-    """The keys of what a shortage stands for. That of a group does so only if it was told: a crash loop may have been first."""
+    """The keys of what a shortage stands for. That of a group does so only if it was told: a crash loop may have been first. That of a
+    host does so before, unless it is silenced."""
     shortages: dict[tuple[str, str], float] = {}  # by group or host, when the last one began
     for key, each in incidents.items():
-        if each.sign.kind in SHORTAGES and (key in told or not each.sign.group):
+        if each.sign.kind in SHORTAGES and (key in told or (not each.sign.group and is_audible(each.sign, set(), rules, now))):
             place = (each.sign.group, "" if each.sign.group else each.sign.host)
             shortages[place] = max(each.first, shortages.get(place, 0.0))
     found = set()

@@ -135,10 +135,15 @@ def share(
 
 
 def without_own_absence(unsent: Sequence[Event]) -> list[Event]:
-    """Without the loss of most hosts, and its end, if that has come before the loss was sent."""
-    keys = {event.key for event in unsent}
-    over = {key for event in unsent if "split" in event.detail and event.opposite in keys for key in (event.key, event.opposite)}
-    return [event for event in unsent if event.key not in over]
+    """Without the loss of most hosts, and its end, if that has come before the loss was sent. A loss after that end stays."""
+    losses: dict[bytes, list[int]] = {}  # their places, by the key of their end
+    over: set[int] = set()
+    for place, event in enumerate(unsent):
+        if "split" in event.detail:
+            losses.setdefault(event.opposite, []).append(place)
+        elif event.key in losses:
+            over.update([place, *losses.pop(event.key)])
+    return [event for place, event in enumerate(unsent) if place not in over]
 
 
 def is_sent(event: Event, sent: Mapping[bytes, float]) -> bool:

@@ -226,3 +226,19 @@ def test_what_a_host_noticed_while_its_clock_was_ahead_is_not_sent_later():
     (event,) = sent(lambda _: [sick()], until=200)
     reports = {b"1": SenderReport(since=1).with_sent([event]), b"2": SenderReport(since=2)}
     assert share([replace(event, at=event.at + 7200)], b"2", reports, 300).keep == ()
+
+
+def test_a_silenced_shortage_stands_for_nothing():
+    """Otherwise no message at all would be sent."""
+    rules = replace(DEFAULT, silences=(Silence(id="1", matchers=["event=disk full"], until=5000),))
+    assert times(sent(lambda _: [short(IncidentKind.DISK_FULL), sick()], rules=lambda _: rules)) == [("unhealthy", 130)]
+
+
+@pytest.mark.parametrize("first_was_sent", [False, True])
+def test_a_second_loss_of_most_hosts_is_sent_while_it_lasts(first_was_sent):
+    """The receiver was down when the first one ended."""
+    away = lost_host("a", since=90, down=(), waiting=(), seen="h1 reaches only 1 of 3 hosts")
+    first, end, second = sent(lambda now: [away] * (now < 200 or now >= 400), until=420)
+    report = SenderReport(since=1).with_sent([first] * first_was_sent)
+    unsent = [end, second] if first_was_sent else [first, end, second]
+    assert share(unsent, b"1", {b"1": report}, 420).send == ((end, second) if first_was_sent else (second,))
