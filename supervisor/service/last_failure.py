@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from hart.dataclass import replace
 from hart.errors import SteadError
 from hart.files import write_atomic
 from hart.lazy_pattern import regex
@@ -111,6 +112,7 @@ class TroubleReport:
     def __init__(self, service: ServicePort) -> None:
         self._service = service
         self._known: tuple[object, Trouble] | None = None  # so that its times stay the same
+        self._failed_run: tuple[Run, Trouble] | None = None  # the last one, if no good one has followed
 
     def now(self) -> Trouble | None:
         machine = self._service.machine
@@ -119,30 +121,33 @@ class TroubleReport:
         if machine.trouble is None or machine.serving:
             return None
         at, because = machine.trouble
-        is_new = self._known is None or self._known[0] != machine.trouble
-        if is_new and machine is self._service.machine and machine.state is ServiceState.READY:  # a failed check seldom says why
-            because = self._with_output(because)
-        return self._report(machine.trouble, clock.wall() - (clock.now() - at), because)
+        if self._known is None or self._known[0] != machine.trouble:
+            if machine is self._service.machine and machine.state is ServiceState.READY:  # a failed check seldom says why
+                because = self._with_output(because)
+            self._known = machine.trouble, self._trouble(clock.wall() - (clock.now() - at), because)
+        return self._known[1]
 
     def of_run(self, run: Run | None) -> Trouble | None:
-        """Of a job's last run that has ended."""
+        """Of a job's last run that has ended. It lasts since the first of the runs that have failed in a row for this reason."""
         if run is None or run.outcome in (JobOutcome.OK, JobOutcome.STOPPED):
+            self._failed_run = None
             return None
+        before = self._failed_run
+        if before is not None and before[0] == run:
+            return before[1]
         because = run.because if run.outcome is JobOutcome.FAILED else f"{run.outcome}: {run.because}"
-        is_new = self._known is None or self._known[0] != because
-        return self._report(because, run.ended_at, self._with_output(because) if is_new else because)
+        trouble = self._trouble(run.ended_at, self._with_output(because))
+        if before is not None and before[0].because == run.because:
+            trouble = replace(before[1], because=trouble.because)
+        self._failed_run = run, trouble
+        return trouble
 
     def _with_output(self, because: str) -> str:
         return "; its last output: ".join([because, *self._service.start_log.last_lines()[-1:]])
 
-    def _report(self, what: object, since: float, because: str) -> Trouble:
-        service = self._service
-        if self._known is None or self._known[0] != what:
-            record = service.records.current
-            told = one_line(service.secrets.hide(because), FACT_BECAUSE)
-            trouble = Trouble(because=told, since=round(since), changed=record.changed, changed_at=round(record.changed_at))
-            self._known = what, trouble
-        return self._known[1]
+    def _trouble(self, since: float, because: str) -> Trouble:
+        record, told = self._service.records.current, one_line(self._service.secrets.hide(because), FACT_BECAUSE)
+        return Trouble(because=told, since=round(since), changed=record.changed, changed_at=round(record.changed_at))
 
 
 def excerpt(data: bytes, since: str, *, cut: bool) -> bytes:

@@ -99,3 +99,19 @@ def test_arguments_that_no_process_can_have_end_no_supervisor(root: Root) -> Non
         with pytest.raises(LimitError, match="take 240004 bytes as JSON"):
             host.ask("run once", id="9876543210", ident="t/job", args=["\u0436" * 40_000])
         assert host.ask("run once", id="9876543211", ident="t/job", args=["3"])["exit_code"] == 0
+
+
+def test_the_trouble_of_a_job_is_that_of_its_last_run(root: Root) -> None:
+    """Also with the exit code of an earlier one. It lasts since the first failure after a good run."""
+    with simulated(root) as host:
+        host.load("t/job", every="1d")
+        troubles = []
+        for number, program in enumerate([fails(1, "no room\n"), fails(1, "no password\n"), Program(), fails(1, "no route\n")]):
+            host.does("job", "run", program)
+            host.ask("run once", id=f"012345678{number}", ident="job")
+            host.wait(60)
+            troubles.append(host.inside.services["job"].job.report.trouble)
+        first, second, good, last = troubles
+        assert [each.because.partition("its last output: ")[2] for each in (first, second, last)] == ["no room", "no password", "no route"]
+        assert good is None
+        assert first.since == second.since < last.since
