@@ -234,7 +234,7 @@ class _Init:
 
     def __get__(self, instance: Any, owner: type) -> Any:
         self.calls += 1
-        if instance is not None and self.calls <= UNCOMPILED_CALLS:
+        if isinstance(instance, self.cls) and self.calls <= UNCOMPILED_CALLS:  # `inspect.signature` of Python 3.13 passes the class
             return partial(self._assign, instance)
         return self._compiled().__get__(instance, owner)
 
