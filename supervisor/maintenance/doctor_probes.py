@@ -52,7 +52,8 @@ def gather(root: Root, environ: Mapping[str, str]) -> Facts:
         "newest": newest(root.sup),
         "synchronised": synchronised(),
         "disks": tuple(disks(root, cache)),
-        "pidfd": pidfd(),
+        "python_lacks": missing_calls(),
+        "pidfd": None if missing_calls() else pidfd(),
         "subreaper": subreaper(),
         "kernel": kernel(platform.release()),
         "socket_path": str(settings.control),
@@ -125,6 +126,12 @@ def whole(limit: int) -> int:
 def kernel(release: str) -> tuple[int, int]:
     found = re.match(r"(\d+)\.(\d+)", release)
     return (int(found[1]), int(found[2])) if found else (0, 0)
+
+
+def missing_calls() -> tuple[str, ...]:
+    """The system calls that Stead needs, and that a Python lacks if it was compiled with the headers of an old system."""
+    needed = ((os, "memfd_create"), (os, "pidfd_open"), (signal, "pidfd_send_signal"))
+    return tuple(f"{module.__name__}.{name}" for module, name in needed if not hasattr(module, name))
 
 
 def pidfd() -> bool:
