@@ -64,6 +64,7 @@ def test_in_a_rollout_the_second_host_waits_for_the_hook_only(tmp_path: Path, ho
             host.load("t/web", strategy="rolling", warm_up_s=200)
             new = release(host.root, 1, "two", port, slow=0)
             (host.root.package(Ident.parse(new)) / "hooks" / hook).write_text(HOOK.replace("{{cfg.notes}}", str(notes)))
+        hosts[0].until("it knows both members", lambda: hosts[0].ask("deploy status")["groups"][0]["serving"] == 2)
         policy = {"max_unavailable": "2", "min_healthy_time": "200s", "deadline": "20m"}
         hosts[0].ask("deploy start", group="web.default", release=new, policy=policy)
 
