@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 from hart.errors import SteadError
 from hart.limits import WATCH_S
 from hart.root import Root
-from supervisor.condition import next_tick
+from supervisor.condition import ChangeWatch, next_tick
 from supervisor.service import manager, takeover
 from supervisor.service.error_isolation import Borders
-from supervisor.storage.spec_store import FileMark, stat_mark
+from supervisor.storage.spec_store import FileMark, SeenSpec, stat_mark
 
 if TYPE_CHECKING:
     from supervisor.host import Host
@@ -25,11 +25,16 @@ async def follow(host: Host) -> None:
     """Run until cancelled."""
     marks: dict[str, FileMark] = {}
     trouble, borders = "", Borders(host, "following the spec files")
+    changes = ChangeWatch(host.sync.announced)
+    settled: SeenSpec | None = None  # the specs of the last look, if that left nothing to do
     while True:
         with borders.around("specs"):
             try:
-                await takeover.attach_again(host)
-                manager.reconcile_all(host)
+                if changes.take() or settled is None or host.specs.read_changes() is not settled:
+                    settled = None
+                    await takeover.attach_again(host)
+                    seen = manager.reconcile_all(host)
+                    settled = None if _has_retries(host) else seen
             except (SteadError, OSError) as error:
                 if str(error) != trouble:
                     host.journal.write("spec", "specs", str(error))
@@ -39,6 +44,12 @@ async def follow(host: Host) -> None:
             if (service := host.services.get(name)) is not None:
                 service.retry_or_rerender()
         await next_tick(WATCH_S)
+
+
+def _has_retries(host: Host) -> bool:
+    """Whether a spec could not be carried out, a record could not be written, or a process is not taken over yet."""
+    processes = (each for service in host.services.values() for each in (service, *service.processes.values()))
+    return bool(host.complaints) or any(each.records.trouble or each.records.held_back or each.run.unattached for each in processes)
 
 
 def user_config_marks(root: Root, names: Collection[str]) -> dict[str, FileMark]:

@@ -23,6 +23,7 @@ from supervisor.service.host import ServicesHost
 from supervisor.service.instance import Service
 from supervisor.spec.spec import ReconcileAction, ReconcileStep, ServiceSpec, reconcile
 from supervisor.storage.record import forget_record
+from supervisor.storage.spec_store import SeenSpec
 
 
 @contextmanager
@@ -86,10 +87,10 @@ def start(service: Service, because: str) -> None:
         service.explain(f"it is not started: {service.records.held_back}", level="warning")
 
 
-def reconcile_all(host: ServicesHost) -> None:
-    """Compare the spec files with the services, and carry out the differences."""
+def reconcile_all(host: ServicesHost) -> SeenSpec | None:
+    """Compare the spec files with the services, and carry out the differences. Returns the specs; None while the host stops."""
     if host.stopping:
-        return
+        return None
     seen = host.specs.read_changes()
     complaints, changed = dict(seen.complaints), False
     differing = {name for name, service in host.services.items() if not _has_spec(service, seen.specs.get(name))}
@@ -108,6 +109,7 @@ def reconcile_all(host: ServicesHost) -> None:
         host.show_complaints(complaints)
     if changed:
         host.sync.notify_services_soon()  # other services may wait for the new state
+    return seen
 
 
 def _has_spec(service: Service, spec: ServiceSpec | None) -> bool:
