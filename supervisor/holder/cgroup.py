@@ -23,6 +23,7 @@ from contextlib import suppress
 from hart.dataclass import dataclass
 from hart.limits import CGROUP_FREEZE_S
 from supervisor.holder import procfs
+from supervisor.holder.out_of_memory import out_of_memory
 
 LEAF = "stead-holder"
 LIMITED = ("pids", "memory", "cpu")  # controllers that hold a limit; the words of a request's limits too
@@ -99,25 +100,6 @@ def counter(text: str, name: str) -> int:
     """The number that stands beside a name in memory.events or memory.oom_control; 0 without it."""
     found = re.search(rf"^{name} (\d+)$", text, re.MULTILINE)
     return int(found[1]) if found else 0
-
-
-def out_of_memory(killed: int, limit: int | None) -> str:
-    """How an end by the kernel's out-of-memory killer is told; empty if it killed none."""
-    if not killed:
-        return ""
-    return f"out of memory ({'the host, or what contains it, had no more' if limit is None else f'limit {size(limit)}'})"
-
-
-def is_out_of_memory(because: str) -> bool:
-    """Whether the reason of an end has that text."""
-    return "out of memory (" in because
-
-
-def size(count: int) -> str:
-    for unit, factor in (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
-        if count >= factor:
-            return f"{count / factor:.4g} {unit}"
-    return f"{count} B"
 
 
 def held_back(*, systemd: bool, delegated: bool) -> str:

@@ -83,6 +83,7 @@ class Facts:
     rings: tuple[str, ...] = ()
     ring_chosen: str = ""
     ring_address: str = ""  # what the supervisor tells a ring with a key; empty: there is none, or no supervisor
+    ring_reach: str = ""  # empty: it reaches half of the hosts or more
     ring_limits: tuple[tuple[str, str, str], ...] = ()  # that the ring or a group is near: fact, consequence, command
     ca_file: str = ""
     ca_problem: str = ""
@@ -309,6 +310,11 @@ def ring(facts: Facts) -> Iterator[HostFinding]:
         yield HostFinding("ring", FindingLevel.BAD, what, why, "ip address; stead sup run --sys-ip-address ADDRESS")
     else:
         yield HostFinding("ring", FindingLevel.OK, f"a key of {facts.ring_chosen or facts.rings[0]}")
+    if facts.ring_reach:
+        why = "the others are down, or the network between them is"
+        yield HostFinding(
+            "ring", FindingLevel.WARN, f"this host {facts.ring_reach}", why, "stead ring members; each must be reachable by UDP and TCP"
+        )
     for what, why, fix in facts.ring_limits:
         yield HostFinding("ring", FindingLevel.WARN, what, why, fix)
 

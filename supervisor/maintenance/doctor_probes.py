@@ -31,6 +31,7 @@ from supervisor import clock
 from supervisor.control import client
 from supervisor.control.not_running import running_roots
 from supervisor.maintenance.doctor import PORTS, Disk, Facts, KeyFile, Port
+from supervisor.ring.reach import few_reached
 from supervisor.settings import Settings, own_version
 from supervisor.spec.spec import PUBLIC_DEPOT, ServiceSpec
 from supervisor.spec.windows import zone_of
@@ -314,6 +315,7 @@ def supervisor_facts(settings: Settings) -> dict[str, Any]:
         "as_root": tuple(f"{row['service']} {row['notice']}" for row in rows if "runs as root" in (row.get("notice") or "")),
         "own_user": "--own-user" in words_of(found["pid"]),
         "ring_address": ring["advertised"] if ring.get("encrypted") else "",
+        "ring_reach": few_reached(ring.get("counts", {})),
         "ring_limits": tuple((each["what"], each["why"], each["next"]) for each in ring.get("limits", ())),
         "supervisor": found["version"],
         "holder_pid": found["holder_pid"],

@@ -15,6 +15,7 @@ from dataclasses import field, replace
 from typing import Final
 
 from hart.dataclass import dataclass
+from supervisor.holder.out_of_memory import is_out_of_memory
 from supervisor.monitoring.events import Event, EventKind, stamp
 from supervisor.monitoring.incident_rules import GroupBy, IncidentRules
 from supervisor.monitoring.incidents import Incident, IncidentKind, Sign, key_of
@@ -93,9 +94,11 @@ def consequences(incidents: Mapping[str, Incident], told: Collection[str], rules
     found = set()
     for key, each in incidents.items():
         if each.sign.kind in CONSEQUENCES and key not in told:
+            began = [shortages[place] for place in ((each.sign.group, ""), ("", each.sign.host)) if place in shortages]
+            if began and is_out_of_memory(each.sign.trouble.because):  # however long the leak has lasted
+                began.append(each.first)
             at = now if each.sign.kind is IncidentKind.GROUP_DOWN else each.first
-            began = (shortages.get(place) for place in ((each.sign.group, ""), ("", each.sign.host)))
-            if any(first is not None and abs(at - first) < rules.group_interval_s for first in began):
+            if any(abs(at - first) < rules.group_interval_s for first in began):
                 found.add(key)
     return found
 

@@ -6,7 +6,7 @@ Rules
 - The others keep an event until they see it sent. When the sender is lost, or cannot send, the next one takes over.
 - An event that the sender has not noticed is none, such as a halt that only a late host saw.
 - The host that has sent an incident sends its end, too: in a ring that was split, the others have not seen it.
-- A host that was cut off from the ring and from the receiver does not report the others as lost after its return.
+- A host that was cut off from the ring and from the receiver does not report after its return what has ended with it.
 - An event is thus sent once; twice only when its sender is lost before it has published that, or while the ring is split.
 """
 
@@ -116,7 +116,8 @@ def share(
     sent = _last_sent([*reports.values(), *lost])
     send, keep, give_up = list[Event](), list[Event](), list[Event]()
     own = _last_sent([reports[me]])
-    for event in without_own_absence([*events]):
+    was_away = first != me and reports[first].ability is Ability.READY and reports[me].ability is Ability.UNABLE
+    for event in without_own_absence([*events], was_away=was_away):
         began_here = event.kind is EventKind.RESOLVED and own.get(event.opposite, 0.0) > own.get(event.key, 0.0)
         if began_here and event.at > now - NOTIFY_KEPT_S and reports[me].ability is not Ability.UNABLE:
             send.append(event)
@@ -134,12 +135,13 @@ def share(
     return Share(send=tuple(send), keep=tuple(keep), give_up=tuple(give_up))
 
 
-def without_own_absence(unsent: Sequence[Event]) -> list[Event]:
-    """Without the loss of most hosts, and its end, if that has come before the loss was sent. A loss after that end stays."""
+def without_own_absence(unsent: Sequence[Event], *, was_away: bool) -> list[Event]:
+    """Without the loss of most hosts, and its end, if that has come before the loss was sent. A loss after that end stays.
+    `was_away`: this host could not send while another one can, so the same holds for every incident."""
     losses: dict[bytes, list[int]] = {}  # their places, by the key of their end
     over: set[int] = set()
     for place, event in enumerate(unsent):
-        if "split" in event.detail:
+        if "split" in event.detail or (was_away and event.kind is not EventKind.RESOLVED):
             losses.setdefault(event.opposite, []).append(place)
         elif event.key in losses:
             over.update([place, *losses.pop(event.key)])

@@ -14,7 +14,7 @@ from hart.limits import HOST_WATCH_S, KIB
 from hart.threads.background import load
 from supervisor import clock
 from supervisor.holder import procfs
-from supervisor.holder.cgroup import is_out_of_memory
+from supervisor.holder.out_of_memory import is_out_of_memory
 from supervisor.monitoring import host_troubles
 from supervisor.monitoring.host_troubles import KILLED_S, Troubles
 from supervisor.monitoring.incidents import IncidentKind

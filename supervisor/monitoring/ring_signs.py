@@ -14,6 +14,7 @@ from supervisor.groups.census import Trouble
 from supervisor.groups.jobs import all_jobs
 from supervisor.monitoring import host_troubles
 from supervisor.monitoring.incidents import Sign, lost_host, of_host, signs_of, without_hosts
+from supervisor.ring.reach import few_reached
 from supervisor.rollout.observed import ObservedRollouts
 from supervisor.rollout.status import Situation, situation
 from supervisor.spec.spec import ServiceGroup
@@ -57,12 +58,16 @@ def waiting_rollouts(host: HostPort, observed: ObservedRollouts, member: str) ->
     return without_hosts(host.census, {name: each.word for name, each in situations(observed).items()})[1].get(member, [])
 
 
+def cut_off(host: HostPort) -> str:
+    """How few hosts this one reaches; empty: half of them or more."""
+    only = few_reached(Counter(each.health.name.lower() for each in host.ring.members))
+    return only and f"{host.sys.hostname} {only}"
+
+
 def lost_hosts(host: HostPort, rollouts: Mapping[str, str]) -> Iterator[Sign]:
     lost = [each for each in host.ring.members if each.health is MemberHealth.DEAD]
     down, waiting = without_hosts(host.census, rollouts) if lost else ({}, {})
-    healths = Counter(each.health for each in host.ring.members) if lost else Counter[MemberHealth]()
-    reached, silent = healths[MemberHealth.ALIVE], healths[MemberHealth.SUSPECT] + len(lost)  # one that is cut off suspects them slowly
-    seen = f"{host.sys.hostname} reaches only {reached} of {reached + silent} hosts" if silent > reached else ""
+    seen = cut_off(host) if lost else ""
     for each in lost:
         name, since = each.id.hex(), round(clock.wall() - clock.now() + each.since)
         yield lost_host(each.text, since=since, down=down.get(name, ()), waiting=waiting.get(name, ()), seen=seen)

@@ -18,8 +18,8 @@ from hart.lazy_pattern import regex
 from hart.limits import FACT_BECAUSE, FAILED_START_MAX, LOG_WORDS, LOG_WORDS_LINE, LOG_WORDS_LINES
 from supervisor import clock
 from supervisor.groups.census import Trouble
-from supervisor.holder.cgroup import is_out_of_memory
 from supervisor.holder.log_writer import timestamp
+from supervisor.holder.out_of_memory import is_out_of_memory
 from supervisor.lifecycle.events import ServiceState
 from supervisor.lifecycle.job_runs import JobOutcome, Run
 from supervisor.logs.reader import FAILED, TIME, is_stamped, last_words

@@ -47,10 +47,10 @@ from supervisor.gateway.pages.session import set_cookie
 from supervisor.gateway.paths import INDEX
 from supervisor.gateway.request_body import read_body
 from supervisor.gateway.responses import problem
-from supervisor.groups.jobs import all_jobs
+from supervisor.groups.jobs import all_jobs, jobs_of
 from supervisor.journal import history
 from supervisor.logs.query import LogQuery, to_wire
-from supervisor.monitoring.ring_signs import signs_of_hosts, waiting_rollouts
+from supervisor.monitoring.ring_signs import cut_off, signs_of_hosts, waiting_rollouts
 from supervisor.ring.lookup import find_member
 from supervisor.settings import show_address
 from supervisor.spec.spec import ServiceGroup
@@ -246,6 +246,7 @@ async def host_page(context: PageContext, member: str) -> Shown:
     own = {
         "events": await events.last_events(context, hosts=[line.name]),
         "troubles": [sign for sign in signs_of_hosts(context.host) if sign.host == line.name],
+        "cut_off": "" if line.reachable else cut_off(context.host),
         "waiting": [] if line.reachable else waiting_rollouts(context.host, context.host.rollouts, member),
         "figures": None if silent else await figures.of_host(context, member, line.name),
     }
@@ -266,8 +267,10 @@ async def service(context: PageContext, member: str, name: str) -> Shown:
     checks = (await context.ask("verify checks", on=member, name=name))["checks"] if context.query("checks") else None
     failure = next((each.entry for each in decisions[::-1] if each.entry.state in FAILING), None) if row["failures"] else None
     trouble = next((each.member.trouble for each in line.services if each.name == name), None)
+    jobs = (job for job in jobs_of(context.host.records, bytes.fromhex(member)) if job.group.service == name and not job.process)
     return "service.html", {
         "trouble": trouble,
+        "failed_run": next((job.trouble for job in jobs), None),
         "failure": failure,
         "host": line,
         "row": row,

@@ -60,6 +60,9 @@ async def test_the_page_of_a_lost_host_has_the_ways_on(tmp_path: Path, monkeypat
         text = await page(made, operator(found, OperatorRole.OPERATE), f"/hosts/{lost.id.hex()}")
         for way in ("Continue the rollout of web.default without h2?", "check the network", "stead ring depart"):
             assert way in text
+        found.ring.meet(3, "h3", health=MemberHealth.SUSPECT)
+        text = await page(made, operator(found), f"/hosts/{lost.id.hex()}")
+        assert ("reaches only 1 of 3 hosts" in text, "stead ring depart" in text) == (True, False)
 
 
 @pytest.mark.asyncio

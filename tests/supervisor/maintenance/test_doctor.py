@@ -20,6 +20,7 @@ from hart.root import Root
 from supervisor.cli.doctor import doctor, lines_of
 from supervisor.maintenance import doctor_probes
 from supervisor.maintenance.doctor import CHECKS, PORTS, Disk, Facts, FindingLevel, KeyFile, Port, examine
+from supervisor.ring.reach import few_reached
 from supervisor.spec.schedule import Schedule
 from supervisor.spec.spec import ServiceSpec
 from supervisor.storage.spec_store import SpecDir
@@ -87,6 +88,7 @@ def test_a_host_that_is_well_has_nothing_but_ok() -> None:
         ({"synchronised": None}, "clock", FindingLevel.OK, "does not say"),
         (disk(free=500 * MIB), "disk", FindingLevel.WARN, "500 MiB free"),
         ({"ring_limits": (("web.default has 950 members", "refused", "stead svc load"),)}, "ring", FindingLevel.WARN, "950 members"),
+        ({"ring_reach": few_reached({"alive": 1, "suspect": 1, "dead": 1})}, "ring", FindingLevel.WARN, "reaches only 1 of 3 hosts"),
         (disk(free=MIB), "disk", FindingLevel.BAD, "1 MiB free"),
         (disk(inodes=10_000), "disk", FindingLevel.WARN, "10000 inodes"),
         (disk(inodes=5), "disk", FindingLevel.BAD, "5 inodes"),

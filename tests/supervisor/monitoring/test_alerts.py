@@ -11,7 +11,7 @@ from hart.errors import NotFoundError, UsageError
 from supervisor.groups.census import Trouble
 from supervisor.monitoring import incident_rules
 from supervisor.monitoring.alerts import advance
-from supervisor.monitoring.event_sender import SenderReport, share
+from supervisor.monitoring.event_sender import Ability, SenderReport, Share, share
 from supervisor.monitoring.incident_rules import DEFAULT, GroupBy, Silence, checked_matcher, refuse_useless
 from supervisor.monitoring.incidents import IncidentKind, Sign, follow, lost_host
 from supervisor.monitoring.message import text
@@ -242,3 +242,19 @@ def test_a_second_loss_of_most_hosts_is_sent_while_it_lasts(first_was_sent):
     report = SenderReport(since=1).with_sent([first] * first_was_sent)
     unsent = [end, second] if first_was_sent else [first, end, second]
     assert share(unsent, b"1", {b"1": report}, 420).send == ((end, second) if first_was_sent else (second,))
+
+
+def test_a_leak_that_goes_on_is_told_again_only_by_an_outage_that_lasts():
+    killed = short(IncidentKind.OUT_OF_MEMORY, "web.default")
+    other = short(IncidentKind.GROUP_DOWN, "web.default", "")
+    down = replace(other, trouble=replace(TROUBLE, because="h2: out of memory (limit 64 MiB)"))
+    assert times(sent(lambda now: [killed, *[down] * (now > 200 and now % 70 < 30)])) == [("out of memory", 110)]
+    assert times(sent(lambda now: [killed, *[down] * (now >= 500)]))[1:] == [("group down", 800)]
+    assert times(sent(lambda now: [killed, *[other] * (now >= 500)]))[1:] == [("group down", 510)]
+
+
+def test_what_began_and_ended_while_a_host_had_no_network_is_not_sent_later():
+    begun, ended = sent(lambda now: [sick()] * (now < 200))
+    reports = {b"1": SenderReport(since=1), b"2": SenderReport(since=2, ability=Ability.UNABLE)}
+    assert share([begun, ended], b"2", reports, 600) == Share()
+    assert share([begun], b"2", reports, 600).send == (begun,)
