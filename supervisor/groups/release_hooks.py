@@ -33,7 +33,7 @@ class HookStep(StrEnum):
 
     RUNS = "runs"
     WAITS = "waits"  # until no other member runs one
-    DONE = "done"  # and the release does not serve yet, which would say the same
+    DONE = "done"  # that of its last release with one
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class HookReport:
     release: str = ""
 
 
-def mark_of(release: Ident) -> str:
+def mark_of(release: Ident | str) -> str:
     return blake2b(str(release).encode(), digest_size=8).hexdigest()
 
 

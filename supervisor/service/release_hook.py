@@ -55,17 +55,17 @@ class ReleaseHook(InitHook):
 
     @property
     def report(self) -> HookReport | None:
-        """What the other members of the group need to know; None: nothing."""
-        service, prepared = self._service, self._service.run.prepared
+        """What the other members of the group need to know; None: nothing. The last release stays done, also when this host goes back
+        from it: another member may have begun its turn by then."""
+        service = self._service
         if service.spec.strategy is not Strategy.ROLLING:
             return None
         if self._step is HookStep.RUNS or service.host.inits.awaits(service.name, HOOK):
             return HookReport(HookStep.RUNS)
-        serves = service.serving and service.overlap.stands_in is None  # an earlier copy says nothing about this release
-        if self._step is not None or serves or prepared is None or HOOK not in prepared.templates.hooks:
-            return HookReport(self._step) if self._step is not None else None
-        release = prepared.package.ident
-        return HookReport(HookStep.DONE, mark_of(release)) if str(release) in service.records.current.released else None
+        if self._step is not None:
+            return HookReport(self._step)
+        released = service.records.current.released
+        return HookReport(HookStep.DONE, mark_of(released[-1])) if released else None
 
     async def finish_found(self) -> HookOutcome | None:
         """Wait for one that an earlier supervisor has started, after the init hook of this start. Its result; None: there is none."""
