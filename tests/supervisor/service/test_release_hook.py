@@ -11,6 +11,7 @@ from hart.errors import ServiceError
 from hart.ident import Ident
 from hart.root import Root
 from supervisor.groups.census import GroupMember, Sys
+from supervisor.groups.release_hooks import HookReport, HookStep, mark_of
 from supervisor.service.release_hook import is_done
 from supervisor.spec.spec import ServiceGroup
 from supervisor.storage.spec_store import SpecDir
@@ -47,6 +48,15 @@ def test_it_runs_once_for_each_new_release(root: Root) -> None:
         assert runs(host) == (4, 2)
         host.load(ONE, force=True)
         assert runs(host) == (5, 2)
+
+
+def test_other_members_hear_that_it_is_done_also_after_a_return(root: Root) -> None:
+    with simulated(root) as host:
+        host.load("t/web")
+        lay_package(root, TWO, files=HOOKS)
+        host.load("t/web", force=True)
+        host.load(ONE, force=True, strategy="rolling")
+        assert host.inside.services["web"].release_hook.report == HookReport(HookStep.DONE, mark_of(TWO))
 
 
 def test_a_release_whose_hook_fails_is_rolled_back(root: Root) -> None:
