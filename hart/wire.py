@@ -17,7 +17,6 @@ import math
 import msgpack  # type: ignore[import-untyped]  # it ships no types
 
 from hart.errors import FormatError, LimitError
-from hart.lazy_pattern import regex
 from hart.limits import WIRE_ARRAY_MAX, WIRE_DEPTH_MAX, WIRE_MAP_MAX, WIRE_MAX, WIRE_TEXT_MAX
 
 TYPE_CHECKING = False
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
 
 # Most messages do not need a full check: the first two bytes of every NaN, and all bytes except those that begin an array or map (a value
 # with d levels has at least d of these).
-_MAYBE_NAN = regex(rb"[\xca\xcb][\x7f\xff]")
+_MAYBE_NAN = (b"\xca\x7f", b"\xca\xff", b"\xcb\x7f", b"\xcb\xff")
 _NO_CONTAINER = bytes(byte for byte in range(256) if not (0x80 <= byte <= 0x9F or 0xDC <= byte <= 0xDF))
 
 
@@ -90,7 +89,7 @@ def _no_extension(code: int, _data: bytes) -> NoReturn:
 
 def _check(data: bytes, value: Any, thing: str) -> None:
     """Check nesting and NaN without recursion."""
-    maybe_nan = (0xCA in data or 0xCB in data) and _MAYBE_NAN.search(data)  # without a float the pattern is not even compiled
+    maybe_nan = (0xCA in data or 0xCB in data) and any(begin in data for begin in _MAYBE_NAN)
     if len(data.translate(None, _NO_CONTAINER)) <= WIRE_DEPTH_MAX and not maybe_nan:
         return
     level = [value]
