@@ -341,6 +341,8 @@ class Overlap(ServicePart):
                 with suppress(SteadError, OSError):
                     await asyncio.to_thread(sockets.settle, self._holder, service.run.process.held_as)
         self._go_on()
+        if service.gone:  # its driver waits for an event, and then finds that nothing is left
+            service.queue_rerender()
         service.published.update()
         service.host.changed.notify_all()
 

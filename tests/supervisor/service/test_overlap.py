@@ -22,7 +22,7 @@ from supervisor.service.run.gate import PROBES_FROM
 from supervisor.service.run.probe import ProbeAnswer
 from supervisor.spec.spec import DesiredState
 from supervisor.storage.record_store import RecordStore
-from tests.supervisor.real_supervisor import SERVICE_TOML, config, lay_package
+from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
 from tests.supervisor.simulated_programs import RUNS, Program, fails
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 
@@ -140,6 +140,22 @@ def test_a_service_that_stops_during_a_change_leaves_no_copy(root: Root) -> None
         host.ask("stop", name="web", wait_s=60)
         assert host.holder.running() == {}
         assert not serving(host)
+
+
+@pytest.mark.parametrize("stubborn", [False, True])
+def test_an_unloaded_service_is_forgotten_when_its_earlier_copy_ends_last(root: Root, stubborn: bool) -> None:
+    lay_package(
+        root, WEB, metafiles={**OVERLAP, "default.toml": DEFAULT.replace("stubborn = false", f"stubborn = {str(stubborn).lower()}")}
+    )
+    with simulated(root) as host:
+        host.load("t/web")
+        host.until("it serves", lambda: serving(host))
+        lay_package(root, WEB_2, metafiles=OVERLAP)
+        host.load("t/web", force=True, wait_s=0)
+        host.until("the next one serves", lambda: serving(host) == WEB_2)
+        host.ask("unload", name="web", wait_s=60)
+        host.wait(1)
+        assert (host.holder.running(), host.ask("status")) == ({}, [])
 
 
 def test_a_change_during_a_change_ends_with_the_last_one(root: Root) -> None:
