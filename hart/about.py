@@ -6,7 +6,10 @@ The version is written here, since asking the installed package's metadata would
 from __future__ import annotations
 
 from functools import cache
-from typing import Final
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Final
 
 VERSION: Final = "0.1.0"  # as in pyproject.toml and stead.py
 FOLDERS: Final = ("hart", "builder", "depot", "supervisor")  # and stead.py, which only starts them

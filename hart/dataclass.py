@@ -7,11 +7,14 @@ type checkers see an ordinary dataclass. No `InitVar`; `ClassVar` and `KW_ONLY` 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from operator import attrgetter
 from reprlib import recursive_repr
-from typing import TYPE_CHECKING, Any, Final
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any, Final
 
 __all__ = ["KW_ONLY", "dataclass", "field", "fields", "replace", "shallow_dict"]
 
@@ -37,7 +40,7 @@ else:
             declared = _declared(cls, kw_only=kw_only)
             added = _methods(declared, frozen=frozen, order=order, shown=repr)
             added = {name: value for name, value in added.items() if cls.__dict__.get(name) is None}
-            return _with_slots(cls, declared, added) if slots else _with(cls, added)
+            return _with_slots(cls, declared, added) if slots else _with(cls, declared, added)
 
         return make if cls is None else make(cls)
 
@@ -89,21 +92,18 @@ def _replace(value: Any, /, **changes: Any) -> Any:
 
 
 def _declared(cls: type, *, kw_only: bool) -> tuple[_Field, ...]:
-    """The fields of the bases, then those of the class. In the class, a default takes the place of its `field(…)`."""
-    found = {each.name: each for base in cls.__mro__[:0:-1] for each in getattr(base, "__declared__", ())}
+    """The fields of the bases, then those of the class."""
+    found = {each.name: each for base in cls.__mro__[-2:0:-1] for each in getattr(base, "__declared__", ())}
+    values = {name: value for base in cls.__mro__[-2::-1] for name, value in base.__dict__.items()}
     for name, annotation in cls.__annotations__.items():
         text = annotation if isinstance(annotation, str) else repr(annotation)
         if "KW_ONLY" in text:
             kw_only = True
-        elif not text.removeprefix("typing.").startswith("ClassVar"):
-            each = found[name] = _field_of(getattr(cls, name, UNSET))
+        elif not text.startswith(("ClassVar", "typing.ClassVar")):
+            each = found[name] = _field_of(values[name]) if name in values else _Field()
             each.name, each.type, each.kw_only = name, annotation, kw_only
             if each.default.__class__.__hash__ is None:
                 raise ValueError(f"mutable default for field {name} of {cls.__name__}: use default_factory")
-            if each.default is not UNSET:
-                setattr(cls, name, each.default)
-            elif name in cls.__dict__:
-                delattr(cls, name)
     return tuple(found.values())
 
 
@@ -121,10 +121,16 @@ def _field_of(value: Any) -> _Field:
 _SETTINGS: Final = ("default", "default_factory", "init", "repr", "compare")
 
 
-def _with(cls: type, added: dict[str, Any]) -> type:
+def _with(cls: type, declared: tuple[_Field, ...], added: dict[str, Any]) -> type:
+    """The class itself. A default takes the place of its `field(…)`."""
+    for each in declared:
+        if each.name in cls.__dict__ and each.default is UNSET:
+            delattr(cls, each.name)
+        elif each.name in cls.__dict__:
+            setattr(cls, each.name, each.default)
     for name, value in added.items():
         setattr(cls, name, value)
-        if isinstance(value, _Init | _Standard):
+        if isinstance(value, _Init):
             value.__set_name__(cls, name)
     return cls
 
@@ -143,39 +149,33 @@ def _with_slots(cls: type, declared: tuple[_Field, ...], added: dict[str, Any]) 
 class _Standard:
     """An attribute that `dataclasses` reads, until it is needed: the standard library then makes it, for a class with the same fields."""
 
-    __slots__ = ("cls", "name")
-
-    def __set_name__(self, cls: type, name: str) -> None:
-        self.cls, self.name = cls, name
+    def __init__(self, name: str) -> None:
+        self.name = name
 
     def __get__(self, instance: Any, owner: type) -> Any:
         import dataclasses
 
         body: dict[str, Any] = {"__doc__": "Else the standard library writes the signature here, slowly.", "__annotations__": {}}
-        for each in _fields(self.cls):
+        for each in _fields(owner):
             settings = {name: getattr(each, name) for name in _SETTINGS if getattr(each, name) is not UNSET}
             body[each.name], body["__annotations__"][each.name] = dataclasses.field(**settings, kw_only=each.kw_only), each.type
-        twin: type = dataclasses.dataclass(init=False, repr=False, eq=False)(type(self.cls.__name__, (), body))  # noqa: TID251
-        setattr(self.cls, self.name, found := getattr(twin, self.name))
+        twin: type = dataclasses.dataclass(init=False, repr=False, eq=False)(type(owner.__name__, (), body))  # noqa: TID251
+        setattr(owner, self.name, found := getattr(twin, self.name))
         return found
 
 
 def _methods(declared: tuple[_Field, ...], *, frozen: bool, order: bool, shown: bool) -> dict[str, Any]:
-    compared = _values([each.name for each in declared if each.compare])
     methods: dict[str, Any] = {
         "__declared__": declared,
+        "__compared__": _values([each.name for each in declared if each.compare]),
         "__init__": _Init(frozen=frozen),
-        "__eq__": _comparison("__eq__", compared),
-        "__hash__": None,
-        "__replace__": _replace,
         "__match_args__": tuple(each.name for each in declared if each.init and not each.kw_only),
-        "__dataclass_fields__": _Standard(),
-        "__dataclass_params__": _Standard(),
+        **_OF_ALL,
     }
     if frozen:
-        methods |= {"__hash__": lambda self: hash(compared(self)), "__setattr__": _set, "__delattr__": _delete, "__setstate__": _set_state}
+        methods |= _OF_FROZEN
     if order:
-        methods |= {name: _comparison(name, compared) for name in ("__lt__", "__le__", "__gt__", "__ge__")}
+        methods |= _OF_ORDERED
     if shown:
         methods["__repr__"] = _repr
     return methods
@@ -184,16 +184,21 @@ def _methods(declared: tuple[_Field, ...], *, frozen: bool, order: bool, shown: 
 def _values(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
     if len(names) > 1:
         return attrgetter(*names)
-    return lambda self: tuple(getattr(self, name) for name in names)
+    return staticmethod(lambda self: tuple(getattr(self, name) for name in names))
 
 
-def _comparison(name: str, values: Callable[[Any], tuple[Any, ...]]) -> Callable[[Any, Any], Any]:
+def _comparison(name: str) -> Callable[[Any, Any], Any]:
     compare = getattr(tuple, name)
 
     def method(self: Any, other: Any) -> Any:
+        values = self.__compared__
         return compare(values(self), values(other)) if other.__class__ is self.__class__ else NotImplemented
 
     return method
+
+
+def _hash(self: Any) -> int:
+    return hash(self.__compared__(self))
 
 
 @recursive_repr()
@@ -219,6 +224,13 @@ def _set_state(self: Any, state: Any) -> None:
     for values in state if isinstance(state, tuple) else (state,):
         for name, value in (values or {}).items():
             object.__setattr__(self, name, value)
+
+
+# The same functions serve all classes, of which a supervisor has six hundred.
+_OF_ALL: Final[dict[str, Any]] = {"__eq__": _comparison("__eq__"), "__hash__": None, "__replace__": _replace}
+_OF_ALL.update({name: _Standard(name) for name in ("__dataclass_fields__", "__dataclass_params__")})
+_OF_FROZEN: Final = {"__hash__": _hash, "__setattr__": _set, "__delattr__": _delete, "__setstate__": _set_state}
+_OF_ORDERED: Final = {name: _comparison(name) for name in ("__lt__", "__le__", "__gt__", "__ge__")}
 
 
 class _Init:

@@ -13,9 +13,9 @@ import json
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, contextmanager
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from hart.dataclass import replace
 from hart.errors import SteadError, with_next
 from supervisor import clock
 from supervisor.certificates import account, documents, schedule

@@ -9,9 +9,9 @@ Rules
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 from typing import Any, Protocol
 
+from hart.dataclass import replace
 from hart.errors import ConfigError, ConflictError, FormatError, UsageError
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage

@@ -15,13 +15,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from hart.config.schema import Schema
 from hart.config.secret_reference import references
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.errors import ConflictError, FormatError, InputError, ServiceError, UnavailableError
 from hart.ident import Ident
 from hart.limits import COMMAND_WAIT_S, RING_CONFIG_KEPT

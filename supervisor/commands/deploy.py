@@ -7,10 +7,10 @@ changed. Waiting ends with this rollout; any result other than `done` is an erro
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from hart.dataclass import replace
 from hart.errors import ConflictError, FormatError, NotFoundError, ServiceError
 from hart.limits import CHANGE_NAMED, REHEARSAL_RUNS
 from hart.threads.background import load

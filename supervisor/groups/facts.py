@@ -14,11 +14,10 @@ Rules
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import fields, replace
 from ipaddress import ip_address
 from typing import Any, Final
 
-from hart.dataclass import dataclass, shallow_dict
+from hart.dataclass import dataclass, fields, replace, shallow_dict
 from hart.errors import FormatError, InputError
 from hart.fields import Fields
 from hart.ident import Ident

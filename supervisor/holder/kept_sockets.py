@@ -12,8 +12,8 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
-from typing import NamedTuple
 
+from hart.dataclass import dataclass
 from supervisor.holder import procfs
 from supervisor.holder.readiness import SYS_PIDFD_GETFD
 
@@ -22,7 +22,8 @@ from supervisor.holder.readiness import SYS_PIDFD_GETFD
 SOCKET = "ear socket "
 
 
-class KeptSocket(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class KeptSocket:
     address: str  # as the supervisor names it
     fd: int
 

@@ -26,7 +26,6 @@ import signal
 import sys
 import time
 from contextlib import suppress
-from typing import Any
 
 from hart.about import VERSION
 from hart.errors import ConflictError, FormatError, SteadError, StorageError, UsageError
@@ -42,6 +41,10 @@ from supervisor.holder.spawn import NOFILE
 from supervisor.holder.standby import PortWatches
 from supervisor.holder.supervisor_child import SupervisorMonitor
 from supervisor.holder.upgrade import HandoverState, read_handover
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
 
 STOPPED, GIVEN_UP = 84, 86
 LOCK = "lock"  # in the names of descriptors that are handed over

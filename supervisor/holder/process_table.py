@@ -12,7 +12,6 @@ import signal
 import time
 from collections.abc import Callable, Mapping, MutableSequence, Sequence
 from contextlib import ExitStack, closing, suppress
-from typing import Any
 
 from hart.dataclass import replace
 from hart.limits import HOLDER_SERVICES, KIB, LOG_PIPE, LOG_REST_S, NOTIFY_REST_S
@@ -30,6 +29,10 @@ from supervisor.holder.readiness import NotifySocket, ReadinessChannel, ReadyPip
 from supervisor.holder.registry import ProcessRecord, Registry, as_adopted, as_ended, as_ready, main_name, named
 from supervisor.holder.spawn import Plumbing, SpawnError, spawn
 from supervisor.holder.standby import PortWatches
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
 
 LOG, EAR = "log ", "ear "  # in the names of descriptors that are handed over
 

@@ -44,11 +44,14 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from hart.dataclass import dataclass, field, fields, shallow_dict
 from hart.errors import ServiceError
 from hart.limits import LOG_KEEP, LOG_KEEP_MIN, LOG_RATE, READY_FD
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
 
 VERSION = 1
 MAX_LINE = 256 * 1024  # bytes: a start request with a full environment fits many times over

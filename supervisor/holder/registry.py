@@ -17,11 +17,14 @@ import re
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
 
 from hart.dataclass import dataclass, field, replace
 from hart.limits import LOG_KEEP, LOG_RATE
 from supervisor.holder.protocol import SERVICE, HeldProcess, check, decode, is_count, is_path, to_dict, to_held
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
 
 FORMAT = 1
 ASIDE = re.compile(r"\.json\.corrupt-\d+\Z")  # the names that `_set_aside` gives

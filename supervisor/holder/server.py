@@ -11,13 +11,16 @@ import socket
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any
 
 from hart.limits import HOLDER_CONNECTIONS, HOLDER_UNREAD, LISTEN_MAX, UNIX_PATH
 from supervisor.holder import protocol
 from supervisor.holder.loop import Loop
 
-Answer = Callable[[str, dict[str, Any], list[int]], dict[str, Any]]
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+Answer = Callable[[str, dict[str, "Any"], list[int]], dict[str, "Any"]]
 SOCKETS = "sockets"  # in an answer: descriptors that go with it
 COPIES = "copies"  # those of them that are closed afterwards
 CREDENTIALS = struct.Struct("3i")  # pid, uid, gid

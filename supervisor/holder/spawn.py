@@ -21,8 +21,8 @@ import signal
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import NamedTuple
 
+from hart.dataclass import dataclass
 from hart.limits import HOLDER_EXEC_S, LISTEN_FD, SERVICE_PIDS
 from supervisor.holder import own_ports, procfs
 from supervisor.holder.protocol import StartRequest
@@ -42,7 +42,8 @@ class SpawnError(Exception):
     """The process could not be started; the text says at which step and why."""
 
 
-class Plumbing(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Plumbing:
     """What a process is connected to."""
 
     pipe: str | None = None  # takes its output; None: it keeps ours

@@ -25,7 +25,6 @@ import signal
 import socket
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NoReturn
 
 from hart.limits import HOLDER_STANDBY_S
 from supervisor.holder import procfs
@@ -35,6 +34,10 @@ from supervisor.holder.own_ports import OwnPorts, TakenCall
 from supervisor.holder.server import CREDENTIALS, listen, short_path
 from supervisor.holder.spawn import close_all_but
 from supervisor.holder.upgrade import CAUGHT
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, NoReturn
 
 PROCESS_NAME = b"stead-standby"  # in `ps -e` and `top`
 PR_SET_NAME = 15

@@ -18,10 +18,13 @@ import signal
 import time
 from collections.abc import Mapping, MutableMapping, Sequence
 from contextlib import suppress
-from typing import NoReturn
 
 from hart.dataclass import dataclass, field, replace
 from hart.limits import HOLDER_CHECK_S
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import NoReturn
 
 MODULE = ("-P", "-m", "supervisor.holder.main")
 MEMO = "STEAD_HOLDER_MEMO"  # in the environment, from image to image; never in a child's

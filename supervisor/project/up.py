@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import replace
 from typing import Any
 
 from hart.cli.console import say
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from hart.ident import Ident
 from hart.spelling import did_you_mean

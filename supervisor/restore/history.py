@@ -17,12 +17,11 @@ from __future__ import annotations
 import hashlib
 import zlib
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from enum import Enum
 from itertools import accumulate, pairwise
 from typing import Any, Final
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.errors import FormatError, InputError
 from hart.ident import Ident
 from hart.limits import HISTORY_ENTRIES, HISTORY_RELEASES, HISTORY_S, HISTORY_SETTLE_S, RING_CONFIG_KEPT, RING_CONFIG_MAX, WIRE_MAX

@@ -11,11 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Container, Hashable
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.errors import ConflictError, LimitError, SteadError, with_next
 from hart.ident import Ident
 from hart.limits import CHANNEL_RETRY_S, UPDATE_DEAF, UPDATE_DEAF_S

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
+from hart.dataclass import replace
 from hart.ident import Ident
 from supervisor.gossip.messages import MemberId
 from supervisor.rollout.decide import RolloutAction, RolloutDecision

@@ -5,9 +5,7 @@ Not here: the action after a change of the files (reconfigure.py), the return to
 
 from __future__ import annotations
 
-from dataclasses import replace
-
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, replace
 from hart.errors import InputError, SteadError
 from hart.runtime import service_dir
 from supervisor.groups.census import Census, ConfigReport

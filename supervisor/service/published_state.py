@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
+from hart.dataclass import replace
 from hart.ident import Ident
 from hart.limits import CRASH_LOOP_FAILURES
 from supervisor import clock

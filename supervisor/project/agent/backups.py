@@ -14,11 +14,12 @@ import secrets
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
 from hart.cli.console import say
+from hart.dataclass import replace
 from hart.errors import ConflictError, DeniedError, NotFoundError, ServiceError, SteadError, StorageError
 from hart.files import walk, write_atomic
 from hart.runtime.program import run_program

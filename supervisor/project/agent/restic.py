@@ -6,12 +6,11 @@ import json
 import os
 import subprocess
 from collections.abc import Mapping
-from dataclasses import field
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from hart.errors import DeniedError, NotFoundError, UnavailableError
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree

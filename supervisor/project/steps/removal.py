@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from dataclasses import replace
 
 from hart.cli.console import warn
+from hart.dataclass import replace
 from hart.errors import ConflictError, UnavailableError
 from hart.files import make_dirs, write_atomic
 from hart.runtime.needed_services import NEEDED_SERVICES

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import field
 from typing import Any, Final
 
-from hart.dataclass import dataclass
+from hart.dataclass import dataclass, field
 from supervisor.clouds.aws.template.terraform.hcl import Block, Call
 
 Properties = Mapping[str, Any]
