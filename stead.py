@@ -286,7 +286,7 @@ ON_HELP = "Command the supervisor of another host: a name, `all`, or https://HOS
 
 
 def main(argv: list[str] | None = None) -> None:
-    """Run the command line; never returns. `argv` without the program's name."""
+    """Run the command line; never returns. `argv`: without the program's name, for a caller that catches SystemExit."""
     args = sys.argv[1:] if argv is None else argv
     if args == ["--version"]:
         print(f"stead {__version__}")
@@ -297,7 +297,10 @@ def main(argv: list[str] | None = None) -> None:
 
     print_anything()
     try:
-        sys.exit(run(args))
+        exit_code = run(args)
+        if argv is None:
+            end_process(exit_code)
+        sys.exit(exit_code)
     except SteadError as error:
         from hart.cli.console import show_error
 
@@ -315,6 +318,20 @@ def main(argv: list[str] | None = None) -> None:
 
         show_bug(error)
         sys.exit(EXIT_BUG)
+
+
+def end_process(exit_code: int) -> None:
+    """Exit without freeing each module and object, which is a tenth of a short command. Returns if Python's own exit has more to do: to
+    wait for threads, or to report output that cannot be written."""
+    if "threading" in sys.modules and sys.modules["threading"].active_count() > 1:
+        return
+    atexit._run_exitfuncs()  # noqa: SLF001  it has no public name
+    try:
+        for stream in filter(None, (sys.stdout, sys.stderr)):
+            stream.flush()
+    except (OSError, ValueError):
+        return
+    os._exit(exit_code)
 
 
 def refused(error: OSError) -> int:
