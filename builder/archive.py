@@ -12,9 +12,9 @@ from hart.archive.block_writer import Examine, ExaminePart
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.pack import pack, pack_blocks
 from hart.archive.package_format import PackageFormat
-from hart.artifact import BLOCK_FORMAT, authorise_key, sign_blocks, sign_payload, signed_beginning, verify
+from hart.artifact import BLOCK_FORMAT, authorise_key, sign_in_place, verify
 from hart.errors import NotFoundError, UsageError
-from hart.files import open_regular, storage, walk
+from hart.files import open_regular, storage, walk, writing
 from hart.ident import Ident
 from hart.keys.cache import KeyCache, SecretSigningKey
 from hart.metafiles import parse
@@ -35,34 +35,19 @@ def write_package(
     examine_part: ExaminePart | None = None,
     complete: Callable[[], None] = lambda: None,
     parts: CompressedParts | None = None,
-    signing: Callable[[Path, bytes], None] | None = None,
 ) -> str:
-    """Write a signed package, with a temporary file beside it. Returns a message about changed modes, or an empty text. `signing` is called
-    as soon as the package's bytes are known: with a file, and with what comes before that file's content.
+    """Write a signed package atomically. Returns a message about changed modes, or an empty text.
 
     `complete` writes the metafiles. In Stead's format, `examine` and `examine_part` have seen the other files before. In Habitat's,
     `parts` has what the release before has compressed."""
-    payload, beginning = out.with_name(f".{out.name}.payload"), b""
     packing: dict[str, Any] = {"mtime": mtime, "level": COMPRESSION[format_] if level is None else level, "root": root}
-    try:
-        with storage(payload), payload.open("wb") as sink:
-            if format_ is PackageFormat.STEAD:
-                beginning, changed = pack_blocks(
-                    tree, ident, sink, examine=examine, examine_part=examine_part, complete=complete, **packing
-                )
-            else:
-                complete()
-                changed = pack(tree, ident, sink, parts=parts, **packing)
-        if beginning:
-            if signing is not None:
-                signing(payload, signed_beginning(beginning, key, thing=str(out)))
-            sign_blocks(beginning, payload, out, key)
+    with writing(out) as sink:
+        if format_ is PackageFormat.STEAD:
+            beginning, changed = pack_blocks(tree, ident, sink, examine=examine, examine_part=examine_part, complete=complete, **packing)
         else:
-            sign_payload(payload, out, key)
-            if signing is not None:
-                signing(out, b"")
-    finally:  # frees space on a full disk
-        payload.unlink(missing_ok=True)
+            complete()
+            beginning, changed = b"", pack(tree, ident, sink, parts=parts, **packing)
+        sign_in_place(sink, key, beginning=beginning, thing=str(out))
     return changed
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -42,9 +41,10 @@ from hart.dataclass import dataclass
 from hart.errors import BuildError, ConflictError, LimitError
 from hart.evidence.bundle import BLAKE2B, beside
 from hart.evidence.envelope import Subject
+from hart.file_list import files_list
 from hart.files import fsync_dir, make_dirs, open_regular, storage, walk, write_atomic
 from hart.ident import Ident
-from hart.metafiles import METAFILES, files_list, for_any_root, render
+from hart.metafiles import METAFILES, for_any_root, render
 from hart.target import Target, host_target
 
 
@@ -130,10 +130,6 @@ def write_artifacts(
     signed = {format_: session.directory.path / f"{format_}-{path.name}" for format_ in formats}
     parts = CompressedParts(session.root.path / "cache" / "builds" / f"{ident.origin}-{ident.name}-{target}.parts")
     checksums: dict[Path, Checksums] = {}
-
-    def begin_checksums(place: Path, file: Path, head: bytes) -> None:
-        checksums[place] = Checksums(file, head)
-
     try:
         # the first one examines the files while it reads them
         for number, format_ in enumerate(sorted(formats, key=lambda each: each is not PackageFormat.STEAD)):
@@ -150,8 +146,8 @@ def write_artifacts(
                 examine_part=examined.examine_part,
                 complete=(lambda: None) if number else complete,
                 parts=parts,
-                signing=partial(begin_checksums, places[format_]),
             )
+            checksums[places[format_]] = Checksums(signed[format_])
             if changed and not number:
                 say(f"warning: {changed}")
         for format_ in formats:

@@ -25,13 +25,10 @@ from builder.options import Options
 from builder.plan.accepted_version import INCLUDED
 from builder.plan.folder import Folder, PlanPlace, digest, read_folder, read_text
 from builder.plan.model import BUILDER_FORMAT, Plan, cross_check
-from builder.plan.plan_sh import plan_of
 from builder.plan.plan_toml import read_build_toml, read_plan
 from builder.process import interruptible
 from builder.reporter import Reporter
 from builder.sandbox.isolation import Isolation
-from builder.source.cache import sha256_of
-from builder.source.folder import digest as digest_folders
 from builder.source.scheme import FetchContext
 from hart.dataclass import dataclass, replace
 from hart.errors import ConflictError, LimitError, NotFoundError, PlanError, UsageError
@@ -124,6 +121,7 @@ def load(place: PlanPlace, *, origin: str | None, release: str, target: Target, 
         return plan, read_folder(place.directory, schema_file=plan.schema_file), text
     folder = read_folder(place.directory, schema_file="config.schema.json")
     from builder import plan_sh_steps
+    from builder.plan.plan_sh import plan_of
 
     settings = read_build_toml(folder.build_toml or "", thing=str(place.directory / "build.toml"))
     variables = plan_sh_steps.evaluate(
@@ -275,7 +273,7 @@ def key_of(place: PlanPlace, plan: Plan, resolved: ResolvedDependencies, options
     try:
         # what git ignores beside the plan of an application, such as node_modules, is no input
         folder = digest(place.directory if plan.folders else place.context, without=options.outputs)
-        folders = digest_folders(plan.folders, place.application, without=options.outputs, complete=options.chosen) if plan.folders else ""
+        folders, locks = application_inputs(place, plan, options) if plan.folders or plan.locks else ("", [])
     except LimitError:
         if options.if_changed:
             raise
@@ -290,11 +288,20 @@ def key_of(place: PlanPlace, plan: Plan, resolved: ResolvedDependencies, options
             f"package {plan.origin}/{plan.name}/{plan.version}",
             *(f"dependency {ident}" for ident in resolved.idents),
             f"folder {folder} {folders}",
-            *(f"lock {file.name} {sha256_of(file)}" for lock in plan.locks if (file := place.application / lock.path).is_file()),
+            *locks,
             f"compression {options.compression}",
             f"formats {' '.join(options.formats)}",
         ]
     )
+
+
+def application_inputs(place: PlanPlace, plan: Plan, options: Options) -> tuple[str, list[str]]:
+    """The digest of the application's folders, and a fact for each of its lock files."""
+    from builder.source import cache, folder
+
+    files = [file for lock in plan.locks if (file := place.application / lock.path).is_file()]
+    folders = folder.digest(plan.folders, place.application, without=options.outputs, complete=options.chosen) if plan.folders else ""
+    return folders, [f"lock {file.name} {cache.sha256_of(file)}" for file in files]
 
 
 def reuse(key: str, options: Options, target: Target, reporter: Reporter) -> Built | None:

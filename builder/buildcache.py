@@ -6,13 +6,12 @@ the artifact cache.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hart.archive.package_format import PackageFormat, other_format
-from hart.artifact import checksum
+from hart.digest import blake2b
 from hart.errors import SteadError
 from hart.files import make_dirs, write_atomic
 from hart.ident import Ident
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 
 def key(facts: Iterable[str]) -> str:
     """The name of an entry."""
-    whole = hashlib.blake2b(digest_size=32)
+    whole = blake2b(digest_size=32)
     for fact in facts:
         data = fact.encode()
         whole.update(len(data).to_bytes(8, "big") + data)
@@ -52,6 +51,8 @@ def remember(root: Root, name: str, ident: Ident, artifact: BuiltArtifact) -> No
 
 def find(root: Root, name: str) -> tuple[Ident, Path, bool] | None:
     """The ident and path of an entry's artifact, if it is unchanged, and whether it is relocatable."""
+    from hart.artifact import checksum
+
     path = place(root, name)
     if not path.is_file():
         return None
@@ -59,11 +60,11 @@ def find(root: Root, name: str) -> tuple[Ident, Path, bool] | None:
         facts = loads(path.read_text("utf-8", "replace"), thing=str(path))
         ident = Ident.parse_full(str(facts["ident"]))
         file_name = str(facts["artifact"])
-        others = {PackageFormat(name): blake2b for name, blake2b in dict(facts.get("others", {})).items()}
+        others = {PackageFormat(name): digest for name, digest in dict(facts.get("others", {})).items()}
     except (SteadError, KeyError, ValueError, TypeError):
         return None
     artifact = root.artifacts / file_name
-    files = {artifact: facts.get("blake2b"), **{other_format(artifact, format_): blake2b for format_, blake2b in others.items()}}
-    if "/" in file_name or not all(path.is_file() and checksum(path) == blake2b for path, blake2b in files.items()):
+    files = {artifact: facts.get("blake2b"), **{other_format(artifact, format_): digest for format_, digest in others.items()}}
+    if "/" in file_name or not all(path.is_file() and checksum(path) == digest for path, digest in files.items()):
         return None
     return ident, artifact, facts.get("relocatable") is True

@@ -11,7 +11,6 @@ from builder.checks import PlanFinding, Severity
 from builder.detect.repository.plan_location import find_plan
 from builder.plan.folder import PlanPlace, read_folder, read_text
 from builder.plan.model import Plan
-from builder.plan.plan_sh import plan_of
 from builder.plan.plan_toml import read_build_toml, read_plan
 from hart.dataclass import dataclass
 from hart.errors import PlanError, SteadError
@@ -69,6 +68,7 @@ def read_any(place: PlanPlace, *, root: Root, environ: Mapping[str, str]) -> Pla
     if not place.is_shell:
         return read_plan(read_text(place.file), thing=str(place.file))
     from builder import plan_sh_steps  # most plans are in TOML, and need nothing that builds
+    from builder.plan.plan_sh import plan_of
 
     origin = environ.get("STEAD_ORIGIN") or environ.get("HAB_ORIGIN")
     folder = read_folder(place.directory, schema_file="config.schema.json")

@@ -11,24 +11,21 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
 from itertools import combinations, islice
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from builder.plan.folder import FOLDERS, Folder
 from builder.plan.model import TEMPLATE, Plan, in_place
-from builder.render import example
-from hart.config.layers import Schema, default_problems
 from hart.dataclass import dataclass
 from hart.errors import FormatError, PlanError, SteadError, TemplateError
 from hart.lazy_pattern import regex
 from hart.limits import BIND_COMBINATIONS
 from hart.runtime.probes import ASKED, PROBES
 from hart.spelling import nearest
-from hart.template.absent_bind import AbsentBind
-from hart.template.engine import Template, compile_template, leader_of, unquoted_in_shell, untested_leaders
-from hart.template.habitat import translate
-from hart.template.shellplace import ShellPlace, places
 from hart.text import decode_text
 from hart.toml import loads
+
+if TYPE_CHECKING:  # a plan without templates, as that of a library, is checked without their engine
+    from hart.template.engine import Template
 
 AMPERSAND = regex(r"(?<![<>&\\])&\Z")
 DAEMON = regex(r"\s--daemon(?:ize)?(?:[\s=](?:yes|on|true|1)\b|\s+-|\Z)")
@@ -81,7 +78,7 @@ def check_folder(plan: Plan, folder: Folder, *, strict: bool) -> list[PlanFindin
         found += check_probed_ports(plan, config, folder)
     found += check_environment(plan) if strict else []
     found += check_service(plan, folder, strict=strict)
-    found += check_templates(plan, folder, strict=strict, config=config)
+    found += check_templates(plan, folder, strict=strict, config=config) if any(templates(plan, folder)) else []
     if folder.checks is not None:
         found += check_tests(folder.checks, strict=strict)
     own = FOLDERS if plan.folders else ()  # an application has a Config for itself
@@ -123,6 +120,8 @@ def check_config(plan: Plan, folder: Folder) -> tuple[dict[str, Any] | None, lis
         if plan.schema_required:
             found.append(error(plan.schema_file, "the plan's schema file does not exist"))
         return config, found
+    from hart.config.schema import Schema, default_problems
+
     try:
         schema = Schema.load(folder.schema, thing=plan.schema_file)
         if config is not None:
@@ -212,6 +211,8 @@ def check_probed_ports(plan: Plan, config: Mapping[str, Any], folder: Folder) ->
 
 def background(text: str) -> int | None:
     """The line of a run hook that starts the program in the background, if one is found."""
+    from hart.template.shellplace import ShellPlace, places
+
     end = len(text)
     for number, line in reversed(list(enumerate(text.split("\n"), 1))):
         start, code = end - len(line), line.strip()
@@ -257,6 +258,10 @@ def check_service(plan: Plan, folder: Folder, *, strict: bool) -> list[PlanFindi
 
 def check_templates(plan: Plan, folder: Folder, *, strict: bool, config: Mapping[str, Any] | None = None) -> list[PlanFinding]:
     """Compile all templates, and check that values in hooks are quoted."""
+    from builder.render import example
+    from hart.template.engine import compile_template, leader_of, unquoted_in_shell, untested_leaders
+    from hart.template.habitat import translate
+
     found = []
     known = {**example(plan), "cfg": config} if config is not None and strict else None
     for file, data, hook in templates(plan, folder):
@@ -278,7 +283,7 @@ def check_templates(plan: Plan, folder: Folder, *, strict: bool, config: Mapping
             ]
         if known is not None:
             optional = [name for name in plan.binds_optional if name in text]
-            found += check_names(template, known, file) or check_optional_binds(optional, template, known, file)
+            found += check_names(template, known, file) or (check_optional_binds(optional, template, known, file) if optional else [])
         found += [
             warning(file, f"{value} is empty while there is no leader: put it inside {{{{#if {leader_of(value)}}}}}", line)
             for line, value in untested_leaders(text, name=file)
@@ -312,6 +317,8 @@ def check_names(template: Template, known: Mapping[str, Any], file: str) -> list
 def check_optional_binds(names: Sequence[str], template: Template, known: Mapping[str, Any], file: str) -> list[PlanFinding]:
     """A value of an optional bind that the template uses while this bind is absent: then the service does not start.
     Each combination of absent binds is tried, the small ones first: one bind may stand in for another."""
+    from hart.template.absent_bind import AbsentBind
+
     ever_more = (absent for size in range(1, len(names) + 1) for absent in combinations(names, size))
     for absent in islice(ever_more, BIND_COMBINATIONS):
         try:

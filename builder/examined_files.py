@@ -11,7 +11,6 @@ import mmap
 import os
 from collections.abc import Collection, Iterator, Sequence
 from functools import partial
-from hashlib import blake2b
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +22,7 @@ from hart.archive.block_writer import FileInBlock
 from hart.archive.members import moved, release_prefix
 from hart.archive.workers import for_each, workers
 from hart.dataclass import dataclass
+from hart.digest import blake2b
 from hart.files import storage, walk
 from hart.ident import Ident
 from hart.limits import CHUNK, MIB

@@ -6,17 +6,22 @@ supervisor (`hart/template/habitat.py`); those that cannot be translated are lis
 
 from __future__ import annotations
 
+import re
+
 from builder.data.first_content import with_data
-from builder.metadata import run_hook
 from builder.plan.folder import Folder
 from builder.plan.model import Plan
 from hart.dataclass import replace
+from hart.lazy_pattern import regex
 from hart.runtime.processes import HOOK, hook_of
-from hart.template.habitat import translate
 
 
 def packaged(plan: Plan, folder: Folder) -> Folder:
     """The folder's files for the package. The templates are valid."""
+    if plan.service is None and not (folder.hooks or folder.config or folder.config_install):
+        return folder
+    from hart.template.habitat import translate
+
     hooks = dict(folder.hooks)
     if plan.service is not None and plan.service.run:
         hooks["run"] = run_hook(plan.service.run).encode()
@@ -48,3 +53,29 @@ def packaged(plan: Plan, folder: Folder) -> Folder:
         config_install=translated(folder.config_install, "config_install"),
         stead_only=tuple(reasons),
     )
+
+
+# Quoted text and templates: a separator inside them does not end a command. Blocks of a template can contain anything.
+OPAQUE = regex(r"""\{\{\{?[~{]*\s*(?P<block>[#^/]|else\b)?.*?\}\}\}?|'[^']*'|"(?:[^"\\]|\\.)*"|\\.""", re.DOTALL)
+MORE_THAN_A_COMMAND = regex(r"\n|;|\||<<|(?<![<>])&")
+ASSIGNMENTS = regex(r"\s*(?:[A-Za-z_][A-Za-z0-9_]*=[^\s()`\0]*\s+)*")
+NO_PROGRAM = regex(
+    r"(?:exec|if|for|while|until|case|time|eval|command|cd|export|set|trap|\.|:|!|\[+|\{)(?:\s|\Z)|\0*\s*[A-Za-z_][A-Za-z0-9_]*=|\(|\Z"
+)
+
+
+def run_hook(run: str) -> str:
+    """hooks/run for the plan's `run`: a single command gets `exec`, so that it receives signals; a script is not changed."""
+    body = run.strip("\n")
+    if body.startswith("#!"):
+        return body + "\n"
+    return f"#!/bin/sh\nexec 2>&1\n{executed(body)}\n"
+
+
+def executed(body: str) -> str:
+    """A single command with `exec` in front of the program, after its variables; any other text unchanged."""
+    bare = OPAQUE.sub(lambda match: ("\0" if match["block"] else "x") * len(match[0]), body)
+    if MORE_THAN_A_COMMAND.search(bare):
+        return body
+    start = match.end() if (match := ASSIGNMENTS.match(bare)) else 0
+    return body if NO_PROGRAM.match(bare, start) else f"{body[:start]}exec {body[start:]}"

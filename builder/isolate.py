@@ -7,7 +7,6 @@ steps run as the caller, with a warning; so do those of a plan without the key t
 
 from __future__ import annotations
 
-import hashlib
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -22,6 +21,7 @@ from builder.sandbox.passed_variables import certificates, passed
 from builder.sandbox.refusals import TESTED, looked_for
 from builder.sandbox.step_cache import kept
 from hart.dataclass import replace
+from hart.digest import blake2b
 from hart.errors import SteadError
 from hart.files import make_dirs, storage
 
@@ -143,7 +143,7 @@ class Memory:
 
     def __init__(self, session: Session, need: str) -> None:
         self.path = session.root.path / "cache" / "build" / f".{session.ident.name}.{need}"
-        self.plan = hashlib.blake2b(session.plan_text.encode(), digest_size=32).hexdigest()
+        self.plan = blake2b(session.plan_text.encode(), digest_size=32).hexdigest()
 
     @property
     def is_set(self) -> bool:

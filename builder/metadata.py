@@ -6,7 +6,6 @@ ones are used if they exist.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -16,10 +15,12 @@ from builder.checks import is_port, look_up
 from builder.environment_merge import layer
 from builder.manifest import manifest
 from builder.plan.model import COUNTS, Plan, Probe, Process, Service, in_place
+from hart.closure import merge_tdeps, runtime_path
 from hart.dataclass import replace
 from hart.errors import BuildError
 from hart.files import storage
-from hart.metafiles import Metadata, merge_tdeps, runtime_path
+from hart.former_paths import offered_by
+from hart.metafiles import Metadata
 from hart.root import DEFAULT_ROOT
 from hart.runtime.probes import PROBES
 from hart.text import decode_text
@@ -166,27 +167,4 @@ def probe_table(probe: Probe) -> dict[str, Any]:
     return {probe.kind.value: PROBES[probe.kind].value(probe.target), **numbers}
 
 
-# Quoted text and templates: a separator inside them does not end a command. Blocks of a template can contain anything.
-OPAQUE = re.compile(r"""\{\{\{?[~{]*\s*(?P<block>[#^/]|else\b)?.*?\}\}\}?|'[^']*'|"(?:[^"\\]|\\.)*"|\\.""", re.DOTALL)
-MORE_THAN_A_COMMAND = re.compile(r"\n|;|\||<<|(?<![<>])&")
-ASSIGNMENTS = re.compile(r"\s*(?:[A-Za-z_][A-Za-z0-9_]*=[^\s()`\0]*\s+)*")
-NO_PROGRAM = re.compile(
-    r"(?:exec|if|for|while|until|case|time|eval|command|cd|export|set|trap|\.|:|!|\[+|\{)(?:\s|\Z)|\0*\s*[A-Za-z_][A-Za-z0-9_]*=|\(|\Z"
-)
-
-
-def run_hook(run: str) -> str:
-    """hooks/run for the plan's `run`: a single command gets `exec`, so that it receives signals; a script is not changed."""
-    body = run.strip("\n")
-    if body.startswith("#!"):
-        return body + "\n"
-    return f"#!/bin/sh\nexec 2>&1\n{executed(body)}\n"
-
-
-def executed(body: str) -> str:
-    """A single command with `exec` in front of the program, after its variables; any other text unchanged."""
-    bare = OPAQUE.sub(lambda match: ("\0" if match["block"] else "x") * len(match[0]), body)
-    if MORE_THAN_A_COMMAND.search(bare):
-        return body
-    start = match.end() if (match := ASSIGNMENTS.match(bare)) else 0
-    return body if NO_PROGRAM.match(bare, start) else f"{body[:start]}exec {body[start:]}"
+__getattr__ = offered_by("builder.hooks")

@@ -30,7 +30,7 @@ from hart.archive.members import DEFAULT
 from hart.dataclass import dataclass
 from hart.digest import blake2b
 from hart.errors import ConflictError, FormatError, LimitError, TrustError
-from hart.files import open_regular, storage, writing
+from hart.files import open_regular, prepend, storage, writing
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey, SecretSigningKey, decode_base64
 from hart.limits import CHUNK, HEADER_LINE_MAX, PAYLOAD_MAX
@@ -117,18 +117,23 @@ def header_bytes(digest_hex: str, key: SecretSigningKey, *, format_: str = FORMA
     return b"\n".join([format_.encode(), str(key.key).encode(), HASH_TYPE.encode(), base64.b64encode(signed), b"", b""])
 
 
-def signed_beginning(beginning: bytes, key: SecretSigningKey, *, thing: str) -> bytes:
-    """A package in Stead's format up to its second block. `beginning`: the index and the first block."""
-    digest = blake2b(_index(io.BytesIO(beginning), thing=thing), digest_size=32).hexdigest()
-    return header_bytes(digest, key, format_=BLOCK_FORMAT) + beginning
+def sign_in_place(file: BinaryIO, key: SecretSigningKey, *, beginning: bytes = b"", thing: str) -> None:
+    """Make a signed file of the payload in `file`, which no other process writes. In Stead's format it has the blocks, and `beginning`
+    is the index and the first block."""
+    if beginning:
+        digest = blake2b(_index(io.BytesIO(beginning), thing=thing), digest_size=32).hexdigest()
+        prepend(file, header_bytes(digest, key, format_=BLOCK_FORMAT) + beginning)
+    else:
+        file.seek(0)
+        prepend(file, header_bytes(_digest(file, thing=thing)[0], key))
 
 
 def sign_blocks(beginning: bytes, blocks: Path, out: Path, key: SecretSigningKey) -> None:
     """Sign a package in Stead's format and write it atomically. `beginning`: the index and the first block."""
     with open_regular(blocks) as source, writing(out) as sink:
-        sink.write(signed_beginning(beginning, key, thing=str(out)))
         while block := source.read(CHUNK):
             sink.write(block)
+        sign_in_place(sink, key, beginning=beginning, thing=str(out))
 
 
 def sign_bytes(payload: bytes, key: SecretSigningKey) -> bytes:

@@ -5,5 +5,16 @@ small package.
 """
 
 from _blake2 import blake2b
+from typing import BinaryIO
 
-__all__ = ["blake2b"]
+from hart.limits import CHUNK
+
+__all__ = ["blake2b", "of_stream"]
+
+
+def of_stream(stream: BinaryIO) -> bytes:
+    """BLAKE2b-512 of the rest of a file."""
+    digest = blake2b()
+    while block := stream.read(CHUNK):
+        digest.update(block)
+    return digest.digest()

@@ -48,11 +48,11 @@ def writing(path: Path, *, mode: int = 0o644, replace: bool = True, durable: boo
     temporary = path.with_name(f".{path.name[:200]}.{os.urandom(6).hex()}.tmp")
     with storage(path):
         try:
-            fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+            fd = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         except OSError as error:
             raise OSError(error.errno, error.strerror, str(path)) from error  # name the file instead of the temporary one
         try:
-            with os.fdopen(fd, "wb") as out:
+            with os.fdopen(fd, "w+b") as out:
                 yield out
                 out.flush()
                 os.fchmod(out.fileno(), mode)
@@ -67,6 +67,21 @@ def writing(path: Path, *, mode: int = 0o644, replace: bool = True, durable: boo
             temporary.unlink(missing_ok=True)
         if durable:
             fsync_dir(path.parent)
+
+
+def prepend(file: BinaryIO, head: bytes) -> None:
+    """Insert bytes at the start of a file that is open for reading and writing. Its content moves in place, from the end: a second file
+    would need as much space again, and take three times as long."""
+    buffer, end = memoryview(bytearray(CHUNK)), file.seek(0, os.SEEK_END)
+    while end:
+        part = buffer[:end]
+        end = file.seek(end - len(part))
+        if file.readinto(part) != len(part):  # type: ignore[attr-defined]  # BinaryIO lacks it
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        file.seek(end + len(head))
+        file.write(part)
+    file.seek(0)
+    file.write(head)
 
 
 @contextmanager

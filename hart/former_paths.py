@@ -314,8 +314,10 @@ def present_path(name: str) -> str:
     """Where a module of an earlier release is now; empty: where it was."""
     if name in MOVED:
         return MOVED[name]
-    found = (present + name.removeprefix(former) for former, present in MOVED_FOLDERS.items() if f"{name}.".startswith(f"{former}."))
-    return next(found, "")
+    for former, present in MOVED_FOLDERS.items():
+        if name.startswith(former) and f"{name}.".startswith(f"{former}."):  # every import comes here, and the first test is faster
+            return present + name.removeprefix(former)
+    return ""
 
 
 class FormerPaths:

@@ -15,31 +15,14 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from hart.closure import environment, merge_tdeps, runtime_environment, runtime_path, transitive
 from hart.dataclass import dataclass, field, replace
 from hart.errors import FormatError, LimitError, NotFoundError
-from hart.file_list import files_list
 from hart.files import storage
 from hart.ident import Ident
+from hart.lazy_pattern import regex
 from hart.limits import METAFILE_MAX, METAFILES_MAX
 from hart.root import DEFAULT_ROOT, Root
 from hart.target import Target
-
-__all__ = [
-    "INDEXED",
-    "METAFILES",
-    "Metadata",
-    "environment",
-    "files_list",
-    "merge_tdeps",
-    "parse",
-    "read",
-    "render",
-    "reroot",
-    "runtime_environment",
-    "runtime_path",
-    "transitive",
-]
 
 IDENTS = {"DEPS": "deps", "TDEPS": "tdeps", "BUILD_DEPS": "build_deps", "BUILD_TDEPS": "build_tdeps"}
 PATHS = {"PATH": "path", "RUNTIME_PATH": "runtime_path", "LD_RUN_PATH": "ld_run_path", "PKG_CONFIG_PATH": "pkg_config_path"}
@@ -246,10 +229,10 @@ def reroot(meta: Metadata, root: Path) -> Metadata:
     before, after = f"{(meta.build_root or str(DEFAULT_ROOT)).rstrip('/')}/pkgs/", f"{str(root).rstrip('/')}/pkgs/"
     if not meta.relocatable or before == after:
         return meta
-    path = re.compile(rf"(^|[\s:;,='\"]|(?<=-[IL])){re.escape(before)}")  # only at the beginning of a path, not in /x/hab/pkgs/
+    path = regex(rf"(^|[\s:;,='\"]|(?<=-[IL])){re.escape(before)}")  # only at the beginning of a path, not in /x/hab/pkgs/
 
     def moved(text: str) -> str:
-        return path.sub(lambda match: match[1] + after, text)
+        return path.sub(lambda match: match[1] + after, text) if before in text else text
 
     fields: dict[str, Any] = {name: tuple(map(moved, getattr(meta, name))) for name in (*PATHS.values(), "interpreters")}
     fields |= {name: moved(getattr(meta, name)) for name in FLAGS.values()}
@@ -310,3 +293,16 @@ def whole(duration_s: float) -> str:
     if duration_s != int(duration_s) or not 0 <= duration_s < 10**9:
         raise FormatError("metafile SHUTDOWN_TIMEOUT", f"{duration_s} is not a whole number of seconds")
     return str(int(duration_s))
+
+
+def __getattr__(name: str) -> object:
+    """What earlier releases had here. Reading metadata loads none of it."""
+    if name == "files_list":
+        from hart.file_list import files_list
+
+        return files_list
+    if name not in ("environment", "merge_tdeps", "runtime_environment", "runtime_path", "transitive"):
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from hart import closure
+
+    return getattr(closure, name)

@@ -127,17 +127,17 @@ def _scan(text: str, thing: str) -> None:
         line = bare.count("\n", 0, position) + 1
         raise LimitError(thing, f"line {line}: {cause}", line=line)
 
-    if word := _WORD.search(bare):
+    # Counting comes first: most documents are too small for any limit, and compiling the patterns takes longer than parsing them.
+    if len(bare) > TOML_WORD_MAX and (word := _WORD.search(bare)):
         refuse(word.start(), f"a word is longer than {TOML_WORD_MAX} characters")
-    if dotted := _DOTTED.search(bare):
+    if bare.count(".") >= TOML_DOTS_MAX and (dotted := _DOTTED.search(bare)):
         refuse(dotted.start(), f"a key has more than {TOML_DOTS_MAX} parts")
     depth = 0
     for bracket in _BRACKET.finditer(bare):
         depth = depth + 1 if bracket[0] in "[{" else max(0, depth - 1)
         if depth > TOML_NESTING_MAX:
             refuse(bracket.start(), f"brackets are nested deeper than {TOML_NESTING_MAX}")
-    keys = bare.count("=") + len(_HEADER.findall(bare))
-    if keys > TOML_KEYS_MAX:
+    if len(bare) > TOML_KEYS_MAX and bare.count("=") + len(_HEADER.findall(bare)) > TOML_KEYS_MAX:
         raise LimitError(thing, f"has more than {TOML_KEYS_MAX} keys")
 
 

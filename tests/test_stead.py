@@ -136,11 +136,14 @@ SLOW_TO_LOAD |= {"click", "dataclasses", "inspect", "platform"}
 @pytest.mark.parametrize(
     ("words", "not_needed"),
     [
-        ("plan check app", {"_hashlib", "base64", "msgpack", "nacl", "secrets", "shutil", "subprocess", "tempfile"}),
+        (
+            "plan check app",
+            {"_hashlib", "base64", "builder.plan.plan_sh", "msgpack", "nacl", "secrets", "shutil", "subprocess", "tempfile"},
+        ),
         ("pkg build app", {"depot", "hart.installed.tree", "secrets", "supervisor", "tempfile"}),
         (
             "pkg install results/bench-app-0.1.0-20240101000000-x86_64-linux.hart",
-            {"_hashlib", "builder", "depot.routes", "hart.archive.pack", "json", "shutil", "subprocess", "supervisor"},
+            {"_hashlib", "builder", "depot.routes", "hart.archive.pack", "json", "shutil", "subprocess", "supervisor", "threading"},
         ),
         ("pkg list", {"_hashlib", "builder", "ctypes", "depot", "hart.artifact", "lzma", "nacl", "shutil", "supervisor"}),
     ],
@@ -277,6 +280,27 @@ def test_data_that_the_terminal_cannot_show_is_escaped(encoding: str, shown: byt
     env = {**os.environ, "PYTHONIOENCODING": encoding}
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, timeout=60, check=True, env=env)
     assert done.stdout.strip() == shown
+
+
+@pytest.mark.parametrize(
+    ("work", "output"),
+    [
+        ("print('a', end='')", "a"),
+        ("atexit.register(print, 'a')", "a\n"),
+        ("threading.Timer(0.05, print, ['a']).start()", "a\n"),
+    ],
+)
+def test_the_end_of_the_process_loses_nothing(work: str, output: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It skips what Python does at its exit, but for buffered output, exit functions and threads."""
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    done = python(f"import atexit, stead, threading; stead.run = lambda _: ({work}, 3)[1]; stead.main()")
+    assert (done.returncode, done.stdout, done.stderr) == (3, output, "")
+
+
+def test_output_that_cannot_be_written_at_the_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    done = python("import os, stead; os.dup2(os.open('/dev/full', os.O_WRONLY), 1); stead.run = lambda _: print('a') or 0; stead.main()")
+    assert (done.returncode, "No space left" in done.stderr) == (120, True)
 
 
 def test_an_error_shows_the_thing_the_cause_and_the_next_command(

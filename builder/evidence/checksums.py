@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from hart.archive.workers import pool, workers
+from hart.archive.workers import pool
 from hart.files import storage
 from hart.limits import CHUNK, MIB
 
@@ -17,12 +17,11 @@ SMALL: Final = 4 * MIB  # bytes that are hashed before threads have started
 
 
 class Checksums:
-    """Computes both in threads, while the caller goes on. They are those of `head` and then the file, which may be removed meanwhile:
-    so an artifact is hashed while it is still being written."""
+    """Computes both in threads, while the caller goes on. The file may be removed meanwhile."""
 
-    def __init__(self, path: Path, head: bytes = b"") -> None:
+    def __init__(self, path: Path) -> None:
         self._path = path
-        self._sha256, self._blake2b = hashlib.sha256(head), hashlib.blake2b(head, digest_size=32)
+        self._sha256, self._blake2b = hashlib.sha256(), hashlib.blake2b(digest_size=32)
         self._waits: list[Callable[[], None]] = []
         with storage(path):
             if path.stat().st_size < SMALL:
@@ -30,7 +29,7 @@ class Checksums:
                 self._blake2b.update(data)
                 return
             jobs = [partial(_read, io.FileIO(path), update) for update in (self._blake2b.update, self._sha256.update)]
-        threads = pool(len(jobs) if workers(CHUNK) > len(jobs) else 1)  # the caller keeps a core: its work takes longest
+        threads = pool(len(jobs))
         self._waits = [threads.submit(job).result for job in jobs]
         threads.shutdown(wait=False)  # they end with their jobs
 

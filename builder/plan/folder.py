@@ -196,16 +196,16 @@ def digest(directory: Path, *, without: Collection[Path]) -> str | None:
     """A hash of names, executable bits and content of a folder, without results (for `--if-changed`).
 
     None when a link leads to a directory outside, whose content is not included."""
-    import hashlib
+    from hart.digest import blake2b, of_stream
 
-    whole = hashlib.blake2b(digest_size=32)
+    whole = blake2b(digest_size=32)
     for path in walk(directory, without=[directory / "results", *without], names=NOT_OF_THE_PLAN):
         link = os.fsencode(path.readlink()) if path.is_symlink() else b""
         inside = not link or path.resolve().is_relative_to(directory.resolve())
         content = b""
         if path.is_file():
             with storage(path), path.open("rb") as stream:
-                content = hashlib.file_digest(stream, "blake2b").digest()
+                content = of_stream(stream)
         elif path.is_dir() and not inside:
             return None
         executable = bool(path.stat().st_mode & 0o100) if path.exists() else False

@@ -13,13 +13,10 @@ from typing import Any, TypeVar
 
 from builder.plan.build_settings import BuildSettings
 from builder.plan.build_table import read_build
-from builder.plan.model import TEMPLATE, Plan, Problem, Service, StepTexts, cross_check
-from builder.plan.processes import read_processes
+from builder.plan.model import TEMPLATE, Plan, Problem, Process, Service, StepTexts, cross_check
 from builder.plan.service import read_service
-from builder.plan.source import RELATIVE, SOURCE_TYPES, Scheme
-from builder.plan.source_table import read_sources
+from builder.plan.source import RELATIVE, SOURCE_TYPES, FolderSource, LockSource, Scheme, Source
 from builder.plan.table_reader import TableReader
-from hart import bundle
 from hart.config.toml_lines import KeyPath, key_lines, line_of
 from hart.dataclass import replace
 from hart.errors import FormatError, LimitError, PlanError
@@ -145,14 +142,11 @@ def read_top(top: TableReader) -> Plan:
     exposes = top.take_texts("exposes", pattern=NAME, what="the name of an export")
     if isinstance(exports.left.get("exposes"), list):  # TOML assigns it to [exports] when it follows this header
         exposes = (*(exposes or ()), *(exports.take_texts("exposes", pattern=NAME, what="the name of an export") or ()))
-    top.known.add("service")
-    if processes := read_processes(top.take_table("process")):
+    top.known.update(("service", "process", "bundle", "source"))
+    if top.has("process") and (processes := take_processes(top)):
         service = replace(service or Service(), processes=processes)
-    bundled = top.take_table("bundle") if top.has("bundle") else None
-    top.known.add("bundle")
-    for path, message in bundle.problems(bundled.left) if bundled is not None else ():
-        top.problems.append(Problem(("bundle", *path), message))
-    sources, folders, locks = read_sources(top)
+    bundle = take_bundle(top) if top.has("bundle") else {}
+    sources, folders, locks = take_sources(top) if top.has("source") else ((), (), ())
     plan = Plan(
         origin=package.take_text("origin", pattern=ORIGIN, what="a valid origin ([a-z0-9][a-z0-9_-]*)"),
         name=package.take_text("name", required=True, pattern=NAME, what="a valid name (letters, digits, _ and -)") or "unnamed",
@@ -174,7 +168,7 @@ def read_top(top: TableReader) -> Plan:
         steps=StepTexts(**{name: steps.take_text(name, lines=True) or "" for name in ("prepare", "build", "check", "install")}),
         build=read_build(top.take_table("build")),
         service=service,
-        bundle=dict(bundled.left) if bundled is not None else {},
+        bundle=bundle,
         exports=exports.names(take_key),
         exposes=exposes or (),
         binds=top.take_map("binds", take_bind),
@@ -187,6 +181,26 @@ def read_top(top: TableReader) -> Plan:
     for reader in (package, steps, config, environment, top):
         reader.finish()
     return plan
+
+
+def take_processes(top: TableReader) -> dict[str, Process]:
+    from builder.plan.processes import read_processes  # as the next two: a plan loads the readers of its own tables only
+
+    return read_processes(top.take_table("process"))
+
+
+def take_bundle(top: TableReader) -> dict[str, Any]:
+    from hart.bundle import problems
+
+    table = top.take_table("bundle").left
+    top.problems += [Problem(("bundle", *path), message) for path, message in problems(table)]
+    return dict(table)
+
+
+def take_sources(top: TableReader) -> tuple[tuple[Source, ...], tuple[FolderSource, ...], tuple[LockSource, ...]]:
+    from builder.plan.source_table import read_sources
+
+    return read_sources(top)
 
 
 def take_dirs(reader: TableReader, key: str) -> tuple[str, ...] | None:

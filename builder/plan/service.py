@@ -6,7 +6,6 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from builder.data.first_content import PATH, overlapping
 from builder.plan.model import COUNTS, SIGNALS, Probe, Service
 from builder.plan.table_reader import TableReader, brief
 from hart.errors import FormatError
@@ -93,6 +92,11 @@ def read_assets(reader: TableReader) -> dict[str, str]:
 
 def read_data(reader: TableReader) -> tuple[str, ...]:
     """Paths in the package that are links into the service's data directory."""
+    reader.known.add("data")
+    if not reader.has("data"):
+        return ()
+    from builder.data.first_content import PATH, overlapping
+
     found = reader.take_texts("data", pattern=PATH, what="a path in the package, such as app/data/ or app/notes.db") or ()
     if inner := overlapping(found):
         reader.problem("data", f"{inner} is there twice, or lies in another entry")

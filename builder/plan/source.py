@@ -13,7 +13,6 @@ from pathlib import PurePosixPath
 from typing import Final
 from urllib.parse import urlsplit
 
-from builder.plan.private_content import without_credentials
 from hart.dataclass import dataclass, field
 from hart.lazy_pattern import regex
 
@@ -160,6 +159,8 @@ class Pin:
 
     def __str__(self) -> str:
         """For messages."""
+        from builder.plan.private_content import without_credentials
+
         return without_credentials(self.locator) if self.scheme is Scheme.URL else f"{self.scheme} {self.locator}"
 
 

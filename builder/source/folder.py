@@ -8,7 +8,6 @@ Modes and times are kept, so that compilers see what has changed.
 
 from __future__ import annotations
 
-import hashlib
 import os
 import shutil
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -21,6 +20,7 @@ from builder.plan.private_names import HISTORY, Reason, first_reason, reason
 from builder.plan.source import FolderSource
 from builder.source.file_copy import copy_with_status
 from hart.dataclass import dataclass
+from hart.digest import blake2b, of_stream
 from hart.errors import LimitError, NotFoundError, PlanError
 from hart.files import make_dirs, storage
 from hart.limits import PLAN_FILES_MAX
@@ -151,7 +151,7 @@ def copy(source: FolderSource, application: Path, to: Path, *, without: Collecti
 
 def digest(sources: Iterable[FolderSource], application: Path, *, without: Collection[Path] = (), complete: bool = False) -> str:
     """A hash of the names, modes and content that `copy` would copy."""
-    whole = hashlib.blake2b(digest_size=32)
+    whole = blake2b(digest_size=32)
     for source in sources:
         top = place_of(source, application)
         for path in select(source, application, without=without, complete=complete).files:
@@ -161,7 +161,7 @@ def digest(sources: Iterable[FolderSource], application: Path, *, without: Colle
                 else:
                     kind = b"x" if path.stat().st_mode & 0o100 else b"-"
                     with path.open("rb") as stream:
-                        content = hashlib.file_digest(stream, "blake2b").digest()
+                        content = of_stream(stream)
             for part in (os.fsencode(source.into), os.fsencode(path.relative_to(top)), kind, content):
                 whole.update(len(part).to_bytes(8, "big") + part)
     return whole.hexdigest()

@@ -10,15 +10,13 @@ from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
-from depot.cli.binlink import link_directory, link_programs
 from depot.cli.options import ask, chosen, depot_options, hook_timeout_option, make_depot, target_text
-from depot.client.binlink import DEFAULT_DIR
 from hart.cli import declare, invocation
 from hart.cli.console import Progress, progress, say, show_json, warn
-from hart.cli.keys import key_cache
 from hart.cli.options import cache_options, json_option
 from hart.errors import NotFoundError
 from hart.ident import Ident
+from hart.keys.cache import KeyCache
 from hart.root import Root
 
 if TYPE_CHECKING:
@@ -26,7 +24,6 @@ if TYPE_CHECKING:
     from depot.client.install import Event
     from depot.client.local_install import InstallReport
     from hart.installed.tree import InstalledPackage, InstalledTree
-    from hart.keys.cache import KeyCache
 
 DEFAULT_CHANNEL = "stable"
 
@@ -37,7 +34,7 @@ DEFAULT_CHANNEL = "stable"
 @depot_options
 @cache_options
 @declare.option("-b", "--binlink", is_flag=True, help="Link the package's programs into --binlink-dir.")
-@declare.option("--binlink-dir", metavar="DIR", help=f"Default STEAD_BINLINK_DIR, HAB_BINLINK_DIR, else {DEFAULT_DIR}.")
+@declare.option("--binlink-dir", metavar="DIR", help="Default STEAD_BINLINK_DIR, HAB_BINLINK_DIR, else /bin.")
 @declare.option("-f", "--force", is_flag=True, help="With --binlink: replace existing links to other targets.")
 @declare.option("--ignore-install-hook", is_flag=True, help="Do not run install hooks.")
 @hook_timeout_option
@@ -53,10 +50,9 @@ def install(packages: tuple[str, ...], root: str | None, cache_key_path: str | N
     from hart.installed.tree import InstalledTree, install_hooks_due
 
     tree = InstalledTree(Root.choose(root, os.environ))
-    keys = key_cache(root, cache_key_path)
+    keys = KeyCache.choose(tree.root, os.environ, cache_key_path)
     channel = chosen(options["channel"], "STEAD_CHANNEL", "HAB_BLDR_CHANNEL") or DEFAULT_CHANNEL
     wanted = [_argument(each) for each in packages]
-    links = link_directory(options["binlink_dir"])
     depot: Depot | None = None  # until it is needed
 
     shown = []
@@ -81,7 +77,7 @@ def install(packages: tuple[str, ...], root: str | None, cache_key_path: str | N
         _tell(report, hooks)
         if options["evidence"] and not options["offline"]:
             _fetch_evidence(depot or make_depot(options["url"], options["auth"]), tree, report.package)
-        linked = link_programs(report.package, links, force=options["force"], option="--binlink-dir") if options["binlink"] else []
+        linked = _link(report.package, options["binlink_dir"], force=options["force"]) if options["binlink"] else []
         shown.append(
             {
                 "package": str(report.package.ident),
@@ -97,6 +93,12 @@ def install(packages: tuple[str, ...], root: str | None, cache_key_path: str | N
             say(f"next: {following}")
     if as_json:
         show_json(shown)
+
+
+def _link(package: InstalledPackage, directory: str | None, *, force: bool) -> list[dict[str, str]]:
+    from depot.cli.binlink import link_directory, link_programs
+
+    return link_programs(package, link_directory(directory), force=force, option="--binlink-dir")
 
 
 def _fetch_evidence(depot: Depot, tree: InstalledTree, package: InstalledPackage) -> None:

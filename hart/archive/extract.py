@@ -217,8 +217,6 @@ def extract(
     format: at the first block, with the verified `index`; with the directory of a `previous` release it is a patch. Absolute links may
     point to releases in `stores` and to the directory of the package's service below `root`. After an error the caller removes `into`.
     """
-    from hart.archive.block_files import BlockFiles
-
     thing = f"package {ident}"
     reader: Members
     if index is None:
@@ -235,6 +233,8 @@ def extract(
         extraction = Extraction(reader, tree, ident, stores, root)
         if index is None or previous is not None:
             return extraction.run()
+        from hart.archive.block_files import BlockFiles
+
         return extraction.run(BlockFiles(payload, index, tree, extraction.prefix, thing=thing))
 
 

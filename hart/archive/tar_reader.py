@@ -18,6 +18,7 @@ from hart.archive.members import ArchiveCaps
 from hart.archive.xz_reader import XzReader
 from hart.dataclass import dataclass, field
 from hart.errors import FormatError, LimitError
+from hart.lazy_pattern import regex
 from hart.limits import ARCHIVE_PATH_MAX, ARCHIVE_PAX_MAX, CHUNK
 
 BLOCK = 512
@@ -27,7 +28,7 @@ MARK_AT = 500
 LATEST_MTIME = 2**33 - 1  # what eleven octal digits hold
 PAX_USED = frozenset({"path", "linkpath", "size", "mtime"})
 PAX_IGNORED = frozenset({"atime", "ctime", "uid", "gid", "uname", "gname", "comment", "LIBARCHIVE.creationtime"})
-PAX_RECORD = re.compile(rb"([1-9][0-9]{0,6}) ")
+PAX_RECORD = regex(rb"([1-9][0-9]{0,6}) ")
 OCTAL = re.compile(rb" *([0-7]*)[ \0]*")
 
 

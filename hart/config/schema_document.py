@@ -13,9 +13,8 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from hart.config.json_text import syntax_fault
-from hart.config.regex_cost import safe_pattern
 from hart.config.schema_messages import explain, suggest
-from hart.config.schema_rules import FORMATS, Node, Violation, pointer, violations
+from hart.config.schema_rules import FORMATS, Node, Violation, pattern, pointer, violations
 from hart.dataclass import dataclass, field
 from hart.errors import ConfigError, LimitError
 from hart.limits import SCHEMA_DEPTH, SCHEMA_MAX, SCHEMA_SIZE
@@ -183,7 +182,7 @@ class _Reader:
             raise self.error(where, f"format {value!r} is not supported", next=f"formats: {', '.join(sorted(FORMATS))}; or a pattern")
         if keyword == "pattern" and isinstance(value, str):
             try:
-                safe_pattern(value)
+                pattern(value)
             except ValueError as error:
                 raise self.error(where, f"pattern {value!r} is not supported: {error}", next="use a simpler pattern, or an enum") from None
         for wrong in violations(KEYWORDS[keyword], value, {}):

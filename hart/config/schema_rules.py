@@ -14,11 +14,13 @@ import json
 import operator
 from collections.abc import Callable, Iterator, Mapping
 from datetime import date, datetime
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from hart.config.regex_cost import safe_pattern
 from hart.dataclass import dataclass
 from hart.lazy_pattern import regex
+
+if TYPE_CHECKING:
+    from hart.config.regex_cost import Pattern
 
 Node = dict[str, Any]
 Where = tuple[str | int, ...]
@@ -127,7 +129,13 @@ FORMATS: Final[dict[str, Callable[[str], object]]] = {
     "ipv6": _ip_address("IPv6Address"),
 }
 
-pattern = functools.lru_cache(maxsize=256)(safe_pattern)
+
+@functools.lru_cache(maxsize=256)
+def pattern(text: str) -> Pattern:
+    """ValueError for one that may be slow."""
+    from hart.config.regex_cost import safe_pattern  # few schemas have a pattern
+
+    return safe_pattern(text)
 
 
 def _matches(value: str, text: str) -> bool:

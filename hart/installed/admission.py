@@ -7,11 +7,9 @@ from typing import TYPE_CHECKING
 
 from hart.errors import ConflictError, NotFoundError, TrustError, UsageError
 from hart.ident import Ident
-from hart.installed.added_files import told
 from hart.installed.garbage import Kept
 from hart.metafiles import Metadata
 from hart.root import DEFAULT_ROOT, Root
-from hart.spelling import nearest_pair
 from hart.version import ident_key
 
 if TYPE_CHECKING:
@@ -47,6 +45,8 @@ def check_host(metadata: Metadata, target: str, root: Root) -> None:
 
 def not_installed(wanted: Ident, root: Root, installed: list[Ident], following: str) -> NotFoundError:
     """The error for a missing package. It suggests another release, a similar name, or another root."""
+    from hart.spelling import nearest_pair
+
     thing, cause = f"package {wanted}", f"is not installed under {root.path}"
     if not installed:
         return NotFoundError(thing, f"{cause}, nor is any other package", next=f"{following}; or set another root: STEAD_ROOT, --root DIR")
@@ -60,6 +60,8 @@ def not_installed(wanted: Ident, root: Root, installed: list[Ident], following: 
 
 def refused(kept: Kept) -> ConflictError:
     """The error for a package that cannot be uninstalled."""
+    from hart.installed.added_files import told
+
     if kept.files:
         return ConflictError(
             f"package {kept.ident}",

@@ -352,12 +352,12 @@ class InstalledTree:
     def _put_in_place(self, staging: Staging, metadata: Metadata, *, again: bool) -> InstalledPackage:
         """Check the dependencies and rename, under the shared lock. Another process may have installed the release already. A damaged one
         gets its files again, and with `again` a complete one too."""
-        from hart.installed.added_files import own_content
-
         release = self.root.package(metadata.ident)
         with self._locked(exclusive=False):
             self._demand(metadata)
             if not staging.become(release) and (again or self._complete(metadata.ident) is None):
+                from hart.installed.added_files import own_content
+
                 staging.replace(release, own_content(release, metadata.ident))
             package = self._complete(metadata.ident)
         if package is None:

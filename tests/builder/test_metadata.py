@@ -6,8 +6,9 @@ import re
 
 import pytest
 
+from builder.hooks import run_hook
 from builder.manifest import manifest
-from builder.metadata import run_hook, service_toml
+from builder.metadata import service_toml
 from builder.plan.model import Plan, Probe, Service
 from builder.plan.plan_toml import read_plan
 from builder.plan.source import Pin, Scheme, Source

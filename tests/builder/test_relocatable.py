@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from builder.relocatable import BuildPaths, PathSearch
+from builder.relocatable import BuildPaths, PathSearch, contains
 
 PATHS = [b"/r/pkgs/", b"/r/svc/", b"/r/build/out"]
 
@@ -18,3 +18,11 @@ def test_a_search_in_parts_finds_what_one_in_the_whole_finds(data: bytes, size: 
         part = data[at : at + size]
         search.add(bytearray(PATHS[1] + part + PATHS[0]), len(PATHS[1]), len(PATHS[1]) + len(part))
     assert search.found == {number for number, path in enumerate(PATHS) if path in data}
+
+
+@given(st.binary(max_size=40).map(lambda data: bytes(byte % 3 for byte in data)), st.data())
+def test_the_c_library_finds_what_python_finds(data: bytes, more: st.DataObject) -> None:
+    """Also with zero bytes, in empty parts, and at the borders of a part."""
+    text = bytes(more.draw(st.lists(st.integers(0, 2), min_size=1, max_size=4)))
+    start, end = (more.draw(st.integers(0, len(data) + 1)) for _ in range(2))
+    assert contains(bytearray(data), text, start, end) == (data.find(text, start, end) >= 0)

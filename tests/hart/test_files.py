@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from hart.errors import ConflictError, LimitError, NotFoundError, SteadError, StorageError
-from hart.files import copy_hashing, fsync_dir, make_dirs, open_dirs, read_optional, storage, write_atomic, writing
+from hart.files import copy_hashing, fsync_dir, make_dirs, open_dirs, prepend, read_optional, storage, write_atomic, writing
+from hart.limits import CHUNK
 from tests.disks import small_disk
 
 
@@ -244,3 +245,13 @@ def test_a_disk_without_inodes_is_reported_as_such(tmp_path: Path) -> None:
         (disk / "file0").unlink()
         with pytest.raises(StorageError, match="no space left on the device"):
             write_atomic(disk / "large", bytes(2 << 20))
+
+
+@pytest.mark.parametrize("size", [0, 1, CHUNK, 2 * CHUNK + 7])
+@pytest.mark.parametrize("head", [0, 5, CHUNK + 3])
+def test_bytes_are_inserted_before_the_content_of_a_file(tmp_path: Path, size: int, head: int) -> None:
+    content, before = os.urandom(size), os.urandom(head)
+    with writing(tmp_path / "file") as out:
+        out.write(content)
+        prepend(out, before)
+    assert (tmp_path / "file").read_bytes() == before + content
