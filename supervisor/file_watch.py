@@ -1,12 +1,14 @@
 """Watches the files that operators edit: the specs of services, and each service's user.toml.
 
 They are looked at every WATCH_S seconds: inotify would miss changes on network file systems and in replaced directories.
+Reading the state of each spec is a quarter of what an idle supervisor does, so one that is edited in place waits for the next but one look.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Collection
+from itertools import cycle
 from typing import TYPE_CHECKING
 
 from hart.errors import SteadError
@@ -27,10 +29,13 @@ async def follow(host: Host) -> None:
     trouble, borders = "", Borders(host, "following the spec files")
     changes = ChangeWatch(host.sync.announced)
     settled: SeenSpec | None = None  # the specs of the last look, if that left nothing to do
-    while True:
+    directory: FileMark | None = None  # changes when a spec is added, replaced or removed
+    for looks_at_each in cycle((True, False)):
+        former, directory = directory, stat_mark(str(host.specs.path))
         with borders.around("specs"):
             try:
-                if changes.take() or settled is None or host.specs.read_changes() is not settled:
+                reads = looks_at_each or directory != former
+                if changes.take() or settled is None or (reads and host.specs.read_changes() is not settled):
                     settled = None
                     await takeover.attach_again(host)
                     seen = manager.reconcile_all(host)

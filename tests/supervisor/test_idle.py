@@ -10,6 +10,7 @@ from types import FrameType
 
 import pytest
 
+from hart.files import write_atomic
 from hart.limits import HISTORY_LOOK_S, IDLE_LOOK_S, WATCH_S
 from hart.root import Root
 from supervisor.certificates.keeper import Certificates
@@ -104,5 +105,16 @@ def test_an_idle_host_notices_files_that_are_written_in_place_or_removed(tmp_pat
             assert len(host.started("s0")) == starts
         spec = host.settings.specs / "s0.spec"
         spec.write_text(spec.read_text().replace('"up"', '"down"'))
-        host.wait(WATCH_S)
+        host.wait(2 * WATCH_S)
         assert not host.inside.services["s0"].spec.wanted
+
+
+@pytest.mark.slow
+def test_an_idle_host_notices_a_replaced_spec_at_its_next_look(tmp_path: Path) -> None:
+    with idle_host(tmp_path, 1) as host:
+        spec = host.settings.specs / "s0.spec"
+        for turn, (old, new) in enumerate([("up", "down"), ("down", "up")] * 2):
+            host.wait(IDLE_LOOK_S / 3 // 2 * 2 + turn // 2 * WATCH_S)  # at both kinds of looks
+            write_atomic(spec, spec.read_bytes().replace(f'"{old}"'.encode(), f'"{new}"'.encode()))
+            host.wait(WATCH_S)
+            assert host.inside.services["s0"].spec.wanted == (new == "up")
