@@ -35,11 +35,14 @@ def write_package(
     examine_part: ExaminePart | None = None,
     complete: Callable[[], None] = lambda: None,
     parts: CompressedParts | None = None,
+    packed: Callable[[], object] = lambda: None,
+    written: Callable[[bytes], None] = lambda _: None,
 ) -> str:
     """Write a signed package atomically. Returns a message about changed modes, or an empty text.
 
     `complete` writes the metafiles. In Stead's format, `examine` and `examine_part` have seen the other files before. In Habitat's,
-    `parts` has what the release before has compressed."""
+    `parts` has what the release before has compressed. `packed` is called when the tree is not read any more, then
+    `written` with the whole file in pieces."""
     packing: dict[str, Any] = {"mtime": mtime, "level": COMPRESSION[format_] if level is None else level, "root": root}
     with writing(out) as sink:
         if format_ is PackageFormat.STEAD:
@@ -47,7 +50,8 @@ def write_package(
         else:
             complete()
             beginning, changed = b"", pack(tree, ident, sink, parts=parts, **packing)
-        sign_in_place(sink, key, beginning=beginning, thing=str(out))
+        packed()
+        sign_in_place(sink, key, beginning=beginning, thing=str(out), written=written)
     return changed
 
 

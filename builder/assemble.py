@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -22,7 +23,7 @@ from builder.cross.binaries import foreign_binaries
 from builder.data.links import link_data
 from builder.environment import release_epoch
 from builder.evidence import record
-from builder.evidence.checksums import Checksums
+from builder.evidence.checksums import Checksums, checksums_of
 from builder.examined_files import ExaminedFiles
 from builder.metadata import metadata, with_manifest
 from builder.native.intermediate import remove_intermediate
@@ -36,6 +37,7 @@ from builder.source.file_copy import copy_file
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.members import DEFAULT, service_of
 from hart.archive.package_format import PackageFormat, other_format
+from hart.archive.workers import pool
 from hart.artifact import checksum, read_header, sign_bytes
 from hart.dataclass import dataclass
 from hart.errors import BuildError, ConflictError, LimitError
@@ -95,10 +97,11 @@ def assemble(session: Session, tree: Path, say: Callable[[str], None]) -> BuiltA
     # configuration, which may contain the root's path
     write_metafiles(tree, {name: data for name, data in render(meta).items() if name not in METAFILES})
     examined = ExaminedFiles(tree, session.ident, build_paths(session), MACHINES[session.target])
-    relocatable = False
+    relocatable, contents = False, None
 
     def complete() -> None:
-        nonlocal relocatable
+        """Runs while the last blocks are compressed."""
+        nonlocal relocatable, contents
         found = examined.finish(skip=METAFILES, service=service_of(session.ident, str(session.root.path)))
         relocatable = is_relocatable(session.root.path, found.naming, say)
         manifests = (package.metadata.manifest for package in session.resolved.run_closure)
@@ -108,46 +111,56 @@ def assemble(session: Session, tree: Path, say: Callable[[str], None]) -> BuiltA
         write_metafiles(tree, {name: data for name, data in files.items() if name in METAFILES - {"MANIFEST"}})
         listed = files_list(tree, final.prefix, examined.digests)
         write_metafiles(tree, {"FILES": sign_bytes(listed, session.key), "MANIFEST": files["MANIFEST"]})
+        contents = record.examine(session, tree)
 
-    path, checksums = write_artifacts(session, tree, examined, complete, say)
-    contents = record.examine(session, tree)
-    artifact = deliver(
-        path, session.ident, session.target, session.options, relocatable=relocatable, begun=checksums, meanwhile=lambda: remove(tree)
-    )
+    with pool(1) as aside:  # removing the tree takes as long as signing the package and hashing it
+        path, checksums = write_artifacts(session, tree, examined, complete, say, unneeded=partial(aside.submit, remove, tree))
+    remove(tree)  # if it is still there; that of a plan.sh would appear as installed
+    assert contents is not None
+    artifact = deliver(path, session.ident, session.target, session.options, relocatable=relocatable, known=checksums)
     write_atomic(beside(path), record.documents(session, contents, subjects(artifact)))
     put_result(beside(path), session.options.results)
     return artifact
 
 
 def write_artifacts(
-    session: Session, tree: Path, examined: ExaminedFiles, complete: Callable[[], None], say: Callable[[str], None]
-) -> tuple[Path, dict[Path, Checksums]]:
+    session: Session,
+    tree: Path,
+    examined: ExaminedFiles,
+    complete: Callable[[], None],
+    say: Callable[[str], None],
+    *,
+    unneeded: Callable[[], object],
+) -> tuple[Path, dict[Path, tuple[str, str]]]:
     """Pack and sign the tree in each format, and put the files into the artifact cache. Returns the path of the first one, and the
-    checksums of all."""
+    checksums of all. `unneeded` is called when the tree has been read, unless the cache has this release: then it may show a difference."""
     ident, target = session.ident, session.target
     path, formats = session.root.artifacts / ident.archive_name(target), session.options.formats
     places = {format_: path if format_ is formats[0] else other_format(path, format_) for format_ in formats}
     signed = {format_: session.directory.path / f"{format_}-{path.name}" for format_ in formats}
     parts = CompressedParts(session.root.path / "cache" / "builds" / f"{ident.origin}-{ident.name}-{target}.parts")
-    checksums: dict[Path, Checksums] = {}
+    checksums: dict[Path, tuple[str, str]] = {}
     try:
         # the first one examines the files while it reads them
         for number, format_ in enumerate(sorted(formats, key=lambda each: each is not PackageFormat.STEAD)):
-            changed = write_package(
-                tree,
-                ident,
-                signed[format_],
-                session.key,
-                format_,
-                mtime=release_epoch(str(ident.release)),
-                level=session.options.compression,
-                root=str(session.root.path),
-                examine=examined.examine,
-                examine_part=examined.examine_part,
-                complete=(lambda: None) if number else complete,
-                parts=parts,
-            )
-            checksums[places[format_]] = Checksums(signed[format_])
+            with Checksums() as sums:
+                changed = write_package(
+                    tree,
+                    ident,
+                    signed[format_],
+                    session.key,
+                    format_,
+                    mtime=release_epoch(str(ident.release)),
+                    level=session.options.compression,
+                    root=str(session.root.path),
+                    examine=examined.examine,
+                    examine_part=examined.examine_part,
+                    complete=(lambda: None) if number else complete,
+                    parts=parts,
+                    packed=unneeded if number == len(formats) - 1 and not path.exists() else lambda: None,
+                    written=sums.add,
+                )
+            checksums[places[format_]] = sums.result()
             if changed and not number:
                 say(f"warning: {changed}")
         for format_ in formats:
@@ -179,23 +192,19 @@ def deliver(
     options: Options,
     *,
     relocatable: bool,
-    begun: Mapping[Path, Checksums] = MappingProxyType({}),
-    meanwhile: Callable[[], None] = lambda: None,
+    known: Mapping[Path, tuple[str, str]] = MappingProxyType({}),
 ) -> BuiltArtifact:
-    """Put a finished artifact into the results, with its other formats and last_build.env. `begun`: checksums that are being computed
-    already. `meanwhile`: work for this thread until they are there."""
+    """Put a finished artifact into the results, with its other formats and last_build.env. `known`: checksums by file."""
     results, others = options.results, []
     for format_ in options.formats[1:]:
         other = other_format(path, format_)
         copy = put_result(other, results / format_)
-        other_sha256, other_blake2b = (begun.get(other) or Checksums(other)).result()
+        other_sha256, other_blake2b = known.get(other) or checksums_of(other)
         others.append(OtherFile(format=format_, result=copy, blake2b=other_blake2b, size=other.stat().st_size, sha256=other_sha256))
     result = put_result(path, results)
     if beside(path).is_file():  # of an earlier build with the same result
         put_result(beside(path), results)
-    checksums = begun.get(path) or Checksums(path)
-    meanwhile()
-    sha256, blake2b = checksums.result()
+    sha256, blake2b = known.get(path) or checksums_of(path)
     artifact = BuiltArtifact(
         path=path,
         result=result,

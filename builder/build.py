@@ -19,7 +19,6 @@ from builder.deps import ResolvedDependencies, resolve
 from builder.detect.repository.plan_location import find_plan
 from builder.environment import epoch_release, release_epoch
 from builder.hooks import packaged
-from builder.host.provided import HostPackage
 from builder.isolate import run_isolated
 from builder.options import Options
 from builder.plan.accepted_version import INCLUDED
@@ -38,6 +37,7 @@ from hart.target import Target, host_target
 
 if TYPE_CHECKING:
     from builder.assemble import BuiltArtifact
+    from builder.host.provided import HostPackage
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

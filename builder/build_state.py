@@ -11,7 +11,6 @@ from builder.builddir import BuildDirectory
 from builder.cross import host, toolchain
 from builder.deps import ResolvedDependencies
 from builder.environment import HOST_PATH, BuildPlaces, build_environment, prelude
-from builder.host.provided import link, shown
 from builder.options import Options
 from builder.plan import tool_caches
 from builder.plan.folder import Folder, PlanPlace
@@ -155,11 +154,16 @@ class Session:
         """Say what is built, and with which tools of the host."""
         self.reporter.note(f"building {self.ident} for {self.target}")
         if self.resolved.host:
+            from builder.host.provided import shown
+
             self.reporter.note(shown(self.resolved.host))
 
     def prelude(self) -> str:
         """The shell functions of the steps; makes what they lead to."""
-        link(self.resolved.host, self.directory.steps)
+        if self.resolved.host:
+            from builder.host.provided import link
+
+            link(self.resolved.host, self.directory.steps)
         host.write_files(self.target, self.directory.steps)
         functions = "" if self.target == host_target() else f". {self.seen_steps / toolchain.FUNCTIONS}\n"
         return prelude(self.resolved, self.seen_steps) + functions

@@ -12,7 +12,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
-from builder.host.provided import HostPackage, find
 from builder.host.wanted import HOST, ORIGINS, program
 from builder.options import Options
 from hart.dataclass import dataclass
@@ -20,6 +19,7 @@ from hart.errors import ConflictError, NotFoundError, SteadError
 from hart.ident import Ident
 
 if TYPE_CHECKING:
+    from builder.host.provided import HostPackage
     from hart.installed.tree import InstalledPackage, InstalledTree
 
 
@@ -113,6 +113,8 @@ def install_or_find(
     missing: Sequence[Ident], run: Sequence[Ident], tree: InstalledTree, options: Options, target: str, say: Callable[[str], None]
 ) -> dict[Ident, HostPackage]:
     """Install missing dependencies. Returns those that only the host has; NotFoundError if a package is needed at run time."""
+    from builder.host.provided import find
+
     path, machine = options.environ.get("PATH") or os.defpath, target.partition("-")[0]
     host = find((wanted for wanted in missing if wanted.origin == HOST and wanted not in run), path, machine)
     rest = [wanted for wanted in missing if wanted not in host]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -21,6 +21,7 @@ from builder.cross.advice import explain
 from builder.cross.host import no_check
 from builder.host.development_files import missed
 from builder.plan.mark import MARK
+from builder.plan.private_names import reason
 from builder.sandbox.gate import Sandbox
 from builder.sandbox.isolation import NetworkNeededError
 from builder.sandbox.meter import Meter
@@ -30,6 +31,7 @@ from builder.sandbox.usage import ExceededError
 from hart.dataclass import fields
 from hart.errors import BuildError
 from hart.files import storage
+from hart.limits import MIB
 from hart.runtime.child_process import Ended
 from hart.target import host_target
 
@@ -37,7 +39,7 @@ if TYPE_CHECKING:
     from builder.assemble import BuiltArtifact
 
 # imported while a step runs, when this process has nothing else to do
-FOR_PACKING: Final = ("builder.assemble", "hart.archive.block_reader", "hart.archive.zstd", "concurrent.futures.thread")
+FOR_PACKING: Final = ("builder.assemble", "hart.archive.block_reader", "hart.archive.zstd", "concurrent.futures.thread", "tomli_w")
 
 
 def run(session: Session) -> BuiltArtifact:
@@ -95,7 +97,7 @@ def run_shell(session: Session, step: str, text: str) -> None:
             meter=meter,
             holding=(session.directory.lock,),
             sandbox=session.sandbox,
-            meanwhile=(partial(import_module, name) for name in FOR_PACKING),
+            meanwhile=before_packing(),
         )
     except NetworkNeededError:
         session.reporter.clear()
@@ -115,6 +117,13 @@ def run_shell(session: Session, step: str, text: str) -> None:
         raise exceeded(session, step, ExceededError(f"ran for more than {limits.time_s:g} s", "time_s"), log.path)
     if ended.code != 0:
         raise failed(session, step, ended, log.path)
+
+
+def before_packing() -> Iterator[Callable[[], object]]:
+    """Short jobs for the time in which a step runs."""
+    yield from (partial(import_module, name) for name in FOR_PACKING)
+    yield partial(reason, ["name"])  # compiles its patterns
+    yield partial(bytearray, 12 * MIB)  # the first blocks get these pages, see `keep_freed_memory`
 
 
 def failed(session: Session, step: str, ended: Ended, log: Path) -> BuildError:

@@ -117,15 +117,18 @@ def header_bytes(digest_hex: str, key: SecretSigningKey, *, format_: str = FORMA
     return b"\n".join([format_.encode(), str(key.key).encode(), HASH_TYPE.encode(), base64.b64encode(signed), b"", b""])
 
 
-def sign_in_place(file: BinaryIO, key: SecretSigningKey, *, beginning: bytes = b"", thing: str) -> None:
+def sign_in_place(
+    file: BinaryIO, key: SecretSigningKey, *, beginning: bytes = b"", thing: str, written: Callable[[bytes], None] = lambda _: None
+) -> None:
     """Make a signed file of the payload in `file`, which no other process writes. In Stead's format it has the blocks, and `beginning`
-    is the index and the first block."""
+    is the index and the first block. `written`: see `prepend`."""
     if beginning:
         digest = blake2b(_index(io.BytesIO(beginning), thing=thing), digest_size=32).hexdigest()
-        prepend(file, header_bytes(digest, key, format_=BLOCK_FORMAT) + beginning)
+        head = header_bytes(digest, key, format_=BLOCK_FORMAT) + beginning
     else:
         file.seek(0)
-        prepend(file, header_bytes(_digest(file, thing=thing)[0], key))
+        head = header_bytes(_digest(file, thing=thing)[0], key)
+    prepend(file, head, written)
 
 
 def sign_blocks(beginning: bytes, blocks: Path, out: Path, key: SecretSigningKey) -> None:

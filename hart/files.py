@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from operator import attrgetter
 from pathlib import Path
@@ -69,19 +69,18 @@ def writing(path: Path, *, mode: int = 0o644, replace: bool = True, durable: boo
             fsync_dir(path.parent)
 
 
-def prepend(file: BinaryIO, head: bytes) -> None:
-    """Insert bytes at the start of a file that is open for reading and writing. Its content moves in place, from the end: a second file
-    would need as much space again, and take three times as long."""
-    buffer, end = memoryview(bytearray(CHUNK)), file.seek(0, os.SEEK_END)
-    while end:
-        part = buffer[:end]
-        end = file.seek(end - len(part))
-        if file.readinto(part) != len(part):  # type: ignore[attr-defined]  # BinaryIO lacks it
-            raise OSError(errno.EIO, os.strerror(errno.EIO))
-        file.seek(end + len(head))
-        file.write(part)
-    file.seek(0)
-    file.write(head)
+def prepend(file: BinaryIO, head: bytes, written: Callable[[bytes], None] = lambda _: None) -> None:
+    """Insert bytes at the start of a file that is open for reading and writing. Its content moves in place: a second file would need as
+    much space again, and take three times as long. `written` gets the new content, piece by piece."""
+    size, step = file.seek(0, os.SEEK_END), max(len(head), CHUNK)  # so each piece is read before it is overwritten
+    piece, place = head, 0
+    for start in range(0, size + step, step):
+        file.seek(start)
+        following = file.read(max(0, min(step, size - start)))
+        file.seek(place)
+        place += file.write(piece)
+        written(piece)
+        piece = following
 
 
 @contextmanager

@@ -82,6 +82,7 @@ def build(context: Path, root: str | None, cache_key_path: str | None, as_json: 
     """
     from builder.build import build as build_package
     from builder.reporter import Reporter
+    from hart.archive.workers import keep_freed_memory
     from hart.target import host_target
 
     options = options_of(root, cache_key_path, given)
@@ -95,6 +96,7 @@ def build(context: Path, root: str | None, cache_key_path: str | None, as_json: 
         return build_all(context, options, as_json=as_json, verbose=verbose, tls=tls, **workspace)
     if any((*workspace.values(), *tls)):
         raise UsageError("--changed-since, --fail-fast, --on and --tls-…", "are for --all", next="stead pkg build --all")
+    keep_freed_memory()
     reporter = Reporter(verbose=verbose)
     built = build_package(context, options, reporter)
     if not as_json:

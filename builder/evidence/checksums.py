@@ -3,46 +3,55 @@
 from __future__ import annotations
 
 import hashlib
-import io
-from collections.abc import Callable
-from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final, Self
 
 from hart.archive.workers import pool
-from hart.files import storage
+from hart.files import open_regular
 from hart.limits import CHUNK, MIB
 
-SMALL: Final = 4 * MIB  # bytes that are hashed before threads have started
+if TYPE_CHECKING:
+    from concurrent.futures import Future, ThreadPoolExecutor
+
+SMALL: Final = 2 * MIB  # bytes that are hashed before a thread has started
+AHEAD: Final = 8  # pieces that may wait for the thread
 
 
 class Checksums:
-    """Computes both in threads, while the caller goes on. The file may be removed meanwhile."""
+    """Computes both at once: the slower one in a thread, which ends with the context."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._sha256, self._blake2b = hashlib.sha256(), hashlib.blake2b(digest_size=32)
-        self._waits: list[Callable[[], None]] = []
-        with storage(path):
-            if path.stat().st_size < SMALL:
-                self._sha256.update(data := path.read_bytes())
-                self._blake2b.update(data)
-                return
-            jobs = [partial(_read, io.FileIO(path), update) for update in (self._blake2b.update, self._sha256.update)]
-        threads = pool(len(jobs))
-        self._waits = [threads.submit(job).result for job in jobs]
-        threads.shutdown(wait=False)  # they end with their jobs
+    def __init__(self) -> None:
+        self._sha256, self._blake2b, self._size = hashlib.sha256(), hashlib.blake2b(digest_size=32), 0
+        self._thread: ThreadPoolExecutor | None = None
+        self._waiting: list[Future[None]] = []
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._thread is not None:
+            self._thread.shutdown()
+
+    def add(self, data: bytes) -> None:
+        self._size += len(data)
+        if self._size <= SMALL:
+            self._blake2b.update(data)
+        else:
+            self._thread = self._thread or pool(1)
+            self._waiting.append(self._thread.submit(self._blake2b.update, data))
+        self._sha256.update(data)
+        if len(self._waiting) > AHEAD:
+            self._waiting.pop(0).result()
 
     def result(self) -> tuple[str, str]:
         """SHA-256 and BLAKE2b-256."""
-        with storage(self._path):
-            for wait in self._waits:
-                wait()
+        for waiting in self._waiting:
+            waiting.result()
         return self._sha256.hexdigest(), self._blake2b.hexdigest()
 
 
-def _read(file: io.FileIO, update: Callable[[memoryview], None]) -> None:
-    buffer = memoryview(bytearray(CHUNK))
-    with file:
-        while count := file.readinto(buffer):
-            update(buffer[:count])
+def checksums_of(path: Path) -> tuple[str, str]:
+    with Checksums() as checksums, open_regular(path) as file:
+        while data := file.read(CHUNK):
+            checksums.add(data)
+        return checksums.result()

@@ -74,14 +74,13 @@ def withdraw(
 def private_entries(top: Path, without: Collection[Path] = ()) -> Iterator[tuple[Path, Reason]]:
     """Files and directories with such names, not those in what tools create."""
     for _, (base, directories, names) in zip(range(PLAN_FILES_MAX), os.walk(top), strict=False):
-        here, folders = Path(base), set(directories)
-        above = here.relative_to(top).parts
+        above, folders = tuple(filter(None, base.removeprefix(str(top)).split("/"))), set(directories)
         for name in [*directories, *names]:
             why = reason((*above, name))
-            if name in folders and (why or (without and here / name in without)):
+            if name in folders and (why or (without and Path(base, name) in without)):
                 directories.remove(name)
             if why in WITHDRAWN:
-                yield here / name, why
+                yield Path(base, name), why
 
 
 def is_same(copy: Path, original: Path) -> bool:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import accumulate
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final
@@ -77,8 +79,12 @@ def sandbox_of(
 
 def is_open_to_root(path: Path) -> bool:
     """Whether root without privileges, as in a user namespace, gets to a path: not into the closed home directory of another user."""
-    found = [above.stat() for above in (path, *path.parents) if sees(above)]
-    return all(status.st_uid == 0 or status.st_mode & 0o001 for status in found)
+    for above in accumulate(path.parts, os.path.join):  # texts: a build asks for hundreds
+        with suppress(OSError):
+            status = os.stat(above)  # noqa: PTH116
+            if status.st_uid != 0 and not status.st_mode & 0o001:
+                return False
+    return True
 
 
 def secrets(project: Path, root: Root, keys: Path, homes: Collection[str]) -> Iterator[Path]:

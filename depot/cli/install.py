@@ -47,8 +47,10 @@ DEFAULT_CHANNEL = "stable"
 def install(packages: tuple[str, ...], root: str | None, cache_key_path: str | None, *, as_json: bool, **options: Any) -> None:
     """Install packages and their dependencies. Each is an IDENT or a .hart FILE."""
     from depot.client.local_install import install_local
+    from hart.archive.workers import keep_freed_memory
     from hart.installed.tree import InstalledTree, install_hooks_due
 
+    keep_freed_memory()
     tree = InstalledTree(Root.choose(root, os.environ))
     keys = KeyCache.choose(tree.root, os.environ, cache_key_path)
     channel = chosen(options["channel"], "STEAD_CHANNEL", "HAB_BLDR_CHANNEL") or DEFAULT_CHANNEL

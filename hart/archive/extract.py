@@ -24,8 +24,6 @@ from hart.archive.block_reader import BlockReader, stored_index
 from hart.archive.directories import Directories, complete_file, make_directory, write_all
 from hart.archive.members import DEFAULT, ArchiveCaps, Parts
 from hart.archive.tar_reader import MemberKind, TarMember, TarReader
-from hart.archive.xz_blocks import Block
-from hart.archive.xz_reader import ByteSource, XzReader
 from hart.dataclass import dataclass
 from hart.digest import blake2b
 from hart.errors import ConflictError, FormatError, LimitError
@@ -36,6 +34,8 @@ from hart.metafiles import INDEXED, METAFILES
 
 if TYPE_CHECKING:
     from hart.archive.block_files import BlockFiles
+    from hart.archive.xz_blocks import Block
+    from hart.archive.xz_reader import ByteSource
 
 __all__ = ["DEFAULT", "Announced", "ArchiveCaps", "Extracted", "announced", "extract", "make_directory", "read_metafiles"]
 
@@ -220,7 +220,7 @@ def extract(
     thing = f"package {ident}"
     reader: Members
     if index is None:
-        reader = TarReader(XzReader(payload, caps, thing=thing, blocks=blocks), caps)
+        reader = _tar(payload, caps, thing, blocks)
     elif previous is None:
         reader = BlockReader(payload, index, caps, thing=thing)
     else:
@@ -241,8 +241,14 @@ def extract(
 def open_archive(payload: BinaryIO, caps: ArchiveCaps, *, thing: str, index: ArchiveIndex | None = None) -> Members:
     """The members of an archive of either format. Without its verified `index`, the one in the file is read."""
     if (stored := stored_index(payload, thing=thing)) is None:
-        return TarReader(XzReader(payload, caps, thing=thing), caps)
+        return _tar(payload, caps, thing)
     return BlockReader(payload, index or decode(stored, caps, thing=thing), caps, thing=thing)
+
+
+def _tar(payload: ByteSource, caps: ArchiveCaps, thing: str, blocks: Sequence[Block] = ()) -> TarReader:
+    from hart.archive.xz_reader import XzReader  # a package loads the decompressor of its own format only
+
+    return TarReader(XzReader(payload, caps, thing=thing, blocks=blocks), caps)
 
 
 def announced(payload: BinaryIO, *, caps: ArchiveCaps = DEFAULT, thing: str = "artifact", index: ArchiveIndex | None = None) -> Announced:

@@ -152,21 +152,16 @@ class Packing:
         self._file(name, os.path.join(self.tree, name))  # noqa: PTH118
 
     def _entry(self, name: str, entry: os.DirEntry[str]) -> None:
-        state = entry.stat(follow_symlinks=False)
         members.split(members.text(os.fsencode(f"{self.prefix}/{name}"), thing=self.thing, what="name"), thing=self.thing)
-        if stat.S_ISDIR(state.st_mode):
-            self.modes.add(f"{name}/", state.st_mode, 0o755)
-            self._put(name, MemberKind.DIRECTORY, mode=0o755)
-        elif stat.S_ISLNK(state.st_mode):
+        if entry.is_file(follow_symlinks=False):  # the directory says so: nearly all entries are examined once, when they are open
+            self._file(name, entry.path, may_link=True)
+        elif entry.is_symlink():
             self._link(name, os.fsencode(os.readlink(entry.path)))  # noqa: PTH115
-        elif not stat.S_ISREG(state.st_mode):
-            raise FormatError(self.thing, f"{name!r} is not a file, directory or link")
-        elif (key := (state.st_dev, state.st_ino)) in self.inodes:
-            self._put(name, MemberKind.HARDLINK, mode=members.file_mode(state.st_mode), link=self.inodes[key])
+        elif entry.is_dir():
+            self.modes.add(f"{name}/", entry.stat().st_mode, 0o755)
+            self._put(name, MemberKind.DIRECTORY, mode=0o755)
         else:
-            if state.st_nlink > 1:
-                self.inodes[key] = f"{self.prefix}/{name}"
-            self._file(name, entry.path)
+            raise FormatError(self.thing, f"{name!r} is not a file, directory or link")
 
     def _link(self, name: str, raw: bytes) -> None:
         target = members.text(raw, thing=self.thing, what="link target")
@@ -180,11 +175,16 @@ class Packing:
                     raise FormatError(self.thing, f"link {name!r} → {target!r} uses `..` on something that is not a directory")
         self._put(name, MemberKind.SYMLINK, mode=0o777, link=target)
 
-    def _file(self, name: str, path: str) -> None:
+    def _file(self, name: str, path: str, *, may_link: bool = False) -> None:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
         try:
             state = os.fstat(fd)
             mode = members.file_mode(state.st_mode)
+            if may_link and state.st_nlink > 1:
+                whole = f"{self.prefix}/{name}"
+                if (first := self.inodes.setdefault((state.st_dev, state.st_ino), whole)) != whole:
+                    self._put(name, MemberKind.HARDLINK, mode=mode, link=first)
+                    return
             self.modes.add(name, state.st_mode, mode)
             self._put(name, MemberKind.FILE, mode=mode, size=state.st_size)
             if self.sink.content(fd, state.st_size) != state.st_size or os.read(fd, 1):

@@ -11,15 +11,17 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from enum import StrEnum
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from hart.archive import members
 from hart.archive.members import ArchiveCaps
-from hart.archive.xz_reader import XzReader
 from hart.dataclass import dataclass, field
 from hart.errors import FormatError, LimitError
 from hart.lazy_pattern import regex
 from hart.limits import ARCHIVE_PATH_MAX, ARCHIVE_PAX_MAX, CHUNK
+
+if TYPE_CHECKING:
+    from hart.archive.xz_reader import XzReader
 
 BLOCK = 512
 POSIX_MAGIC, GNU_MAGIC = b"ustar\x0000", b"ustar  \x00"
@@ -29,7 +31,7 @@ LATEST_MTIME = 2**33 - 1  # what eleven octal digits hold
 PAX_USED = frozenset({"path", "linkpath", "size", "mtime"})
 PAX_IGNORED = frozenset({"atime", "ctime", "uid", "gid", "uname", "gname", "comment", "LIBARCHIVE.creationtime"})
 PAX_RECORD = regex(rb"([1-9][0-9]{0,6}) ")
-OCTAL = re.compile(rb" *([0-7]*)[ \0]*")
+OCTAL = regex(rb" *([0-7]*)[ \0]*")
 
 
 class MemberKind(StrEnum):

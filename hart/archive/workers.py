@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import count
 from typing import TYPE_CHECKING, TypeVar
 
-from hart.limits import ARCHIVE_MEMORY, ARCHIVE_THREADS_MAX
+from hart.limits import ARCHIVE_MEMORY, ARCHIVE_THREADS_MAX, MIB
 
 if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor
@@ -16,10 +16,22 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3  # of mallopt(3)
+
 
 def workers(each: int, memory: int = ARCHIVE_MEMORY) -> int:
     """One for each core, as far as the memory lasts. `each`: bytes that a thread needs."""
     return max(1, min(len(os.sched_getaffinity(0)), ARCHIVE_THREADS_MAX, memory // max(each, 1)))
+
+
+def keep_freed_memory() -> None:
+    """Let the next block use the pages of the last one, instead of new ones from the kernel: a twentieth of the time. This is for the whole
+    process, so only for a command that ends after its packages."""
+    import ctypes
+
+    if (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
+        mallopt(M_MMAP_THRESHOLD, 16 * MIB)
+        mallopt(M_TRIM_THRESHOLD, 32 * MIB)
 
 
 def pool(threads: int) -> ThreadPoolExecutor:

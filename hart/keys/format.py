@@ -32,6 +32,7 @@ from typing import ClassVar, TypeAlias, assert_never
 
 from hart.dataclass import dataclass, field
 from hart.errors import FormatError, LimitError, TrustError
+from hart.keys import ed25519
 from hart.lazy_pattern import regex
 from hart.limits import KEY_NAME_MAX, KEY_TEXT_MAX
 from hart.text import decode_text, plain_lines
@@ -118,11 +119,10 @@ class PublicSigningKey:
 
     def open(self, signed: bytes) -> bytes:
         """The message in signature || message; TrustError for an invalid signature."""
-        from nacl import bindings  # most commands only need the names of keys
-        from nacl.exceptions import BadSignatureError
+        from nacl.exceptions import BadSignatureError  # most commands only need the names of keys
 
         try:
-            return bindings.crypto_sign_open(signed, self.raw)
+            return ed25519.functions().crypto_sign_open(signed, self.raw)
         except BadSignatureError:
             raise TrustError(f"signature by {self.key}", "is not valid") from None
 
@@ -139,10 +139,8 @@ class SecretSigningKey:
     kind: ClassVar[KeyKind] = KeyKind.SIGNING_SECRET
 
     def __post_init__(self) -> None:
-        from nacl import bindings
-
         _demand_length(self.key, self.raw64, 64)
-        public, _ = bindings.crypto_sign_seed_keypair(self.raw64[:32])
+        public, _ = ed25519.functions().crypto_sign_seed_keypair(self.raw64[:32])
         if public != self.raw64[32:]:
             raise FormatError(f"key {self.key}", "its secret and public key do not match")
 
@@ -156,9 +154,7 @@ class SecretSigningKey:
 
     def sign(self, message: bytes) -> bytes:
         """Sign a message, deterministically: signature (64 bytes) || message."""
-        from nacl import bindings
-
-        return bindings.crypto_sign(message, self.raw64)
+        return ed25519.functions().crypto_sign(message, self.raw64)
 
     def text(self) -> str:
         return _text(self.kind, self.key, self.raw64)
@@ -232,9 +228,7 @@ Key: TypeAlias = PublicSigningKey | SecretSigningKey | PublicBoxKey | SecretBoxK
 
 def generate_signing_pair(name: str, revision: str, seed: bytes | None = None) -> SecretSigningKey:
     """Generate a signing key; with `seed` (32 bytes) deterministically. The public key is `.public`."""
-    from nacl import bindings
-
-    public, secret = bindings.crypto_sign_seed_keypair(seed if seed is not None else os.urandom(32))
+    public, secret = ed25519.functions().crypto_sign_seed_keypair(seed if seed is not None else os.urandom(32))
     assert secret[32:] == public
     return SecretSigningKey(KeyName(name, revision), secret)
 

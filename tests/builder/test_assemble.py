@@ -12,7 +12,7 @@ from builder.build import build
 from builder.reporter import Reporter
 from hart.archive.members import ArchiveCaps
 from hart.archive.package_format import PackageFormat
-from hart.errors import BuildError, FormatError, LimitError
+from hart.errors import BuildError, ConflictError, FormatError, LimitError
 from hart.installed.tree import InstalledTree
 from tests.builder.workshop import Workshop
 
@@ -225,3 +225,15 @@ def test_the_checksums_are_those_of_the_finished_files(workshop: Workshop, forma
         data = each.result.read_bytes()
         assert (each.sha256, each.blake2b) == (hashlib.sha256(data).hexdigest(), hashlib.blake2b(data, digest_size=32).hexdigest())
     assert InstalledTree(workshop.root).verify(workshop.install(built), workshop.keys.public) == []
+
+
+@pytest.mark.slow
+def test_the_tree_stays_only_if_it_differs_from_the_same_release_in_the_cache(workshop: Workshop) -> None:
+    """It is removed while the package is signed. Without a sandbox, that of a plan.sh is where the package would be installed."""
+    plan = PLAN_SH.format(install='echo hello > "$pkg_prefix/text"')
+    for _ in range(2):
+        built = workshop.build(workshop.plan(plan, name="sh", file="plan.sh"), sandbox=False)
+        assert not workshop.root.package(built.ident).exists()
+    with pytest.raises(ConflictError, match="never changes"):
+        workshop.build(workshop.plan(PLAN.format(install='echo other > "$out/text"')))
+    assert [path.read_text() for path in (workshop.root.path / "cache" / "build").rglob("text")] == ["other\n"]

@@ -250,8 +250,8 @@ def test_a_disk_without_inodes_is_reported_as_such(tmp_path: Path) -> None:
 @pytest.mark.parametrize("size", [0, 1, CHUNK, 2 * CHUNK + 7])
 @pytest.mark.parametrize("head", [0, 5, CHUNK + 3])
 def test_bytes_are_inserted_before_the_content_of_a_file(tmp_path: Path, size: int, head: int) -> None:
-    content, before = os.urandom(size), os.urandom(head)
+    content, before, pieces = os.urandom(size), os.urandom(head), []
     with writing(tmp_path / "file") as out:
         out.write(content)
-        prepend(out, before)
-    assert (tmp_path / "file").read_bytes() == before + content
+        prepend(out, before, pieces.append)
+    assert (tmp_path / "file").read_bytes() == before + content == b"".join(pieces)
