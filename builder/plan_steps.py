@@ -45,6 +45,8 @@ FOR_PACKING: Final = ("builder.assemble", "hart.archive.block_reader", "hart.arc
 def run(session: Session) -> BuiltArtifact:
     """Run all steps; returns the artifact. Steps without text are skipped, and without sources the first three."""
     session.begin()
+    with storage(session.places.out):
+        session.places.out.mkdir(parents=True, exist_ok=True)  # else the first step starts a program for it
     try:
         if session.plan.sources or session.plan.folders or session.plan.locks:
             from builder.plan_sources import prepare  # loads what downloads and unpacks

@@ -22,7 +22,7 @@ from hart.archive.xz_writer import XzWriter
 from hart.errors import FormatError, LimitError, UsageError
 from hart.files import storage, walk
 from hart.ident import Ident
-from hart.limits import FILES_LIST_MAX, METAFILE_MAX
+from hart.limits import ARCHIVE_COMPONENT_MAX, ARCHIVE_DEPTH_MAX, ARCHIVE_PATH_MAX, FILES_LIST_MAX, METAFILE_MAX
 from hart.metafiles import INDEXED
 
 if TYPE_CHECKING:
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 FIRST = INDEXED | {"FILES"}
 ORDER = {"IDENT": 0, "TARGET": 1, "FILES": 3}
+PLAIN_NAME = min(ARCHIVE_COMPONENT_MAX, 2 * ARCHIVE_DEPTH_MAX - 1, ARCHIVE_PATH_MAX)  # characters: such a path exceeds no limit
 
 
 class MemberSink(Protocol):
@@ -152,7 +153,8 @@ class Packing:
         self._file(name, os.path.join(self.tree, name))  # noqa: PTH118
 
     def _entry(self, name: str, entry: os.DirEntry[str]) -> None:
-        members.split(members.text(os.fsencode(f"{self.prefix}/{name}"), thing=self.thing, what="name"), thing=self.thing)
+        if not (len(whole := f"{self.prefix}/{name}") <= PLAIN_NAME and whole.isascii() and whole.isprintable()):
+            members.split(members.text(os.fsencode(whole), thing=self.thing, what="name"), thing=self.thing)
         if entry.is_file(follow_symlinks=False):  # the directory says so: nearly all entries are examined once, when they are open
             self._file(name, entry.path, may_link=True)
         elif entry.is_symlink():
