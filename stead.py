@@ -321,16 +321,22 @@ def main(argv: list[str] | None = None) -> None:
 
 
 def end_process(exit_code: int) -> None:
-    """Exit without freeing each module and object, which is a tenth of a short command. Returns if Python's own exit has more to do: to
-    wait for threads, or to report output that cannot be written."""
+    """Exit without freeing each module and object, which is a tenth of a short command. Returns if Python's own exit has to wait for
+    threads. Output that cannot be written ends with Python's exit code for that, 120."""
     if "threading" in sys.modules and sys.modules["threading"].active_count() > 1:
         return
     atexit._run_exitfuncs()  # noqa: SLF001  it has no public name
-    try:
-        for stream in filter(None, (sys.stdout, sys.stderr)):
-            stream.flush()
-    except (OSError, ValueError):
-        return
+    for stream in (sys.stdout, sys.stderr):
+        try:
+            if stream is not None and not stream.closed:
+                stream.flush()
+        except OSError as error:  # Python may have dropped the text, so its own flush at the exit would succeed
+            exit_code = 120
+            if stream is sys.stdout:
+                from contextlib import suppress
+
+                with suppress(OSError):
+                    os.write(2, f"stead: cannot write to standard output: {error.strerror}\n".encode())
     os._exit(exit_code)
 
 

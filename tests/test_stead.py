@@ -297,9 +297,12 @@ def test_the_end_of_the_process_loses_nothing(work: str, output: str, monkeypatc
     assert (done.returncode, done.stdout, done.stderr) == (3, output, "")
 
 
-def test_output_that_cannot_be_written_at_the_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("size", [1, 5000])
+def test_output_that_cannot_be_written_at_the_end_is_a_failure(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Python drops text that is larger than the stream's buffer at the first failure, so a second flush succeeds."""
     monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
-    done = python("import os, stead; os.dup2(os.open('/dev/full', os.O_WRONLY), 1); stead.run = lambda _: print('a') or 0; stead.main()")
+    full = "os.dup2(os.open('/dev/full', os.O_WRONLY), 1)"
+    done = python(f"import os, stead; {full}; stead.run = lambda _: print('a' * {size}) or 0; stead.main()")
     assert (done.returncode, "No space left" in done.stderr) == (120, True)
 
 
