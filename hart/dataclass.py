@@ -124,9 +124,11 @@ _SETTINGS: Final = ("default", "default_factory", "init", "repr", "compare")
 def _with(cls: type, declared: tuple[_Field, ...], added: dict[str, Any]) -> type:
     """The class itself. A default takes the place of its `field(…)`."""
     for each in declared:
-        if each.name in cls.__dict__ and each.default is UNSET:
+        if each.name not in cls.__dict__ or each.name not in cls.__annotations__:
+            continue
+        if each.default is UNSET:
             delattr(cls, each.name)
-        elif each.name in cls.__dict__:
+        else:
             setattr(cls, each.name, each.default)
     for name, value in added.items():
         setattr(cls, name, value)

@@ -164,3 +164,12 @@ def test_the_first_instances_are_made_as_the_later_ones(options):
                 UNCOMPILED_CALLS + 2
             )
             assert inspect.isfunction(vars(ours)["__init__"])
+
+
+@pytest.mark.parametrize("name", ["x", "y"])
+def test_an_attribute_without_an_annotation_stays_in_a_subclass_that_inherits_its_name(name):
+    def derived(decorator):
+        base = decorator(type("Base", (), {"__annotations__": {"x": int, "y": int}, "y": 2}))
+        return decorator(type("Derived", (base,), {name: 5}))
+
+    assert getattr(derived(dataclass), name) == getattr(derived(dataclasses.dataclass), name) == 5  # noqa: TID251
