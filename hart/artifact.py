@@ -117,14 +117,19 @@ def header_bytes(digest_hex: str, key: SecretSigningKey, *, format_: str = FORMA
     return b"\n".join([format_.encode(), str(key.key).encode(), HASH_TYPE.encode(), base64.b64encode(signed), b"", b""])
 
 
+def signed_beginning(beginning: bytes, key: SecretSigningKey, *, thing: str) -> bytes:
+    """A package in Stead's format up to its second block. `beginning`: the index and the first block."""
+    digest = blake2b(_index(io.BytesIO(beginning), thing=thing), digest_size=32).hexdigest()
+    return header_bytes(digest, key, format_=BLOCK_FORMAT) + beginning
+
+
 def sign_in_place(
     file: BinaryIO, key: SecretSigningKey, *, beginning: bytes = b"", thing: str, written: Callable[[bytes], None] = lambda _: None
 ) -> None:
     """Make a signed file of the payload in `file`, which no other process writes. In Stead's format it has the blocks, and `beginning`
     is the index and the first block. `written`: see `prepend`."""
     if beginning:
-        digest = blake2b(_index(io.BytesIO(beginning), thing=thing), digest_size=32).hexdigest()
-        head = header_bytes(digest, key, format_=BLOCK_FORMAT) + beginning
+        head = signed_beginning(beginning, key, thing=thing)
     else:
         file.seek(0)
         head = header_bytes(_digest(file, thing=thing)[0], key)

@@ -15,6 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hart import artifact
+from hart.archive.pack import pack_blocks
 from hart.artifact import authorise_key, checksum, read_header, sign_bytes, sign_payload, verify
 from hart.errors import ConflictError, FormatError, LimitError, NotFoundError, SteadError, TrustError
 from hart.ident import Ident
@@ -331,3 +332,14 @@ def test_the_checksum_is_of_the_whole_file(tmp_path: Path) -> None:
     assert checksum(path) == hashlib.blake2b(path.read_bytes(), digest_size=32).hexdigest()
     with pytest.raises(NotFoundError):
         checksum(tmp_path / "missing")
+
+
+def test_a_program_can_sign_the_beginning_of_a_package_alone(tmp_path: Path) -> None:
+    """`signed_beginning` belongs to the module's public functions."""
+    key, blocks = generate_signing_pair("acme", "20240101000000"), io.BytesIO()
+    (tmp_path / "tree").mkdir()
+    (tmp_path / "tree" / "text").write_text("hello")
+    beginning, _ = pack_blocks(tmp_path / "tree", Ident.parse_full("acme/app/1/20240101000000"), blocks, mtime=0)
+    expected = artifact.signed_beginning(beginning, key, thing="app") + blocks.getvalue()
+    artifact.sign_in_place(blocks, key, beginning=beginning, thing="app")
+    assert blocks.getvalue() == expected
