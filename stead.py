@@ -330,6 +330,8 @@ def end_process(exit_code: int) -> None:
         try:
             if stream is not None and not stream.closed:
                 stream.flush()
+        except BrokenPipeError:  # as in `main`
+            exit_code = 141
         except OSError as error:  # Python may have dropped the text, so its own flush at the exit would succeed
             exit_code = 120
             if stream is sys.stdout:

@@ -157,7 +157,7 @@ def write_artifacts(
                     examine_part=examined.examine_part,
                     complete=(lambda: None) if number else complete,
                     parts=parts,
-                    packed=unneeded if number == len(formats) - 1 and not path.exists() else lambda: None,
+                    packed=unneeded if number == len(formats) - 1 and not any(map(Path.exists, places.values())) else lambda: None,
                     written=sums.add,
                 )
             checksums[places[format_]] = sums.result()

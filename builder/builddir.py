@@ -1,7 +1,7 @@
 """The working directory of one build: `<root>/cache/build/NAME-RELEASE`.
 
 Rules: a file lock allows one build at a time per name and release. Steps inherit it, so steps of a killed build still hold it. After
-success only the logs stay; after a failure all files stay until the next build of the same name. Compilers write paths into their output:
+success only the logs stay; after a failure the files stay until the next build of the same name. Compilers write paths into their output:
 in the sandbox steps see these directories at the same place on every host, without it the path depends on name and release only.
 """
 

@@ -24,6 +24,11 @@ from hart.limits import METAFILE_MAX, METAFILES_MAX
 from hart.root import DEFAULT_ROOT, Root
 from hart.target import Target
 
+__all__ = [  # noqa: RUF022
+    "INDEXED", "METAFILES", "Metadata", "parse", "read", "render", "reroot",
+    "environment", "files_list", "merge_tdeps", "runtime_environment", "runtime_path", "transitive",  # noqa: F822  see `__getattr__`
+]  # fmt: skip
+
 IDENTS = {"DEPS": "deps", "TDEPS": "tdeps", "BUILD_DEPS": "build_deps", "BUILD_TDEPS": "build_tdeps"}
 PATHS = {"PATH": "path", "RUNTIME_PATH": "runtime_path", "LD_RUN_PATH": "ld_run_path", "PKG_CONFIG_PATH": "pkg_config_path"}
 VALUES = {"EXPORTS": "exports", "RUNTIME_ENVIRONMENT": "runtime_environment", "BUILDTIME_ENVIRONMENT": "buildtime_environment"}

@@ -177,7 +177,7 @@ stead.main(["sup", "run", "--root={tmp_path}", "--join=ec2:tag:ring=prod", "--jo
 
 def test_the_supervisor_loads_the_http_library_when_a_request_needs_it() -> None:
     """It would be a third of each start, and of the time that services are without a supervisor after a crash."""
-    late = {"aiohttp", "click", "jsonschema", "prometheus_client", "supervisor.identity.admission"}
+    late = {"aiohttp", "click", "dataclasses", "jsonschema", "prometheus_client", "supervisor.identity.admission"}
     done = python(f"import sys, supervisor.run; print({late} & set(sys.modules))")
     assert (done.returncode, done.stdout) == (0, "set()\n"), done.stderr
 
@@ -304,6 +304,12 @@ def test_output_that_cannot_be_written_at_the_end_is_a_failure(size: int, monkey
     full = "os.dup2(os.open('/dev/full', os.O_WRONLY), 1)"
     done = python(f"import os, stead; {full}; stead.run = lambda _: print('a' * {size}) or 0; stead.main()")
     assert (done.returncode, "No space left" in done.stderr) == (120, True)
+
+
+def test_a_reader_that_has_exited_before_the_end_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    done = python("import os, stead; r, w = os.pipe(); os.dup2(w, 1); os.close(r); stead.run = lambda _: print('a') or 0; stead.main()")
+    assert (done.returncode, done.stderr) == (141, "")
 
 
 def test_an_error_shows_the_thing_the_cause_and_the_next_command(
