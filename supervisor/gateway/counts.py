@@ -11,6 +11,7 @@ from hart.dataclass import dataclass, field
 from hart.server.places import Refusal
 
 LAG_PERIOD_S: Final = 1.0
+AFTER_TICK_S: Final = 1e-4  # behind the timers of the same moment
 BOUNDS_S: Final = (0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0)
 
 
@@ -21,11 +22,16 @@ class Lag:
     def __init__(self) -> None:
         self.counts = [0] * (len(BOUNDS_S) + 1)
         self.total_s = 0.0
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.Handle | None = None
 
     def start(self) -> None:
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(LAG_PERIOD_S, self._measure, loop.time() + LAG_PERIOD_S)
+        due = (loop.time() // LAG_PERIOD_S + 1) * LAG_PERIOD_S + AFTER_TICK_S
+        self._timer = loop.call_at(due, self._after_others, due)
+
+    def _after_others(self, due: float) -> None:
+        """The periodic tasks share this wake-up (`next_tick`), and their time counts."""
+        self._timer = asyncio.get_running_loop().call_soon(self._measure, due)
 
     def _measure(self, due: float) -> None:
         self.record(max(0.0, asyncio.get_running_loop().time() - due))

@@ -42,6 +42,7 @@ LENGTH = struct.Struct(">I")
 # takes over an incoming stream by its first frame; None: it is an ordinary one
 Visit = Callable[[bytes, Address, asyncio.StreamReader, asyncio.StreamWriter], Coroutine[None, None, None] | None]
 FAR = 3600.0  # the longest timer
+EARLY_S = 0.05  # a timer that is earlier is replaced, as after each answered probe: a needless wake-up costs ten times as much
 
 
 class Driver:
@@ -173,8 +174,8 @@ class Driver:
         now = self._clock()
         at = min(self.node.deadline(), now + FAR)
         if self._timer is not None:
-            if self._timer_at <= at:
-                return  # at worst it fires too early and is set again
+            if at - EARLY_S <= self._timer_at <= at:
+                return  # at worst it fires a little too early and is set again
             self._timer.cancel()
         self._wake_at(at, now)
 

@@ -407,3 +407,18 @@ async def test_a_member_that_is_known_by_loopback_speaks_to_its_own_host_only() 
     driver.move("192.0.2.7")
     driver.do([Send(outside, b"")])
     assert (recorder.sent[-1], driver._is_admitted(outside, clock.now())) == (outside, True)
+
+
+@pytest.mark.slow
+async def test_an_answered_probe_leaves_no_timer_for_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    early_s, tick = [], Driver._tick
+
+    def counted(self: Driver) -> None:
+        early_s.append(self.node.deadline() - clock.now())
+        tick(self)
+
+    monkeypatch.setattr(Driver, "_tick", counted)
+    async with ring(2):
+        await asyncio.sleep(3 * LOCAL.period_s)
+    assert early_s
+    assert max(early_s) <= driver.EARLY_S + 0.001
