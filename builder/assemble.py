@@ -371,11 +371,13 @@ def put_result(artifact: Path, results: Path) -> Path:
     with storage(place):
         temporary.unlink(missing_ok=True)
         try:
-            os.link(artifact, temporary)
-        except OSError:  # another file system, or a file of another user
-            copy_file(artifact, temporary)
-        temporary.replace(place)
-        temporary.unlink(missing_ok=True)  # rename has no effect if both names are the same file
+            try:
+                os.link(artifact, temporary)
+            except OSError:  # another file system, or a file of another user
+                copy_file(artifact, temporary)
+            temporary.replace(place)
+        finally:  # a part would keep a disk full; and rename has no effect if both names are the same file
+            temporary.unlink(missing_ok=True)
         fsync_dir(results)
     return place
 

@@ -129,6 +129,18 @@ def workplace(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return home
 
 
+@pytest.mark.slow
+def test_a_build_names_an_output_that_is_full(workplace: Path) -> None:
+    code = f"""
+import os, stead
+os.environ.update(STEAD_ROOT={str(workplace / "root")!r}, STEAD_ORIGIN="bench")
+os.dup2(os.open("/dev/full", os.O_WRONLY), 1)
+stead.main(["pkg", "build", {str(workplace / "app")!r}, "--results", {str(workplace / "other")!r}])
+"""
+    done = python(code)
+    assert (done.returncode, "error: standard output: no space left" in done.stderr) == (9, True), done.stderr
+
+
 SLOW_TO_LOAD = {"asyncio", "aiohttp", "concurrent.futures", "importlib.metadata", "jsonschema", "logging", "rich", "ssl"}
 SLOW_TO_LOAD |= {"click", "dataclasses", "inspect", "platform"}
 

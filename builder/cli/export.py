@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from builder.cli.options import DEFAULT_CHANNEL, first, shown
 from hart.cli import declare
-from hart.cli.console import say, show_json, warn
+from hart.cli.console import say, show_json, show_lines, warn
 from hart.cli.options import cache_options, json_option
 from hart.cli.value_types import PathType
 from hart.errors import NotFoundError, UsageError
@@ -98,7 +98,7 @@ def container(packages: tuple[str, ...], output: Path | None, *, as_json: bool, 
     from rich.filesize import decimal
 
     say(f"{names[0]}: {decimal(written.size)} in {written.layers} layers, sha256:{written.digest}")
-    print(shown(to))
+    show_lines([shown(to)])
 
 
 @declare.command("tar")
@@ -123,7 +123,7 @@ def tar(packages: tuple[str, ...], output: Path | None, *, no_hab_sup: bool, as_
     if as_json:
         show_json({"package": str(exported.first.ident), "archive": str(to), "size": size})
     else:
-        print(shown(to))
+        show_lines([shown(to)])
 
 
 @declare.command("deb")
@@ -151,7 +151,7 @@ def deb(packages: tuple[str, ...], output: Path | None, *, maintainer: str | Non
         show_json({"package": str(exported.first.ident), "files": [str(file) for file in files]})
     else:
         for file in files:
-            print(shown(file))
+            show_lines([shown(file)])
 
 
 def chosen_packages(names: tuple[str, ...], *, with_stead: bool, root: str | None, cache_key_path: str | None, **given: Any) -> Exported:

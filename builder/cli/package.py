@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from builder.cli.options import DEFAULT_CHANNEL, first, shown
 from hart.cli import declare
-from hart.cli.console import say, show_json
+from hart.cli.console import say, show_json, show_lines
 from hart.cli.options import json_option, keys_option, root_option
 from hart.cli.value_types import Choice, IntRange, PathType
 from hart.errors import UsageError
@@ -67,7 +67,7 @@ if TYPE_CHECKING:
 @declare.option("--no-sandbox", is_flag=True, help="Let the steps read and write the files that you can, and use the network.")
 @declare.option("--allow-private-sources", is_flag=True, help="Allow sources at private addresses.")
 @declare.option(
-    "--results", type=PathType(path_type=Path), default=Path("results"), show_default=True, help="Directory for a copy of the artifact."
+    "--results", type=PathType(path_type=Path), default=Path("results"), show_default=True, help="Directory for the finished artifact."
 )
 @declare.option("--load", is_flag=True, help="Then install it, start it in place of the release that runs, and wait until it is ready.")
 @declare.option("-v", "--verbose", is_flag=True, help="Print the output of the steps.")
@@ -151,7 +151,7 @@ def show_built(built: Built, options: Options, reporter: Reporter) -> None:
     others = "".join(f", {other.size} in {other.format.capitalize()}'s format" for other in artifact.others)
     where = "for any root" if artifact.relocatable else f"only for the root {options.root.path}"
     reporter.note(f"{built.ident}: {artifact.size} bytes{others}, {where}")
-    print(shown(artifact.result))
+    show_lines([shown(artifact.result)])
 
 
 @declare.command()
@@ -179,4 +179,4 @@ def convert(source: Path, dest: Path, format_: str, root: str | None, cache_key_
         show_json({"ident": str(ident), "artifact": str(out), "artifact_size": out.stat().st_size})
     else:
         say(f"{ident}: {source.stat().st_size} bytes became {out.stat().st_size}")
-        print(shown(out.absolute()))
+        show_lines([shown(out.absolute())])

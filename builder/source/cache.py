@@ -63,15 +63,18 @@ class SourceCache:
         make_dirs(place.parent)
         with storage(place):
             temporary = place.with_name(f".{os.urandom(8).hex()}.tmp")
-            shutil.move(file, temporary)
-            temporary.chmod(0o444)
-            fd = os.open(temporary, os.O_RDONLY | os.O_CLOEXEC)
             try:
-                os.fsync(fd)
-            finally:
-                os.close(fd)
-            write_atomic(place.with_suffix(".name"), name.encode("ascii", "replace"))
-            temporary.replace(place)
+                shutil.move(file, temporary)
+                temporary.chmod(0o444)
+                fd = os.open(temporary, os.O_RDONLY | os.O_CLOEXEC)
+                try:
+                    os.fsync(fd)
+                finally:
+                    os.close(fd)
+                write_atomic(place.with_suffix(".name"), name.encode("ascii", "replace"))
+                temporary.replace(place)
+            finally:  # from another file system it is a copy, which a full disk ends
+                temporary.unlink(missing_ok=True)
             fsync_dir(place.parent)
         return place, sha256
 

@@ -7,14 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from builder.assemble import open_up, tidy
+from builder.assemble import open_up, put_result, tidy
 from builder.build import build
 from builder.reporter import Reporter
+from builder.source.cache import SourceCache
 from hart.archive.members import ArchiveCaps
 from hart.archive.package_format import PackageFormat
-from hart.errors import BuildError, ConflictError, FormatError, LimitError
+from hart.errors import BuildError, ConflictError, FormatError, LimitError, StorageError
 from hart.installed.tree import InstalledTree
 from tests.builder.workshop import Workshop
+from tests.disks import small_disk
 
 PLAN = """
     [package]
@@ -237,3 +239,13 @@ def test_the_tree_stays_only_if_it_differs_from_the_same_release_in_the_cache(wo
     with pytest.raises(ConflictError, match="never changes"):
         workshop.build(workshop.plan(PLAN.format(install='echo other > "$out/text"')))
     assert [path.read_text() for path in (workshop.root.path / "cache" / "build").rglob("text")] == ["other\n"]
+
+
+@pytest.mark.slow
+def test_a_copy_to_a_full_disk_leaves_no_part(tmp_path: Path) -> None:
+    (large := tmp_path / "large.hart").write_bytes(bytes(300_000))
+    with small_disk(tmp_path / "disk", "128k") as disk:
+        for copy in (lambda: put_result(large, disk / "results"), lambda: SourceCache(disk / "src").add(large, "large")):
+            with pytest.raises(StorageError, match="no space left"):
+                copy()
+            assert [path for path in disk.rglob("*") if path.is_file()] == []
