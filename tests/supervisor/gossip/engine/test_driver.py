@@ -410,6 +410,7 @@ async def test_a_member_that_is_known_by_loopback_speaks_to_its_own_host_only() 
 
 
 @pytest.mark.slow
+@pytest.mark.asyncio
 async def test_an_answered_probe_leaves_no_timer_for_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     early_s, tick = [], Driver._tick
 
