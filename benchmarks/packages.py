@@ -28,9 +28,13 @@ SIZE, FILES = 100, 2500
 ROWS = ("build", "default", "changed", "install", "install-habitat", "small")
 FIGURES = {  # by row, the name on the page and the goal
     "build": ("build of 100 MB in Stead's format, to `tar`, `zstd -3 -T2` and `b2sum`", 1.5),
-    "default": ("first default build, in both formats, to the same", 9.0),
-    "changed": ("the same after one changed file", 4.0),
+    "default": ("first default build, in both formats, to the same programs", 9.0),
+    "changed": ("default build after one changed file, to the same programs", 4.0),
     "install": ("verified install, to `zstd -d` and `tar x`, which verify nothing", 1.25),
+}
+SIZES = {
+    "build": ("size of the file in Stead's format, to that of `zstd -3`", 1.02),
+    "default": ("size of the file for Habitat, to that of `xz -6`", 1.25),
 }
 PLAN = """
 [package]
@@ -121,7 +125,12 @@ class Bench:
 
     @contextmanager
     def fresh(self) -> Iterator[None]:
-        """Empty places for both sides."""
+        """Empty places for both sides. Only the newest package stays, as the peers replace theirs: memory that a virtual machine has
+        never used is slow at first."""
+        if built := sorted((self.home / "results").glob("*.hart"), key=lambda path: path.stat().st_mtime_ns):
+            for path in [*(self.home / "results").rglob("*.hart"), *(self.home / "root/cache/artifacts").rglob("*.hart")]:
+                if path.name != built[-1].name:
+                    path.unlink()
         for place in ("other", "unpacked"):
             shutil.rmtree(self.home / place, ignore_errors=True)
         (self.home / "unpacked").mkdir()
@@ -186,7 +195,8 @@ class Sizes(NamedTuple):
         return f"{self.title:32} {self.ours / self.theirs:6.2f} x"
 
     def record(self) -> None:
-        record("size of the file for Habitat, to that of `xz -6`", [self.ours / self.theirs], RATIO, at_most=1.25)
+        name, goal = SIZES[self.row]
+        record(name, [self.ours / self.theirs], RATIO, at_most=goal)
 
 
 def timed(work: Callable[[], None]) -> Times:
@@ -226,6 +236,8 @@ def measure(rows: Collection[str] = ROWS, *, pairs: int = 7, megabytes: int = SI
         pack = shell(f"tar cf - -C {bench.tree} . | zstd -3 -T2 -qf -o tree.zst; b2sum tree.zst")
         if "build" in rows:
             yield compare("build", "build", bench.build("large", "--format=stead"), pack)
+            ours, theirs = Path(bench.newest("large")), bench.home / "tree.zst"
+            yield Sizes("build", "size, to zstd -3", ours.stat().st_size, theirs.stat().st_size)
         if "default" in rows:
             yield compare("default", "first build in both formats", bench.first_build("large"), pack)
             shell(f"tar cf - -C {bench.tree} . | xz -6 -T2 >tree.xz")()

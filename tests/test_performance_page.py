@@ -70,3 +70,15 @@ def test_the_page_has_the_stored_figures() -> None:
 def test_each_program_is_in_the_list() -> None:
     programs = {str(path.relative_to(PROJECT)) for path in (PROJECT / "benchmarks").rglob("*.py") if '"__main__"' in path.read_text()}
     assert programs - {"benchmarks/report/run.py"} == {program.command.split()[0] for program in PROGRAMS.values()}
+
+
+@pytest.mark.slow
+def test_a_program_that_misses_a_goal_and_then_crashes_has_failed() -> None:
+    text = "from benchmarks.report.figure import record; record('a', [1], 's', at_most=0.5); exit(1)"
+    before = replace(RESULT, figures=(replace(FIGURE, name="a"), FIGURE))
+    assert run.measure(Program("Title", f'-c "{text}"'), before=before) is None
+
+
+def test_the_page_says_when_the_machine_was_not_quiet() -> None:
+    assert "took" not in page.section(RESULT).partition("processor time")[2]
+    assert "12 s of processor time; other virtual machines took 4 s." in page.section(replace(RESULT, stolen_s=4))

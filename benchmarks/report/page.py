@@ -16,7 +16,7 @@ HEAD: Final = "| What | Median | Range | Samples | Goal | Processor time | Load 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
-    """One run of a benchmark. `processor_s`: of all its processes, those of peers too."""
+    """One run of a benchmark. `processor_s`: of all its processes, those of peers too. `stolen_s`: see `run.stolen_s`."""
 
     title: str
     command: str
@@ -24,6 +24,7 @@ class Result:
     machine: str
     elapsed_s: int
     processor_s: int
+    stolen_s: int = 0
     figures: tuple[Figure, ...]
 
 
@@ -71,6 +72,7 @@ def row(figure: Figure) -> str:
 
 def section(result: Result) -> str:
     cost = f"{result.elapsed_s} s, with {result.processor_s} s of processor time"
+    cost += f"; other virtual machines took {result.stolen_s} s" if result.stolen_s else ""
     source = f"`{result.command}` on {result.day}, on {result.machine}. It took {cost}."
     return "\n".join([f"## {result.title}", "", source, "", HEAD, *map(row, result.figures), ""])
 

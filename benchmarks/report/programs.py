@@ -14,14 +14,14 @@ class Program(NamedTuple):
 
 
 PROGRAMS: Final = {
-    "commands": Program("Commands", "benchmarks/commands.py"),
-    "packages": Program("Packages", "benchmarks/packages.py build default changed install"),
+    "commands": Program("Commands", "benchmarks/commands.py --runs 41"),
+    "packages": Program("Packages", "benchmarks/packages.py build default changed install --pairs 21"),
     "early-install": Program("Installation from a depot", "benchmarks/early_install.py"),
     "package-memory": Program("Memory for a package of 300 MB", "benchmarks/package_memory.py stead"),
     "habitat-memory": Program("Memory for a package of 60 MB in Habitat's format", "benchmarks/package_memory.py habitat --megabytes 60"),
     "updates": Program("Downloads of updates", "benchmarks/updates.py"),
     "change": Program("From a changed line to the new answer", "benchmarks/change.py"),
-    "workspace": Program("Builds of a workspace", "benchmarks/workspace.py --plans 16"),
+    "workspace": Program("Builds of a workspace", "benchmarks/workspace.py --plans 40"),
     "template": Program("Templates", "benchmarks/template.py"),
     "supervisors": Program("Supervision", "benchmarks/supervisors.py --periods 3"),
     "promotions": Program("From a promotion to three hosts", "benchmarks/rollouts.py --promotions 3"),

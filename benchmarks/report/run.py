@@ -39,14 +39,20 @@ def processor_s() -> float:
     return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
 
-def measure(program: Program, *options: str) -> page.Result | None:
-    """None: it has failed. A program that only misses a goal may say that with its exit code, and has its figures."""
+def stolen_s() -> float:
+    """Time in which a core of this virtual machine had work, and its host ran something else."""
+    return int(Path("/proc/stat").read_text().split(maxsplit=9)[8]) / os.sysconf("SC_CLK_TCK")
+
+
+def measure(program: Program, *options: str, before: page.Result | None = None) -> page.Result | None:
+    """None: it has failed. A program that only misses a goal may say that with its exit code, and has all the figures of `before`."""
     with tempfile.NamedTemporaryFile("r", prefix="stead-figures-") as file:
-        began_s, used_s = time.monotonic(), processor_s()
+        began_s, used_s, lost_s = time.monotonic(), processor_s(), stolen_s()
         command = [sys.executable, *shlex.split(program.command), *options]
         done = subprocess.run(command, cwd=PROJECT, env=os.environ | {FILE: file.name}, check=False)
         figures = tuple(Figure(**json.loads(line)) for line in file)
-    if done.returncode and not any(figure.misses_goal for figure in figures):
+    lacking = {figure.name for figure in (before.figures if before else ())} - {figure.name for figure in figures}
+    if done.returncode and (lacking or not any(figure.misses_goal for figure in figures)):
         return None
     return page.Result(
         title=program.title,
@@ -55,6 +61,7 @@ def measure(program: Program, *options: str) -> page.Result | None:
         machine=machine(),
         elapsed_s=round(time.monotonic() - began_s),
         processor_s=round(processor_s() - used_s),
+        stolen_s=round(stolen_s() - lost_s),
         figures=figures,
     )
 
@@ -82,7 +89,7 @@ def main() -> int:
     before, problems = committed(), list[str]()
     for name in given.names or [name for name, program in PROGRAMS.items() if given.long or not program.long]:
         print(f"\n{name}: {PROGRAMS[name].command}", flush=True)
-        if (result := measure(PROGRAMS[name], *["--quick"] * given.quick)) is None:
+        if (result := measure(PROGRAMS[name], *["--quick"] * given.quick, before=None if given.quick else before.get(name))) is None:
             problems.append(f"{name}: it has failed")
         elif result.figures and not given.quick:
             store(name, result)
