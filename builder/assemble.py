@@ -115,7 +115,6 @@ def assemble(session: Session, tree: Path, say: Callable[[str], None]) -> BuiltA
 
     with pool(1) as aside:  # removing the tree takes as long as signing the package and hashing it
         path, checksums = write_artifacts(session, tree, examined, complete, say, unneeded=partial(aside.submit, remove, tree))
-    remove(tree)  # if it is still there; that of a plan.sh would appear as installed
     assert contents is not None
     artifact = deliver(path, session.ident, session.target, session.options, relocatable=relocatable, known=checksums)
     write_atomic(beside(path), record.documents(session, contents, subjects(artifact)))

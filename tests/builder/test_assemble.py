@@ -231,11 +231,12 @@ def test_the_checksums_are_those_of_the_finished_files(workshop: Workshop, forma
 
 @pytest.mark.slow
 def test_the_tree_stays_only_if_it_differs_from_the_same_release_in_the_cache(workshop: Workshop) -> None:
-    """It is removed while the package is signed. Without a sandbox, that of a plan.sh is where the package would be installed."""
+    """It is removed while the package is signed. If the cache has the release, that waits for the end of the build."""
     plan = PLAN_SH.format(install='echo hello > "$pkg_prefix/text"')
     for _ in range(2):
         built = workshop.build(workshop.plan(plan, name="sh", file="plan.sh"), sandbox=False)
         assert not workshop.root.package(built.ident).exists()
+        assert not list((workshop.root.path / "cache" / "build").rglob("text"))
     with pytest.raises(ConflictError, match="never changes"):
         workshop.build(workshop.plan(PLAN.format(install='echo other > "$out/text"')))
     assert [path.read_text() for path in (workshop.root.path / "cache" / "build").rglob("text")] == ["other\n"]
