@@ -9,23 +9,27 @@ from supervisor import clock
 from supervisor.commands import ring_token
 from supervisor.control.client import Say
 from supervisor.control.request import Request
-from supervisor.gossip.records.records import NO_REVISION
 from supervisor.host import Host
 from supervisor.identity.admission import document_of, rules_text
 from supervisor.identity.handshake import fingerprint
 from supervisor.identity.rules import DOCUMENT, read_rules
+from supervisor.identity.tokens import JoinDocument
+from supervisor.ring.afresh import afresh
 
 
 async def apply(host: Host, request: Request, _: Say) -> dict[str, Any]:
     """Check and distribute a file. An empty one admits no host."""
     text = request.text("text")
     rules = read_rules(text, thing=request.text("file", "join rules"), new=True)
-    known = ring_token.current(host)
-    if document_of(host.ring) is None:
-        await ring_token.propose(host, known)
-    record = host.records.get(DOCUMENT)
-    body = encode({"text": text, "by": request.text("by", ""), "at": clock.wall()})
-    await host.ring.put(DOCUMENT, body, expect=NO_REVISION if record is None else record.version.major)
+
+    async def with_document() -> JoinDocument:
+        found = ring_token.current(host)
+        if document_of(host.ring) is None:
+            await ring_token.propose(host, found)
+        return found
+
+    known = await afresh(with_document)
+    await host.ring.put(DOCUMENT, encode({"text": text, "by": request.text("by", ""), "at": clock.wall()}), expect=None)
     return {"ring": host.ring.name, "rules": len(rules.hosts), "fingerprint": fingerprint(known.key.public)}
 
 

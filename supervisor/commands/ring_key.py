@@ -22,6 +22,7 @@ from supervisor.gossip.keys.key_rotation import DOCUMENT, Issued, RingKeys, Uses
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.host import Host
+from supervisor.ring.afresh import afresh
 from supervisor.ring.keyfiles import document_of, issued
 
 
@@ -47,6 +48,14 @@ async def show(host: Host, _: Request, __: Say) -> dict[str, Any]:
 
 async def add(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Distribute a new key, or one of this host's cache. All members accept it from now on."""
+    new = await afresh(lambda: write_added(host, request, say))
+    say(f"key {new.id.hex()} is being distributed; no member encrypts with it yet")
+    done = await settled(host, request, say, new, lambda: key_rotation.without(new.id, uses(host), living(host)), "have it")
+    say(f"to seal with it: stead ring key use {new.id.hex()}")
+    return done
+
+
+async def write_added(host: Host, request: Request, say: Say) -> Issued:
     keys = current(host, say)
     cache = cache_of(host)
     if "key" in request.fields:
@@ -60,10 +69,7 @@ async def add(host: Host, request: Request, say: Say) -> dict[str, Any]:
         revision = key_rotation.next_revision(keys, cache.free_revision(host.ring.name, clock.wall()))
         new = Issued(revision, generate_ring_key(host.ring.name, revision).raw)
     await propose(host, key_rotation.add(keys, new))
-    say(f"key {new.id.hex()} is being distributed; no member encrypts with it yet")
-    done = await settled(host, request, say, new, lambda: key_rotation.without(new.id, uses(host), living(host)), "have it")
-    say(f"to seal with it: stead ring key use {new.id.hex()}")
-    return done
+    return new
 
 
 async def use(host: Host, request: Request, say: Say) -> dict[str, Any]:

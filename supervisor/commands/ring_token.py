@@ -16,6 +16,7 @@ from supervisor.identity import rules, tokens
 from supervisor.identity.admission import document_of
 from supervisor.identity.handshake import fingerprint
 from supervisor.identity.tokens import DOCUMENT, Admittance, JoinDocument, JoinToken
+from supervisor.ring.afresh import afresh
 from supervisor.ring.keyfiles import replaced_by_hand
 
 
@@ -27,10 +28,15 @@ async def create(host: Host, request: Request, say: Say) -> dict[str, Any]:
         raise LimitError("--for", f"is not between 1 second and {JOIN_TOKEN_MAX_S / 86_400:g} days")
     if len(note) > RING_WHY_MAX:
         raise LimitError("--note", f"has more than {RING_WHY_MAX} characters")
-    document = current(host)
-    token = JoinToken(host.ring.name, fingerprint(document.key.public), secrets.token_bytes(16))
     until = round(clock.wall() + for_s)
-    await propose(host, tokens.add(document, token.key.id, Admittance(until, uses, note=note), clock.wall()))
+
+    async def attempt() -> JoinToken:
+        document = current(host)
+        made = JoinToken(host.ring.name, fingerprint(document.key.public), secrets.token_bytes(16))
+        await propose(host, tokens.add(document, made.key.id, Admittance(until, uses, note=note), clock.wall()))
+        return made
+
+    token = await afresh(attempt)
     if replaced_by_hand(host.ring.keyring, host.records):
         say("the ring's key is being replaced by hand: hosts are admitted after stead ring key remove OLD")
     return {"token": token.text(), "id": tokens.short(token.key.id), "ring": token.ring, "expires": clock.stamp(until), "uses": uses}
@@ -57,11 +63,17 @@ async def show(host: Host, _: Request, __: Say) -> dict[str, Any]:
 
 async def revoke(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Revoke one token, or all; then the ring gets another fingerprint, too."""
+    found = await afresh(lambda: write_revocation(host, request))
+    if request.flag("all"):
+        say(f"new hosts recognize the ring by {found['fingerprint']} from now on")
+    return found
+
+
+async def write_revocation(host: Host, request: Request) -> dict[str, Any]:
     document = current(host)
     if request.flag("all"):
         gone = [each for each, found in document.tokens.items() if not found.document]
         left = tokens.revoke_all(document, secrets.token_bytes(32))
-        say(f"new hosts recognize the ring by {fingerprint(left.key.public)} from now on")
     else:
         gone = [tokens.find(document, request.text("id"))]
         if document.tokens[gone[0]].document:

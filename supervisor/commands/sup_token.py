@@ -7,7 +7,7 @@ import secrets
 from collections.abc import Callable
 from typing import Any, Final
 
-from hart.errors import ConflictError, FormatError, LimitError
+from hart.errors import FormatError, LimitError
 from hart.limits import OPERATOR_TOKEN_MAX_S, OPERATOR_TOKEN_S
 from supervisor import clock
 from supervisor.control.client import Say
@@ -16,6 +16,7 @@ from supervisor.gossip.records.records import NO_REVISION
 from supervisor.host import Host
 from supervisor.remote import operators
 from supervisor.remote.operators import DOCUMENT, TOKEN, OperatorRole, Operators, OperatorToken
+from supervisor.ring.afresh import afresh
 
 NAME: Final = re.compile(r"[\w.@+-]{1,64}")
 
@@ -61,14 +62,11 @@ def current(host: Host) -> Operators:
 
 async def change(host: Host, edit: Callable[[Operators], Operators]) -> tuple[Operators, Operators]:
     """Edit the ring's document, again if another change came first. The tokens before and after it."""
-    for last in (False, False, True):
+
+    async def attempt() -> tuple[Operators, Operators]:
         before, record = current(host), host.records.get(DOCUMENT)
         after = edit(before)
-        try:
-            await host.ring.put(DOCUMENT, operators.write(after), expect=NO_REVISION if record is None else record.version.major)
-        except ConflictError:
-            if last:
-                raise
-        else:
-            return before, after
-    raise AssertionError("the last attempt returns or raises")
+        await host.ring.put(DOCUMENT, operators.write(after), expect=NO_REVISION if record is None else record.version.major)
+        return before, after
+
+    return await afresh(attempt)

@@ -31,6 +31,7 @@ from supervisor.restore.history import Unknown
 from supervisor.restore.moment import parse_moment
 from supervisor.restore.plan import GroupPlan, Verdict, digest, few
 from supervisor.restore.recorder import job_groups
+from supervisor.ring.afresh import afresh
 from supervisor.rollout.document import Mode, Rollout
 from supervisor.rollout.target import RolloutTarget
 from supervisor.spec.spec import ServiceGroup
@@ -141,15 +142,9 @@ async def start(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Store the restore in the ring, which then carries it out."""
     if host.ring.departed:
         raise ConflictError("this host", f"takes no part in the ring: {host.ring.departed}", next="ask another one")
-    plan = make_plan(host, request)
-    if (obstacle := plan.obstacle) is not None:
-        raise obstacle
-    if request.text("digest", "") not in ("", digest(plan.groups)):
-        raise ConflictError("the ring", "has changed since the difference was shown; nothing was restored", next="look at it again")
-    made = new_restore(host, request, plan)
-    if not made.steps and (plan.last is None or not plan.last.open):
-        return shown(host, made)
-    await host.ring.put(document.KEY, made.body(), expect=plan.revision)
+    plan, made = await afresh(partial(store, host, request))
+    if made is None:
+        return shown(host, new_restore(host, request, plan))
     host.journal.write("change", "restore", f"{title(made)} of {few([*plan.stages]) or 'no group'}", by=made.by, why=made.why)
     for each in plan.groups:
         change = host.rollouts.change(each.present.group)
@@ -157,6 +152,20 @@ async def start(host: Host, request: Request, say: Say) -> dict[str, Any]:
             await host.proposer.command(change, partial(continued, made))
     host.changed.notify_all()
     return await followed(host, made, request.number("wait_s", 0), say)
+
+
+async def store(host: Host, request: Request) -> tuple[RestorePlan, Restore | None]:
+    """The restore is None if there is nothing to change, and none to replace."""
+    plan = make_plan(host, request)
+    if (obstacle := plan.obstacle) is not None:
+        raise obstacle
+    if request.text("digest", "") not in ("", digest(plan.groups)):
+        raise ConflictError("the ring", "has changed since the difference was shown; nothing was restored", next="look at it again")
+    made = new_restore(host, request, plan)
+    if not made.steps and (plan.last is None or not plan.last.open):
+        return plan, None
+    await host.ring.put(document.KEY, made.body(), expect=plan.revision)
+    return plan, made
 
 
 def continued(restore: Restore, change: Rollout) -> Rollout:

@@ -18,6 +18,7 @@ from supervisor import clock
 from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.acknowledgements import named
 from supervisor.groups.config import ConfigDocument
+from supervisor.ring.afresh import is_stale
 from supervisor.rollout import document, kept_request
 from supervisor.rollout.closing import after_way_back
 from supervisor.rollout.document import Mode, Rollout
@@ -121,15 +122,19 @@ class Proposer:
         if unread := self.observed.unread(change.group):
             raise ConflictError(f"change of {change.group}", f"cannot be read here: {unread}", next="ask a host with a newer supervisor")
         expect = over.mark.revision if over is not None else None
+        changed = ConflictError(
+            f"change of {change.group}", "was changed by another command meanwhile", next=f"stead deploy status {change.group}"
+        )
         if over is not None and (current := self.observed.change(change.group)) is not None and current.mark != over.mark:
-            raise ConflictError(
-                f"change of {change.group}", "was changed by another command meanwhile", next=f"stead deploy status {change.group}"
-            )
+            raise changed
         key = document.key_of(change.group)
         if over is None:
             known = self.host.records.get(key)
             expect = known.version.major if known is not None else 0
-        await self.host.ring.put(key, change.body(), expect=expect)
+        try:
+            await self.host.ring.put(key, change.body(), expect=expect)
+        except ConflictError as error:
+            raise changed if is_stale(error) else error from None
         self.host.rollout_driver.wake()
         found = self.observed.change(change.group)
         assert found is not None

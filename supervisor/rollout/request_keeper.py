@@ -11,6 +11,7 @@ from supervisor import clock
 from supervisor.gossip.keys.identity import member_id as id_of
 from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.gossip.records.records import NO_REVISION
+from supervisor.ring.afresh import afresh
 from supervisor.rollout import kept_request
 from supervisor.rollout.kept_request import KeptRequest, starts_after_s
 from supervisor.rollout.observed import ObservedRollouts
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
 
 REFUSED_MAX: Final = 100  # refusals that are remembered for waiting commands
-KEEP_TRIES: Final = 5  # to store a request while others are stored
 Start = Callable[[KeptRequest], Awaitable[object]]
 
 
@@ -48,14 +48,13 @@ class RequestKeeper:
     async def keep(self, request: KeptRequest) -> KeptRequest:
         """Store the request, together with one that is kept already. ConflictError: others are stored all the time."""
         key = kept_request.key_of(request.group)
-        for tries_left in reversed(range(KEEP_TRIES)):
-            before, made = self._host.records.get(key), request.after(self.of(request.group))
-            try:
-                await self._host.ring.put(key, made.body(), expect=before.version.major if before is not None else NO_REVISION)
-                break
-            except ConflictError:  # another one was stored meanwhile
-                if not tries_left:
-                    raise
+
+        async def attempt() -> KeptRequest:
+            before, joined = self._host.records.get(key), request.after(self.of(request.group))
+            await self._host.ring.put(key, joined.body(), expect=before.version.major if before is not None else NO_REVISION)
+            return joined
+
+        made = await afresh(attempt)
         self._host.journal.write("change", request.group.service, f"kept until the way back has ended: to {made.target}", by=made.by)
         return made
 

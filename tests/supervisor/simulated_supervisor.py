@@ -23,6 +23,7 @@ from random import Random
 from typing import Any, TypeVar, cast
 from unittest.mock import patch
 
+from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from supervisor import daemon, file_watch
 from supervisor.commands import table
@@ -132,6 +133,14 @@ class Simulated(Operator):
         found = self._run(self._answer({"command": command, **fields}, self.said.append, parts.append))
         return parts if found is None else found
 
+    def ask_together(self, *requests: Mapping[str, Any]) -> list[Any]:
+        """Requests that arrive in the same moment."""
+
+        async def together() -> list[Any]:
+            return await asyncio.gather(*(self._answer(each, self.said.append, lambda _: None) for each in requests))
+
+        return self._run(together())
+
     async def _answer(self, request: Mapping[str, Any], say: Callable[[str], None], part: Callable[[Any], None]) -> Any:
         found = await table.answer(self._host.result(), request, say)
         if not isinstance(found, AsyncGenerator):
@@ -187,13 +196,17 @@ def simulated(
     *,
     backoff: RestartBackoff = BACKOFF,
     in_ring: bool = False,
+    keyed: bool = False,
     depot: SimulatedDepot | None = None,
     parts: Parts = (),
     **settings: Any,
 ) -> Iterator[Simulated]:
     """`in_ring`: rollouts need one, though nobody else is there, and it has a socket. `parts`: those that a test is about, beside the usual
-    ones. `settings`: fields of Settings."""
-    made = Settings(root=root, backoff=backoff, http=HttpSettings(listen=None), ring=RingSettings(listen=(LOOPBACK, 0)), **settings)
+    ones. `keyed`: the ring has a key. `settings`: fields of Settings."""
+    ring = RingSettings(name="t" if keyed else "", listen=(LOOPBACK, 0), mdns=False)
+    if keyed:
+        KeyCache.choose(root, {}).store(generate_ring_key("t", "20260101000000"))
+    made = Settings(root=root, backoff=backoff, http=HttpSettings(listen=None), ring=ring, **settings)
     made.ring_state.mkdir(parents=True, exist_ok=True)
     if not in_ring:
         (made.ring_state / "DEPARTED").write_text("simulated\n")

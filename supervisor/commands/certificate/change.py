@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, Final
 
 from hart.errors import ConflictError, NotFoundError, UnavailableError, UsageError
@@ -23,6 +24,7 @@ from supervisor.commands.deploy_view import configured_group
 from supervisor.control.client import Say
 from supervisor.control.request import Request
 from supervisor.host import Host
+from supervisor.ring.afresh import afresh
 from supervisor.secrets import sealed
 from supervisor.text import moment
 
@@ -33,9 +35,18 @@ def named(host: Host, request: Request) -> tuple[str, list[str]]:
 
 
 async def put(host: Host, key: str, body: bytes | None) -> None:
-    before = host.records.get(key)
-    await host.ring.put(key, body, expect=before.version.major if before is not None else 0)
+    await host.ring.put(key, body, expect=None)
     host.sync.notify_services_soon()
+
+
+async def want(host: Host, group: str, name: str, *, again: bool) -> None:
+    """Ask for a certificate, unless a host is getting it. `again`: also if it has been asked for before."""
+    before = request_of(host, group, name) if name in documents.requests(host.records, group) else None
+    if before is None or (again and before.stage is not Stage.ASKING):
+        record = host.records.get(key := documents.request_key(group, name))
+        body = documents.request_body(schedule.wanted(before, clock.wall()))
+        await host.ring.put(key, body, expect=record.version.major if record is not None else 0)
+        host.sync.notify_services_soon()
 
 
 async def authority(host: Host, request: Request, say: Say) -> dict[str, Any]:
@@ -95,13 +106,11 @@ async def add(host: Host, request: Request, say: Say) -> dict[str, Any]:
         return {"group": group, "rows": list(rows_of(host, group, names))}
     need_authority(host, group, names)
     by_dns = documents.checks_by_dns(host.records, group)
-    present = documents.requests(host.records, group)
     for name in names:
         if name.startswith("*.") and not by_dns:
             cause = "needs a DNS provider that takes the answer to the authority's check"
             raise UsageError(f"certificate of {name}", cause, next=f"stead certificate dns {group} PROVIDER, or {OWN.format(group, name)}")
-        if name not in present:
-            await put(host, documents.request_key(group, name), documents.request_body(schedule.wanted(None, clock.wall())))
+        await afresh(partial(want, host, group, name, again=False))
     return await result(host, request, group, names, say)
 
 
@@ -130,8 +139,7 @@ async def renew(host: Host, request: Request, say: Say) -> dict[str, Any]:
         if wait_s := schedule.limited_s(Standing(request=before, age_s=max(0.0, clock.wall() - before.at))):
             raise ConflictError(f"certificate of {name}", f"the authority accepts no request before {clock.stamp(clock.wall() + wait_s)}")
     for name in names:
-        if (before := request_of(host, group, name)).stage is not Stage.ASKING:
-            await put(host, documents.request_key(group, name), documents.request_body(schedule.wanted(before, clock.wall())))
+        await afresh(partial(want, host, group, name, again=True))
     host.journal.write("certificate", group, f"new certificates are wanted for {', '.join(names)}", by=signed(host, request))
     return await result(host, request, group, names, say)
 
