@@ -18,6 +18,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from hart.runtime.system_calls import pidfd_open
+
 PR_SET_CHILD_SUBREAPER, PR_GET_CHILD_SUBREAPER = 36, 37
 ASK_AGAIN_S = 0.5
 ROUNDS = 1000  # limit for a process that forks faster than it is killed
@@ -78,7 +80,7 @@ def ask_to_end(pid: int, wait_s: float) -> None:
     Again and again, since a shell that gets it while it starts a program waits for that program. What cleans up ignores it.
     """
     with contextlib.suppress(ProcessLookupError):
-        ended = os.pidfd_open(pid)
+        ended = pidfd_open(pid)
         try:
             deadline = time.monotonic() + wait_s
             while time.monotonic() < deadline:

@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from hart.about import build
+from hart.runtime.system_calls import memfd_create
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 OURS = ("hart.", "builder.", "depot.", "supervisor.")
@@ -46,7 +47,7 @@ def stead(
     *arguments: str, env: Mapping[str, str] | None = None, stdin: str = "", cwd: Path | None = None, timeout_s: int = 60
 ) -> subprocess.CompletedProcess[str]:
     """As `subprocess.run([STEAD, *arguments], …)`: the same text and exit code. `env`: the whole environment, else that of the tests."""
-    given, out, err, loaded = (os.memfd_create(name) for name in ("stdin", "stdout", "stderr", "loaded"))
+    given, out, err, loaded = (memfd_create(name) for name in ("stdin", "stdout", "stderr", "loaded"))
     try:
         os.write(given, stdin.encode())
         os.lseek(given, 0, os.SEEK_SET)

@@ -18,6 +18,7 @@ from typing import IO, Protocol
 from hart.dataclass import dataclass
 from hart.limits import CHUNK, STEP_DEADLINE_S
 from hart.runtime.left_processes import Program, run_on
+from hart.runtime.system_calls import pidfd_open
 
 TICK_S = 0.5
 
@@ -89,7 +90,7 @@ def attend(
     long as the child runs.
     """
     sinks = {pipe.fileno(): sink for pipe, sink in outputs.items()}
-    pidfd = os.pidfd_open(child.pid)
+    pidfd = pidfd_open(child.pid)
     try:
         poll = select.poll()
         for fd in (pidfd, *sinks, *([questions.fd] if questions else ())):
@@ -101,7 +102,7 @@ def attend(
             ready = dict(poll.poll(max(0.0, min(TICK_S, deadline - time.monotonic())) * 1000))
             tick()
             if pidfd in ready:
-                os.waitid(os.P_PIDFD, pidfd, os.WEXITED | os.WNOWAIT)
+                os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
                 kill_left(child, program)
             asked = questions is not None and questions.fd in ready
             for fd, sink in sinks.items():  # before a request is answered, all output before it
@@ -165,7 +166,7 @@ def end_group(child: subprocess.Popen[bytes], kill_s: float) -> None:
         return
     with contextlib.suppress(ProcessLookupError):
         os.killpg(child.pid, signal.SIGTERM)
-    pidfd = os.pidfd_open(child.pid)
+    pidfd = pidfd_open(child.pid)
     poll = select.poll()
     poll.register(pidfd, select.POLLIN)
     try:

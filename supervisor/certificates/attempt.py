@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from hart.dataclass import replace
 from hart.errors import SteadError, with_next
+from hart.runtime.system_calls import memfd_create
 from supervisor import clock
 from supervisor.certificates import account, documents, schedule
 from supervisor.certificates.documents import ACCOUNT, DNS, Authority, StoredCertificate
@@ -158,7 +159,7 @@ def file_of(text: str) -> Iterator[str]:
     if not text:
         yield ""
         return
-    descriptor = os.memfd_create("stead", os.MFD_CLOEXEC)
+    descriptor = memfd_create("stead")
     with os.fdopen(descriptor, "w") as file:
         file.write(text)
         file.flush()

@@ -145,9 +145,10 @@ def term(root: str | None, wait_s: float | None, no_wait: bool, as_json: bool) -
     """Stop all services, then the supervisor and its holder."""
     from hart.cli.console import say, show_json
     from hart.errors import UnavailableError
+    from hart.runtime.system_calls import pidfd_open
 
     holder = 0 if no_wait or remote_host() else ask(root, "sup status")["holder_pid"]  # the process of another host cannot be watched
-    watched = os.pidfd_open(holder) if holder else None  # its pid can be reused after its exit
+    watched = pidfd_open(holder) if holder else None  # its pid can be reused after its exit
     stopped = ask(root, "term", wait_s=0 if no_wait else wait_s)["stopped"]
     say(f"{'stopping' if no_wait else 'stopped'} {', '.join(stopped)}" if stopped else "no services were running")
     if watched is not None and not wait_for_end(watched, TERM_S):

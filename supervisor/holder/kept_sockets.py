@@ -14,6 +14,7 @@ from contextlib import suppress
 from functools import cache
 
 from hart.dataclass import dataclass
+from hart.runtime.system_calls import pidfd_open
 from supervisor.holder import procfs
 from supervisor.holder.readiness import SYS_PIDFD_GETFD
 
@@ -90,7 +91,7 @@ def close(sockets: Iterable[KeptSocket]) -> None:
 
 def copy_of(pid: int, fd: int) -> int:
     """A copy of another process's descriptor. OSError: it has none, or we may not."""
-    process = os.pidfd_open(pid)
+    process = pidfd_open(pid)
     try:
         copy = int(_libc().syscall(SYS_PIDFD_GETFD, process, fd, 0))
         if copy < 0:

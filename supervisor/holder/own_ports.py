@@ -26,6 +26,7 @@ import struct
 from collections.abc import Iterable
 from contextlib import suppress
 
+from hart.runtime.system_calls import memfd_create
 from supervisor.holder import procfs, sock_diag
 from supervisor.holder.kept_sockets import KeptSocket, close, copy_of
 from supervisor.holder.processtree import processes_of
@@ -102,7 +103,7 @@ class TakenCall:
 
     @classmethod
     def new(cls) -> TakenCall:
-        fd = os.memfd_create("stead-call")
+        fd = memfd_create("stead-call")
         os.ftruncate(fd, mmap.PAGESIZE)
         return cls(fd)
 

@@ -19,6 +19,7 @@ from contextlib import suppress
 
 from hart.dataclass import dataclass, field, replace
 from hart.limits import HOLDER_SWEEP_S
+from hart.runtime.system_calls import pidfd_open, pidfd_send_signal
 from supervisor.holder import procfs
 from supervisor.holder.cgroup import ControlGroup
 from supervisor.holder.orphans import TRIES, Orphans
@@ -179,7 +180,7 @@ class ChildProcess:
 
     def _send_group(self, signum: int) -> bool:
         try:
-            signal.pidfd_send_signal(self.pidfd, signum, None, procfs.PIDFD_SIGNAL_PROCESS_GROUP)
+            pidfd_send_signal(self.pidfd, signum, procfs.PIDFD_SIGNAL_PROCESS_GROUP)
         except OSError as error:
             if error.errno != errno.EINVAL:
                 return False
@@ -211,7 +212,7 @@ def adopt(record: ProcessRecord, boot_id: str, orphans: Orphans | None = None) -
     if not held.running:
         return ChildProcess(record, GONE, ours=False, orphans=orphans)
     try:
-        pidfd = os.pidfd_open(held.pid)
+        pidfd = pidfd_open(held.pid)
     except OSError:
         return None
     found = procfs.stat(held.pid)  # after opening: from here on the pidfd keeps meaning what we look at
@@ -224,7 +225,7 @@ def adopt(record: ProcessRecord, boot_id: str, orphans: Orphans | None = None) -
 
 def _send(pidfd: int, signum: int) -> bool:
     try:
-        signal.pidfd_send_signal(pidfd, signum)
+        pidfd_send_signal(pidfd, signum)
     except OSError:
         return False
     return True

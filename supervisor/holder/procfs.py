@@ -7,11 +7,11 @@ and checked again before it gets a signal. Source: proc(5), fields of /proc/PID/
 from __future__ import annotations
 
 import os
-import signal
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from hart.dataclass import dataclass
+from hart.runtime.system_calls import pidfd_open, pidfd_send_signal
 
 MARK = "STEAD_START_ID"
 PIDFD_SIGNAL_PROCESS_GROUP = 4  # Linux 6.9: the group of exactly that process, even after its number is free again
@@ -124,14 +124,14 @@ def marks(environment: bytes) -> list[str]:
 def send(pid: int, signum: int, belongs: Callable[[Stat], bool]) -> bool:
     """Signal one process if it is still the one that belongs: first hold it, then look again."""
     try:
-        pidfd = os.pidfd_open(pid)
+        pidfd = pidfd_open(pid)
     except OSError:
         return False
     try:
         found = stat(pid)
         if found is None or found.dead or not belongs(found):
             return False
-        signal.pidfd_send_signal(pidfd, signum)
+        pidfd_send_signal(pidfd, signum)
     except OSError:
         return False
     finally:

@@ -24,6 +24,7 @@ from contextlib import suppress
 
 from hart.dataclass import dataclass
 from hart.limits import HOLDER_EXEC_S, LISTEN_FD, SERVICE_PIDS
+from hart.runtime.system_calls import pidfd_open
 from supervisor.holder import own_ports, procfs
 from supervisor.holder.protocol import StartRequest
 
@@ -72,7 +73,7 @@ def spawn(request: StartRequest, commit: Callable[[int, int, list[str]], None], 
         for fd in (gate, reporter):  # the child's ends: ours would hide its death
             ends.remove(fd)
             os.close(fd)
-        pidfd = os.pidfd_open(pid)
+        pidfd = pidfd_open(pid)
         found = procfs.stat(pid)
         assert found is not None, pid  # our own child, not reaped
         commit(pid, found.start_time, _await_ready(errors))

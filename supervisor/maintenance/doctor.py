@@ -68,7 +68,6 @@ class Facts:
     nproc: int | None = None
     limits_of: str = "this command"
     kernel: tuple[int, int] = (0, 0)
-    python_lacks: tuple[str, ...] = ()
     pidfd: bool | None = None
     subreaper: bool | None = None
     cgroup: str = ""  # v2, hybrid, v1, or nothing
@@ -189,10 +188,7 @@ def limits(facts: Facts) -> Iterator[HostFinding]:
 
 def kernel(facts: Facts) -> Iterator[HostFinding]:
     release = ".".join(map(str, facts.kernel))
-    if facts.python_lacks:
-        what, other = f"this Python lacks {', '.join(facts.python_lacks)}", "install Stead with the Python of the system, or from a release"
-        yield HostFinding("python", FindingLevel.BAD, what, "no service and no build can start", other)
-    elif facts.pidfd is False:
+    if facts.pidfd is False:
         yield HostFinding(
             "kernel", FindingLevel.BAD, f"{release} has no pidfd", "a process could be mistaken for another", "Linux 5.4 or newer"
         )

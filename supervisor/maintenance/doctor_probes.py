@@ -10,7 +10,6 @@ import platform
 import pwd
 import re
 import resource
-import signal
 import ssl
 import stat
 import zoneinfo
@@ -27,6 +26,7 @@ from hart.http.proxy import depot_proxy
 from hart.keys.cache import KeyCache, KeyKind
 from hart.root import DEFAULT_ROOT, Root
 from hart.runtime.program import run_program
+from hart.runtime.system_calls import pidfd_open, pidfd_send_signal
 from supervisor import clock
 from supervisor.control import client
 from supervisor.control.not_running import running_roots
@@ -53,8 +53,7 @@ def gather(root: Root, environ: Mapping[str, str]) -> Facts:
         "newest": newest(root.sup),
         "synchronised": synchronised(),
         "disks": tuple(disks(root, cache)),
-        "python_lacks": missing_calls(),
-        "pidfd": None if missing_calls() else pidfd(),
+        "pidfd": pidfd(),
         "subreaper": subreaper(),
         "kernel": kernel(platform.release()),
         "socket_path": str(settings.control),
@@ -129,19 +128,13 @@ def kernel(release: str) -> tuple[int, int]:
     return (int(found[1]), int(found[2])) if found else (0, 0)
 
 
-def missing_calls() -> tuple[str, ...]:
-    """The system calls that Stead needs, and that a Python lacks if it was compiled with the headers of an old system."""
-    needed = ((os, "memfd_create"), (os, "pidfd_open"), (signal, "pidfd_send_signal"))
-    return tuple(f"{module.__name__}.{name}" for module, name in needed if not hasattr(module, name))
-
-
 def pidfd() -> bool:
     try:
-        fd = os.pidfd_open(os.getpid())
+        fd = pidfd_open(os.getpid())
     except OSError:
         return False
     try:
-        signal.pidfd_send_signal(fd, 0)
+        pidfd_send_signal(fd, 0)
     except OSError:
         return False
     finally:

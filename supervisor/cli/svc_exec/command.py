@@ -8,6 +8,7 @@ import subprocess
 
 from hart.cli import declare
 from hart.cli.options import root_option
+from hart.runtime.system_calls import memfd_create
 from supervisor.cli.options import choose_root
 
 
@@ -41,7 +42,7 @@ def exec_in_service(name: str, command: tuple[str, ...], root: str | None, *, pl
         if found is None:
             following = f"stead svc exec --plain {name} COMMAND"
             raise UsageError(f"run hook of {name}", "is not a shell script that ends with `exec PROGRAM`", next=following)
-        inherited.append(os.memfd_create("run"))  # it has secrets, and every user can read a command line
+        inherited.append(memfd_create("run"))  # it has secrets, and every user can read a command line
         os.write(inherited[0], found[1].encode(errors="surrogateescape"))
         start = as_service(chosen, name, [*found[0], f"/proc/self/fd/{inherited[0]}", *argv])
     with subprocess.Popen(**start, pass_fds=inherited) as child:

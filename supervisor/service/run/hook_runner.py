@@ -22,6 +22,7 @@ from hart.dataclass import dataclass
 from hart.limits import CHUNK, HOOK_LINE, HOOK_LINGER_S, HOOK_LOG_KEEP, HOOK_LOG_MAX, HOOK_OUTPUT_MAX, HOOK_TAIL, HOOKS_LEFT_MAX
 from hart.runtime.account import Account
 from hart.runtime.left_processes import Program, run_on
+from hart.runtime.system_calls import memfd_create
 from supervisor import clock
 from supervisor.holder.log_rotation import rotate
 from supervisor.holder.log_writer import spare_on_disk, stamp, timestamp
@@ -122,7 +123,7 @@ def _file_of(data: bytes) -> int:
     """A descriptor that reads this, without a writer that could be blocked."""
     if not data:
         return os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
-    file = os.memfd_create("stead", os.MFD_CLOEXEC)
+    file = memfd_create("stead")
     with open(file, "wb", closefd=False) as writer:
         writer.write(data)
     os.lseek(file, 0, os.SEEK_SET)

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from hart.runtime.system_calls import pidfd_open
 from supervisor.holder import procfs
 from supervisor.holder.readiness import SYS_PIDFD_GETFD
 from supervisor.holder_client import Exited, HolderClient, HolderEvent, SaidReady, SaidStatus
@@ -298,7 +299,7 @@ async def test_a_service_that_an_earlier_version_has_shut_out_is_heard_again(sta
     await eventually((stand.state / "go.watched").exists, "it is not heard")
     stand.kill_holder()
     kept = next(number for number in numbers(held.pid) if number > 9)
-    end = socket.socket(fileno=ctypes.CDLL(None).syscall(SYS_PIDFD_GETFD, pidfd := os.pidfd_open(held.pid), kept, 0))
+    end = socket.socket(fileno=ctypes.CDLL(None).syscall(SYS_PIDFD_GETFD, pidfd := pidfd_open(held.pid), kept, 0))
     end.shutdown(socket.SHUT_RD)
     end.close()
     os.close(pidfd)

@@ -292,11 +292,3 @@ def test_doctor_names_the_services_that_run_as_root_for_want_of_a_user(tmp_path:
 
 def has_user(name: str) -> bool:
     return name in {entry.pw_name for entry in pwd.getpwall()}
-
-
-def test_a_python_without_the_system_calls_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As that of conda-forge, which is compiled for old systems. The kernel is not to blame."""
-    monkeypatch.delattr("os.pidfd_open")
-    facts = doctor_probes.gather(Root(tmp_path), {"STEAD_DEPOT_URL": "http://127.0.0.1:1"})
-    (found,) = (each for each in examine(facts) if each.check in ("kernel", "python"))
-    assert (found.level, found.what) == (FindingLevel.BAD, "this Python lacks os.pidfd_open")

@@ -1,0 +1,41 @@
+"""Calls of Linux that a Python lacks if it was compiled for old systems, as that of conda-forge is. Then the C library makes them.
+
+Source: pidfd_open(2), pidfd_send_signal(2), memfd_create(2).
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+
+SYS_PIDFD_SEND_SIGNAL, SYS_PIDFD_OPEN = 424, 434  # the same numbers on every architecture
+MFD_CLOEXEC = 1
+
+
+def pidfd_open(pid: int) -> int:
+    """A descriptor of the process, which is closed at an exec. ProcessLookupError."""
+    return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else call("syscall", SYS_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(pidfd: int, signum: int, flags: int = 0) -> None:
+    """ProcessLookupError: it has ended."""
+    if hasattr(signal, "pidfd_send_signal"):
+        signal.pidfd_send_signal(pidfd, signum, None, flags)
+    else:
+        call("syscall", SYS_PIDFD_SEND_SIGNAL, pidfd, signum, 0, flags)
+
+
+def memfd_create(name: str) -> int:
+    """A file in memory, which is closed at an exec."""
+    return os.memfd_create(name) if hasattr(os, "memfd_create") else call("memfd_create", name.encode(), MFD_CLOEXEC)
+
+
+def call(function: str, *arguments: int | bytes) -> int:
+    """A function of the C library that returns -1 for an error. OSError."""
+    import ctypes
+
+    words = (ctypes.c_long(each) if isinstance(each, int) else each for each in arguments)
+    result: int = getattr(ctypes.CDLL(None, use_errno=True), function)(*words)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
