@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from builder import checks
 from builder.checks import PlanFinding, Severity
 from builder.detect.repository.plan_location import find_plan
-from builder.plan.folder import PlanPlace, read_folder, read_text
+from builder.plan.folder import PlanPlace, read_folder, read_text, source_file
 from builder.plan.model import Plan
 from builder.plan.plan_toml import read_build_toml, read_plan
+from builder.plan.source import Scheme
 from hart.dataclass import dataclass
-from hart.errors import PlanError, SteadError
+from hart.errors import PlanError, SteadError, with_next
 from hart.root import Root
 from hart.target import host_target
 
@@ -60,8 +61,17 @@ def check_plan(context: Path, *, root: Root, environ: Mapping[str, str]) -> Chec
     if plan is None:  # skip checks that need a valid plan
         found = [finding for finding in found if finding.file != place.file.name and finding.severity is Severity.ERROR]
     elif not place.is_shell:
-        found += checks.check_sources(plan)
+        found += checks.check_sources(plan) + list(missing_files(plan, place))
     return CheckOutcome(place.file, findings + found)
+
+
+def missing_files(plan: Plan, place: PlanPlace) -> Iterator[PlanFinding]:
+    """Warnings, since such a file may be made just before the build."""
+    for pin in (pin for source in plan.sources for pin in source.pins if pin.scheme is Scheme.FILE):
+        try:
+            source_file(place.directory, pin.locator)
+        except SteadError as error:
+            yield checks.warning(place.file.name, f"source {with_next(error)}")
 
 
 def read_any(place: PlanPlace, *, root: Root, environ: Mapping[str, str]) -> Plan:

@@ -16,7 +16,7 @@ from pathlib import Path
 import hart.files
 from hart.dataclass import dataclass, field
 from hart.editor_files import is_leftover
-from hart.errors import FormatError, LimitError, NotFoundError, PlanError
+from hart.errors import DeniedError, FormatError, LimitError, NotFoundError, PlanError
 from hart.files import is_absent, sees_dir, storage
 from hart.limits import PLAN_FILES_MAX, PLAN_MAX, PLAN_TREE_MAX
 from hart.spelling import misnamed
@@ -213,3 +213,14 @@ def digest(directory: Path, *, without: Collection[Path]) -> str | None:
         for part in (name, b"x" if executable else b"-", link, content):
             whole.update(len(part).to_bytes(8, "big") + part)
     return whole.hexdigest()
+
+
+def source_file(plan_dir: Path, name: str) -> Path:
+    """A source in the plan's own folder: a regular file that is inside it, also through symbolic links. DeniedError, NotFoundError."""
+    base = plan_dir.resolve()
+    path = (base / name).resolve()
+    if not path.is_relative_to(base):
+        raise DeniedError(f"file {name}", "is outside the plan's folder", next=f"copy the file below {plan_dir}")
+    if not path.is_file():
+        raise NotFoundError(f"file {name}", f"is not a regular file in {plan_dir}")
+    return path

@@ -10,13 +10,11 @@ from typing import Final
 from builder.plan.model import Process
 from builder.plan.service import DAY_S, read_amounts, read_probe
 from builder.plan.table_reader import TableReader
-from hart.cli.duration import parse_duration
-from hart.lazy_pattern import regex
+from hart.errors import FormatError, with_next
 from hart.runtime.probes import HEALTH_NUMBERS, READY_NUMBERS
 from hart.runtime.processes import INSTANCES_MAX, PROCESS
 from hart.runtime.resource_limits import LIMITS
 
-CRON: Final = regex(r"@[a-z]+|\S+(?:\s+\S+){4}")
 OF_JOBS: Final = ("every", "cron", "time_zone", "overlap", "jitter")
 
 
@@ -31,15 +29,8 @@ def read_process(reader: TableReader, name: str) -> Process | None:
         return None
     table = reader.take_table(name)
     schedule = {key: value for key in OF_JOBS if (value := table.take_text(key)) is not None}
-    if len({"every", "cron"} & schedule.keys()) == 2:
-        table.problem("every", "one of every and cron says when it runs")
-    elif schedule and not {"every", "cron"} & schedule.keys():
-        table.problem(next(iter(schedule)), "is of no use without every or cron")
-    if "cron" in schedule and not CRON.fullmatch(schedule["cron"].strip()):
-        table.problem("cron", f'{schedule["cron"]!r} has not five fields; for example "0 3 * * *": each day at 03:00')
-    for key in ("every", "jitter"):
-        if key in schedule and parse_duration(schedule[key]) is None:
-            table.problem(key, f"{schedule[key]!r} is not a duration, for example 90s, 15m, 1h30m or 2d")
+    if schedule:
+        check_schedule(table, schedule)
     if schedule and table.has("instances"):
         table.problem("instances", "a job has one instance")
     process = Process(
@@ -55,3 +46,14 @@ def read_process(reader: TableReader, name: str) -> Process | None:
         table.problem("timeout_s", "is for jobs, with every or cron")
     table.finish()
     return process
+
+
+def check_schedule(table: TableReader, given: dict[str, str]) -> None:
+    """By the rules of the supervisor. The time zone is left to it: its host may know more of them than this one."""
+    from hart.timing import schedule
+
+    try:
+        schedule.read({**given, "time_zone": "UTC"} if "time_zone" in given else given, "schedule")
+    except FormatError as error:
+        message = with_next(error).removeprefix("schedule: ").replace("--cron ", "")
+        table.problem(min((key for key in given if key in message), key=message.index, default=None), message)

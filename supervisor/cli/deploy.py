@@ -247,9 +247,9 @@ def moment(text: str) -> float:
     import datetime as dt
 
     from hart.errors import UsageError
+    from hart.timing.schedule import duration
     from supervisor import clock
     from supervisor.duration import DURATION
-    from supervisor.spec.schedule import duration
 
     if DURATION.match(text) and "T" not in text:
         return clock.wall() + duration(text, "--until")

@@ -18,6 +18,8 @@ from hart.installed.tree import InstalledPackage
 from hart.runtime.hook_timeouts import timeouts_with
 from hart.runtime.processes import instances_with
 from hart.runtime.resource_limits import LIMITS, amount
+from hart.timing import schedule
+from hart.timing.schedule import Schedule
 from supervisor.control.request import Request
 from supervisor.data.foreign_data import foreign_data, refusal
 from supervisor.depot_access import Depots
@@ -26,9 +28,8 @@ from supervisor.lifecycle import release_choice
 from supervisor.lifecycle.order import refuse_circle
 from supervisor.lifecycle.processes import ProcessSettings
 from supervisor.render.release import RenderContext, configure, configure_newest, prepare_release
-from supervisor.spec import schedule, update_policy
+from supervisor.spec import update_policy
 from supervisor.spec.load_balancer import LoadBalancer
-from supervisor.spec.schedule import Schedule
 from supervisor.spec.spec import (
     COUNT_MAX,
     DEFAULT_CHANNEL,

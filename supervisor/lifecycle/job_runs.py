@@ -21,9 +21,9 @@ from typing import Any, Final
 from hart.dataclass import dataclass, field, fields, replace
 from hart.errors import FormatError, LimitError
 from hart.limits import JOB_CLOCK_BACK_S, JOB_EVERY_MAX_S, JOB_NO_RESULT, JOB_NOT_RUN, JOB_RUNS_KEPT, JOB_TIMED_OUT, KIB
+from hart.timing.schedule import Overlap, Schedule, anchor_after, due_after
 from hart.toml import dumps, loads
 from supervisor.holder.protocol import MAX_LINE
-from supervisor.spec.schedule import Overlap, Schedule, anchor_after, due_after
 
 ARGUMENTS_MAX: Final = MAX_LINE - 32 * KIB  # bytes of all arguments in a request to the holder; the rest is for environment and paths
 ARGUMENT_MAX: Final = 128 * KIB - 1  # bytes of one argument: MAX_ARG_STRLEN of Linux without the end mark

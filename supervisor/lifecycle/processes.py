@@ -20,10 +20,10 @@ from hart.errors import FormatError
 from hart.fields import Fields
 from hart.runtime.processes import INSTANCES_MAX, PROCESS, hook_of
 from hart.runtime.resource_limits import Containment, containment_of
+from hart.timing import schedule
+from hart.timing.schedule import Schedule
 from supervisor.lifecycle.events import PAUSED, UP, ServiceState
 from supervisor.lifecycle.probes import Probes, probes_of
-from supervisor.spec import schedule
-from supervisor.spec.schedule import Schedule
 
 STOPPING: Final = frozenset({ServiceState.DRAINING, ServiceState.STOPPING})
 NEXT_RELEASE: Final = frozenset({ServiceState.INITIALIZING, ServiceState.SPAWNING})  # its files are in place

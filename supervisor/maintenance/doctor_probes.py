@@ -27,6 +27,7 @@ from hart.keys.cache import KeyCache, KeyKind
 from hart.root import DEFAULT_ROOT, Root
 from hart.runtime.program import run_program
 from hart.runtime.system_calls import pidfd_open, pidfd_send_signal
+from hart.timing.time_zone import zone_of
 from supervisor import clock
 from supervisor.control import client
 from supervisor.control.not_running import running_roots
@@ -34,7 +35,6 @@ from supervisor.maintenance.doctor import PORTS, Disk, Facts, KeyFile, Port
 from supervisor.ring.reach import few_reached
 from supervisor.settings import Settings, own_version
 from supervisor.spec.spec import PUBLIC_DEPOT, ServiceSpec
-from supervisor.spec.windows import zone_of
 from supervisor.storage.spec_store import SpecDir
 
 DEPOT_S: Final = 5.0  # for the depot to answer: a person waits

@@ -6,7 +6,7 @@ from typing import Final
 
 from hart.cli.duration import lasted
 from hart.dataclass import dataclass
-from supervisor.spec.schedule import Schedule, due_after
+from hart.timing.schedule import Schedule, due_after
 
 DAY_S: Final = 86_400.0
 RUN_S: Final = 2 * 3600.0  # that a backup can take

@@ -19,10 +19,10 @@ from hart.fields import Fields
 from hart.runtime.needed_services import NEEDED_SERVICES
 from hart.runtime.resource_limits import amount
 from hart.spelling import did_you_mean
+from hart.timing import schedule
 from hart.toml import loads
 from supervisor.groups.web_table import domain
 from supervisor.project.backup_place import BackupPlace
-from supervisor.spec import schedule
 
 FILE: Final = "stead.toml"
 PRODUCTION: Final = "production"

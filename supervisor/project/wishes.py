@@ -9,9 +9,9 @@ from typing import Any, Final
 from hart.errors import ConflictError
 from hart.ident import Ident
 from hart.runtime.needed_services import NEEDED_SERVICES
+from hart.timing.schedule import duration
 from hart.version import ident_key
 from supervisor.project.project_file import FILE, Project
-from supervisor.spec.schedule import duration
 
 SQLITE: Final = re.compile(r"\.(?:db|sqlite3?)(?:-wal|-shm|-journal)?$")
 HOST_LISTS: Final = ("ALLOWED_HOSTS", "DJANGO_ALLOWED_HOSTS")  # Django answers 400 for other domains

@@ -12,8 +12,8 @@ from datetime import UTC, datetime, time
 from typing import Final
 
 from hart.errors import UsageError
+from hart.timing.time_zone import zone_of
 from supervisor.duration import DAY, parse_duration
-from supervisor.spec.windows import zone_of
 
 TIME_OF_DAY: Final = re.compile(r"(\d{1,2})(:\d\d.*)")
 ZONE_NAME: Final = re.compile(r"(.+) ([A-Za-z][\w/+-]*)")

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Protocol
 from hart.errors import ConflictError, FormatError, SteadError
 from hart.limits import JOB_LOOK_S
 from hart.runtime.processes import process_of
+from hart.timing.schedule import Schedule, due_after
 from supervisor import clock
 from supervisor.condition import is_set
 from supervisor.lifecycle import job_claim, job_runs
 from supervisor.lifecycle.events import Event, Happened
 from supervisor.lifecycle.job_claim import JobClaim
 from supervisor.lifecycle.job_runs import Book, JobAction, JobOutcome, JobVerdict, Run, Share
-from supervisor.spec.schedule import Schedule, due_after
 from supervisor.spec.spec import Topology
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ Rules
 - An unknown word in a field of SAFE counts as the word there. An unknown update condition or policy value also turns updates off.
 - Any other unreadable value is left out, and `refusal` has the reason why the service must not be started.
 - The original value stays in `other` under its key, so that a later version finds it after the spec is written again.
-- An unknown time zone is accepted here. It is checked when the job is due (schedule.py).
+- An unknown time zone is accepted here. It is checked when the job is due (hart/timing/schedule.py).
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from typing import Any, Final
 from hart.dataclass import replace
 from hart.errors import InputError
 from hart.runtime.resource_limits import LIMITS
+from hart.timing.schedule import HOW, WHEN, Overlap
 from hart.toml import dumps, loads
-from supervisor.spec.schedule import HOW, WHEN, Overlap
 from supervisor.spec.spec import KNOWN, BindingMode, Condition, ServiceSpec, Strategy, Topology
 from supervisor.spec.update_policy import KEYS
 

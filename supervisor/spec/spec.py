@@ -18,10 +18,11 @@ from hart.runtime.hook_timeouts import timeouts_of
 from hart.runtime.needed_services import NEEDED_SERVICES
 from hart.runtime.processes import instances_of
 from hart.runtime.resource_limits import limits_of
+from hart.timing import schedule
+from hart.timing.schedule import Schedule
 from hart.toml import dumps, loads
-from supervisor.spec import durations, schedule, update_policy
+from supervisor.spec import durations, update_policy
 from supervisor.spec.load_balancer import LoadBalancer
-from supervisor.spec.schedule import Schedule
 from supervisor.spec.update_policy import USUAL, Policy
 
 DEFAULT_CHANNEL: Final = "stable"

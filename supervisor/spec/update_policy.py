@@ -19,8 +19,9 @@ from hart.limits import (
     CHANGE_PLAIN_MAX,
     CHANGE_WINDOWS_MAX,
 )
-from supervisor.spec.schedule import duration
-from supervisor.spec.windows import Window, zone_of
+from hart.timing.schedule import duration
+from hart.timing.time_zone import zone_of
+from supervisor.spec.windows import Window
 
 ABSENT: Final = re.compile(r"skip-after (\S+)(?: up to (\S+))?")
 

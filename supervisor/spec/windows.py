@@ -18,13 +18,12 @@ from typing import Final
 
 from hart.dataclass import dataclass
 from hart.errors import FormatError
+from hart.timing.time_zone import zone_of
 
 DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 SHAPE: Final = re.compile(r"(\S+) (\d\d):(\d\d)-(\d\d):(\d\d)(?: ([\w+/-]{1,64}))?", re.ASCII)
 EXAMPLE: Final = 'for example "mon-fri 09:00-17:00 Europe/Berlin" or "daily 22:00-04:00 UTC"'
 DAY: Final = 24 * 60
-UTC: Final = frozenset({"UTC", "Etc/UTC"})  # its names in /etc/timezone and TZ
-ZONES: Final = "for example Europe/Berlin; apt-get install tzdata, and for old names such as US/Pacific tzdata-legacy"
 ABBREVIATIONS: Final = {"EST": "America/New_York", "MST": "America/Denver"}
 LOOK_DAYS: Final = 16  # ahead: a weekly window opens within eight, or a week later where summer time leaves its hour out
 
@@ -85,19 +84,6 @@ def days_text(days: Sequence[int]) -> str:
 
 def clock(minutes: int) -> str:
     return f"{minutes // 60:02d}:{minutes % 60:02d}"
-
-
-def zone_of(name: str) -> dt.tzinfo:
-    """UTC needs no data of the host. FormatError: the zone is unknown."""
-    if name in UTC:
-        return dt.UTC
-    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
-
-    try:
-        return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        meant = next((known for known in sorted({*UTC, *available_timezones()}) if known.lower() == name.lower()), "")
-        raise FormatError(f"time zone {name!r}", "is not known here", next=f"did you mean {meant}?" if meant else ZONES) from None
 
 
 def without_summer_time(zone: str) -> str:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
+from builder.check_command import check_plan
 from builder.checks import PlanFinding, Severity, check_folder, check_sources, check_tests
 from builder.plan.folder import Folder
 from builder.plan.model import Plan, Probe, Service
 from builder.plan.source import Pin, Scheme, Source
+from hart.root import Root
 from hart.runtime.probes import ProbeKind
 
 PLAN = Plan(origin="acme", name="web", version="1")
@@ -244,3 +247,15 @@ def test_a_binary_file_among_the_templates_is_named_with_the_place_for_it() -> N
     assert "{{pkg.path}}/NAME" in said
     latin = replace(folder(), config={"a.conf": "name = Zoë\n".encode("latin-1")})
     assert "iconv -f LATIN1 -t UTF-8" in told(check_folder(PLAN, latin, strict=True))[0]
+
+
+def test_a_source_that_the_folder_lacks_is_a_warning(tmp_path: Path) -> None:
+    (tmp_path / "plan.toml").write_text('[package]\nname = "a"\nversion = "1"\n[[source]]\nfile = "a.c"\n')
+
+    def found() -> list[tuple[Severity, str]]:
+        outcome = check_plan(tmp_path, root=Root(tmp_path / "root"), environ={})
+        return [(each.severity, each.message) for each in outcome.findings if "a.c" in each.message]
+
+    assert found() == [(Severity.WARNING, f"source file a.c: is not a regular file in {tmp_path}")]
+    (tmp_path / "a.c").touch()
+    assert not found()

@@ -10,13 +10,13 @@ from hart.cli.console import say, warn
 from hart.errors import DeniedError, SteadError
 from hart.files import make_dirs, write_atomic
 from hart.runtime.program import run_program
+from hart.timing.schedule import WORDS, Schedule
 from supervisor.project import places
 from supervisor.project.backup_place import DEFAULT, BackupPlace
 from supervisor.project.backup_state import BackupState
 from supervisor.project.hosts import Host, Hosts, each
 from supervisor.project.project_file import FILE, NEVER, Login
 from supervisor.project.ssh import Ssh
-from supervisor.spec.schedule import WORDS, Schedule
 
 NIGHTLY: Final = "17 3 * * *"
 CREDENTIALS: Final = ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "DEFAULT_REGION")  # not the person's own AWS_…, which can do much more

@@ -70,7 +70,11 @@ def test_habitat_does_not_run_a_release_hook() -> None:
         ('[process.a]\nrun = "x"\ninstances = 101', "between 0 and 100"),
         ('[process.a]\nrun = "x"\ncron = "often"', "has not five fields"),
         ('[process.a]\nrun = "x"\nevery = "often"', "is not a duration"),
-        ('[process.a]\nrun = "x"\nevery = "5m"\ncron = "@daily"', "one of every and cron"),
+        ('[process.a]\nrun = "x"\nevery = "5m"\ncron = "@daily"', "has every and cron"),
+        ('[process.a]\nrun = "x"\ncron = "61 3 * * *"', "cannot be read"),
+        ('[process.a]\nrun = "x"\ncron = "@reboot"', "has not five fields"),
+        ('[process.a]\nrun = "x"\nevery = "5m"\noverlap = "wait"', "is not one of skip, queue, replace"),
+        ('[process.a]\nrun = "x"\nevery = "5m"\ntime_zone = "UTC"', "time_zone is of no use with every"),
         ('[process.a]\nrun = "x"\nevery = "5m"\ninstances = 2', "a job has one instance"),
         ('[process.a]\nrun = "x"\njitter = "5m"', "of no use without every or cron"),
         ('[process.a]\nrun = "x"\ntimeout_s = 5', "is for jobs"),
@@ -80,3 +84,8 @@ def test_habitat_does_not_run_a_release_hook() -> None:
 def test_what_is_wrong_is_named(table: str, message: str) -> None:
     with pytest.raises(PlanError, match=message):
         read_plan(f"{PLAN}\n{table}\n", thing="plan.toml")
+
+
+def test_a_time_zone_is_left_to_the_host_that_runs_the_job() -> None:
+    plan = read_plan(f'{PLAN}\n[process.a]\nrun = "x"\ncron = "@daily"\ntime_zone = "Mars/Olympus"\n', thing="plan.toml")
+    assert plan.service.processes["a"].schedule["time_zone"] == "Mars/Olympus"

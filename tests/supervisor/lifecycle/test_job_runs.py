@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hart.errors import FormatError, LimitError
+from hart.timing.schedule import Overlap, Schedule
 from supervisor.lifecycle.job_runs import (
     Book,
     JobAction,
@@ -22,7 +23,6 @@ from supervisor.lifecycle.job_runs import (
     found_open,
     seen_to,
 )
-from supervisor.spec.schedule import Overlap, Schedule
 
 EVERY = Schedule(every_s=60)
 TEXT = st.text(st.characters(codec="utf-8", exclude_categories=["Cs", "Cc"]), max_size=9)

@@ -17,11 +17,11 @@ from hart.ident import Ident
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.limits import GIB, MIB
 from hart.root import Root
+from hart.timing.schedule import Schedule
 from supervisor.cli.doctor import doctor, lines_of
 from supervisor.maintenance import doctor_probes
 from supervisor.maintenance.doctor import CHECKS, PORTS, Disk, Facts, FindingLevel, KeyFile, Port, examine
 from supervisor.ring.reach import few_reached
-from supervisor.spec.schedule import Schedule
 from supervisor.spec.spec import ServiceSpec
 from supervisor.storage.spec_store import SpecDir
 from tests.supervisor.real_supervisor import lay_package, supervised

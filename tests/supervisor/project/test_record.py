@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from hart.timing.schedule import Schedule
 from supervisor.project.backup_state import DAY_S, BackupState
 from supervisor.project.record import Deployment, Member, Record, is_older
-from supervisor.spec.schedule import Schedule
 
 
 def test_a_record_survives_the_wire_and_keys_of_later_versions() -> None:

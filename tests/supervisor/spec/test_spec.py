@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from hart.errors import ConfigError, FormatError
 from hart.ident import Ident
-from supervisor.spec.schedule import Overlap, Schedule
+from hart.timing.schedule import Overlap, Schedule
 from supervisor.spec.spec import (
     Bind,
     BindingMode,

@@ -20,7 +20,7 @@ from hart.dataclass import dataclass
 from hart.errors import FormatError
 from hart.fields import is_seconds
 from hart.limits import JOB_EVERY_MAX_S, JOB_EVERY_MIN_S
-from supervisor.spec.windows import zone_of
+from hart.timing.time_zone import zone_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from hart.cli.duration import typed
 from hart.errors import FormatError
-from supervisor.spec.schedule import Schedule, anchor_after, due_after, duration, read, table
+from hart.timing.schedule import Schedule, anchor_after, due_after, duration, read, table
 
 
 def at(text: str, zone: str = "UTC") -> float:
@@ -106,7 +106,7 @@ def test_a_schedule_says_itself() -> None:
 
 @pytest.mark.slow
 def test_the_library_is_loaded_only_for_a_cron_expression() -> None:
-    act = "from supervisor.spec.schedule import Schedule, due_after; due_after(Schedule(every_s=5), 0)"
+    act = "from hart.timing.schedule import Schedule, due_after; due_after(Schedule(every_s=5), 0)"
     code = f"import sys, supervisor.run; {act}; print('cronsim' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
     assert done.stdout == "False\n"
@@ -116,7 +116,7 @@ def test_the_library_is_loaded_only_for_a_cron_expression() -> None:
 def test_utc_needs_no_data_of_the_host(zone: str) -> None:
     """Small containers have no tzdata."""
     told = {"cron": "0 3 * * *", "time_zone": zone}
-    act = f"from supervisor.spec.schedule import due_after, read; print(due_after(read({told}, 'it'), 0.0))"
+    act = f"from hart.timing.schedule import due_after, read; print(due_after(read({told}, 'it'), 0.0))"
     code = f"import sys; sys.modules['tzdata'] = None; {act}"
     done = subprocess.run([sys.executable, "-c", code], env={"PYTHONTZPATH": ""}, capture_output=True, text=True, check=True, timeout=60)
     assert done.stdout == "10800.0\n"

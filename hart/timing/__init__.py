@@ -1,0 +1,1 @@
+"""When jobs run: the rules that plans and supervisors share."""
