@@ -36,7 +36,7 @@ from builder.private.withdrawn import withdraw
 from builder.source.file_copy import copy_file
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.members import DEFAULT, service_of
-from hart.archive.package_format import PackageFormat, other_format
+from hart.archive.package_format import PackageFormat, format_of, other_format
 from hart.archive.workers import pool
 from hart.artifact import checksum, read_header, sign_bytes
 from hart.dataclass import dataclass
@@ -352,9 +352,10 @@ def publish(signed: Path, place: Path) -> Path:
             os.link(signed, place)
         except FileExistsError:
             if checksum(place) != checksum(signed):
+                how = "with other content" if (there := format_of(place)) is format_of(signed) else f"with --format {there}"
                 raise ConflictError(
                     place.name,
-                    "exists already with other content, and a release never changes",
+                    f"exists already {how}, and a release never changes",
                     next="build again, with another --release or without it",
                     before=checksum(place),
                     now=checksum(signed),

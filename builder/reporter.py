@@ -58,7 +58,8 @@ class Reporter:
     def end(self, *, ok: bool) -> None:
         self.clear()
         took = lasted(time.monotonic() - self.began_s)
-        mark = paint("ok", GREEN, sys.stderr) if ok else paint("failed", RED, sys.stderr)
+        failure = "interrupted" if isinstance(sys.exception(), KeyboardInterrupt) else "failed"
+        mark = paint("ok", GREEN, sys.stderr) if ok else paint(failure, RED, sys.stderr)
         self.note(f"  {self.step:<10} {took:>8}  {mark}")
         self.step = ""
 

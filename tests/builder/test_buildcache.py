@@ -8,6 +8,7 @@ import pytest
 
 from builder.build import build
 from builder.reporter import Reporter
+from hart.archive.package_format import PackageFormat
 from hart.errors import ConflictError
 from hart.root import Root
 from tests.builder.workshop import Workshop
@@ -119,3 +120,11 @@ def test_a_root_that_was_moved_is_a_change(workshop: Workshop, tmp_path: Path) -
     workshop.build(folder, if_changed=True)
     workshop.root.path.rename(tmp_path / "moved")
     assert not workshop.build(folder, if_changed=True, root=Root(tmp_path / "moved"), release="20260102030406").reused
+
+
+@pytest.mark.slow
+def test_a_release_that_exists_in_the_other_format_says_so(workshop: Workshop) -> None:
+    folder = workshop.plan(TINY)
+    workshop.build(folder, formats=(PackageFormat.STEAD,))
+    with pytest.raises(ConflictError, match="exists already with --format stead"):
+        workshop.build(folder, formats=(PackageFormat.HABITAT,))

@@ -389,8 +389,8 @@ def test_an_interrupted_build_cleans_up_and_leaves_no_prefix(workshop: Workshop,
     while not (folder / "started").exists() and time.monotonic() < deadline and child.poll() is None:
         time.sleep(0.02)
     child.send_signal(signal.SIGTERM)
-    child.communicate(timeout=60)
-    assert child.returncode == 130
+    _, said = child.communicate(timeout=60)
+    assert (child.returncode, b"  interrupted\n" in said) == (130, True)
     assert (folder / "started").exists()
     assert (folder / "told").exists()
     assert workshop.leftovers() == []
