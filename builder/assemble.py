@@ -44,7 +44,7 @@ from hart.errors import BuildError, ConflictError, LimitError
 from hart.evidence.bundle import BLAKE2B, beside
 from hart.evidence.envelope import Subject
 from hart.file_list import files_list
-from hart.files import fsync_dir, make_dirs, open_regular, storage, walk, write_atomic
+from hart.files import fsync_dir, make_dirs, open_regular, storage, temporary_for, walk, write_atomic
 from hart.ident import Ident
 from hart.metafiles import METAFILES, for_any_root, render
 from hart.target import Target, host_target
@@ -365,11 +365,11 @@ def publish(signed: Path, place: Path) -> Path:
 
 
 def put_result(artifact: Path, results: Path) -> Path:
-    """The artifact in the results directory: a hard link if possible, else a copy."""
+    """The artifact in the results directory: a hard link if possible, else a copy. Another build may deliver the same one meanwhile."""
     make_dirs(results)
-    place, temporary = results / artifact.name, results / f".{artifact.name}.tmp"
+    place = results / artifact.name
+    temporary = temporary_for(place)
     with storage(place):
-        temporary.unlink(missing_ok=True)
         try:
             try:
                 os.link(artifact, temporary)

@@ -45,7 +45,7 @@ def writing(path: Path, *, mode: int = 0o644, replace: bool = True, durable: boo
 
     After an exception in the block the file is unchanged.
     """
-    temporary = path.with_name(f".{path.name[:200]}.{os.urandom(6).hex()}.tmp")
+    temporary = temporary_for(path)
     with storage(path):
         try:
             fd = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -67,6 +67,11 @@ def writing(path: Path, *, mode: int = 0o644, replace: bool = True, durable: boo
             temporary.unlink(missing_ok=True)
         if durable:
             fsync_dir(path.parent)
+
+
+def temporary_for(path: Path) -> Path:
+    """A name beside `path` that no other writer has."""
+    return path.with_name(f".{path.name[:200]}.{os.urandom(6).hex()}.tmp")
 
 
 def prepend(file: BinaryIO, head: bytes, written: Callable[[bytes], None] = lambda _: None) -> None:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
+import os
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from builder import assemble
 from builder.assemble import open_up, put_result, tidy
 from builder.build import build
 from builder.reporter import Reporter
@@ -250,3 +254,21 @@ def test_a_copy_to_a_full_disk_leaves_no_part(tmp_path: Path) -> None:
             with pytest.raises(StorageError, match="no space left"):
                 copy()
             assert [path for path in disk.rglob("*") if path.is_file()] == []
+
+
+@pytest.mark.parametrize("linked", [True, False], ids=["one file system", "two"])
+def test_two_builds_deliver_the_same_artifact_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, linked: bool) -> None:
+    (artifact := tmp_path / "same.hart").write_bytes(b"whole")
+    results, link, copy, others = tmp_path / "results", os.link, assemble.copy_file, [put_result]
+
+    def then_the_other(put, source: Path, target: Path) -> None:
+        if put is link and not linked:
+            raise OSError(errno.EXDEV, "another file system")
+        put(source, target)
+        if others:
+            others.pop()(artifact, results)
+
+    monkeypatch.setattr(os, "link", partial(then_the_other, link))
+    monkeypatch.setattr(assemble, "copy_file", partial(then_the_other, copy))
+    put_result(artifact, results)
+    assert {path.name: path.read_bytes() for path in results.iterdir()} == {"same.hart": b"whole"}
