@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from hart.about import build
-from hart.runtime.system_calls import memfd_create
+from hart.runtime.system_calls import memfd_create, pidfd_open
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 OURS = ("hart.", "builder.", "depot.", "supervisor.")
@@ -112,7 +112,7 @@ class Forked:
 
     def wait(self, timeout: float | None = None) -> int:
         if self.returncode is None:
-            pidfd = os.pidfd_open(self.pid)
+            pidfd = pidfd_open(self.pid)
             try:
                 ended, _, _ = select.select([pidfd], [], [], timeout)
             finally:

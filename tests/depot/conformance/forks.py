@@ -22,6 +22,7 @@ from aiohttp.web_urldispatcher import UrlDispatcher
 
 from depot import routes
 from hart.dataclass import dataclass
+from hart.runtime.system_calls import pidfd_open, pidfd_send_signal
 from tests import forked
 from tests.depot.conformance.process import START_S
 
@@ -40,7 +41,7 @@ class ForkedServer:
     def kill(self) -> None:
         """Returns when its files and locks are free."""
         with suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self.descriptor, signal.SIGKILL)
+            pidfd_send_signal(self.descriptor, signal.SIGKILL)
         assert select.select([self.descriptor], [], [], START_S)[0], "it does not end"
 
 
@@ -58,7 +59,7 @@ class ServerForks:
         assert self._process.stdout is not None
         print(json.dumps([str(log), "depot", "serve", "--data", str(data), "--port", "0"]), file=self._process.stdin, flush=True)
         pid = int(self._process.stdout.readline())
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
         self._started.append(ForkedServer("", pid, descriptor))
         deadline = time.monotonic() + START_S
         while not (found := re.search(rb"listening on (\S+)\n", log.read_bytes()[before:])):

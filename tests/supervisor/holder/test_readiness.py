@@ -16,6 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hart.limits import NOTIFY_DATAGRAM, NOTIFY_STATUS, NOTIFY_TURN
+from hart.runtime.system_calls import pidfd_open
 from supervisor.holder import readiness
 from supervisor.holder.readiness import NotifySocket, ReadinessReport, ReadyPipe, bind, open_again, open_channel, parse
 
@@ -214,7 +215,7 @@ def test_the_next_holder_takes_the_end_that_the_process_kept(tmp_path: Path) -> 
         first._connection.close()  # this holder dies, and cleans up nothing
         service.stdin.write(b".")
         service.stdout.read(1)
-        pidfd = os.pidfd_open(service.pid)
+        pidfd = pidfd_open(service.pid)
         second, complaint = open_again(path, None, None, service.pid, pidfd)
         assert second is not None
         assert (second.receive(lambda pid: pid == service.pid), complaint) == (ReadinessReport(True), "")
@@ -233,7 +234,7 @@ def test_the_end_of_a_process_that_opens_and_closes_files_is_found_all_the_same(
     program = "import os\nwhile True:\n    os.close(os.open('/dev/null', os.O_RDONLY))"
     inherited = os.dup2(ear.fileno(), 200)
     busy = subprocess.Popen([sys.executable, "-c", program], pass_fds=[inherited])
-    pidfd = os.pidfd_open(busy.pid)
+    pidfd = pidfd_open(busy.pid)
     try:
         for _ in range(300):
             found = readiness._inherited(path, busy.pid, pidfd)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -33,7 +34,8 @@ def test_the_record_is_made_before_the_program_begins(tmp_path: Path) -> None:
         lambda pid, start_time, _: seen.append((pid, start_time, begun.exists(), children())),
     )
     try:
-        assert os.waitid(os.P_PIDFD, pidfd, os.WEXITED).si_status == 0  # type: ignore[union-attr]
+        assert select.select([pidfd], [], [], 30)[0]
+        assert os.waitid(os.P_PID, pid, os.WEXITED).si_status == 0  # type: ignore[union-attr]
         ((recorded, start_time, was_begun, ours),) = seen
         assert (recorded, was_begun, begun.exists()) == (pid, False, True)
         assert start_time > 0
