@@ -14,7 +14,7 @@ Not here: the next document (config_change.py), the fallback of a member that ca
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
 
@@ -43,7 +43,8 @@ from supervisor.render.disclosure import Disclosure, disclosed
 from supervisor.render.release import PreparedRelease, Rendering, configure, configure_newest, prepare_release, web_table_of
 from supervisor.render.rendering import render_release
 from supervisor.render.restart_or_reload import FileAction
-from supervisor.rollout.document import Mode
+from supervisor.ring.repeatable import is_stale, repeatable
+from supervisor.rollout.document import Mode, Rollout
 from supervisor.rollout.target import RolloutTarget
 from supervisor.service.instance import Service
 from supervisor.spec import update_policy
@@ -143,29 +144,31 @@ async def apply_change(host: Host, order: Order, request: Request, say: Say) -> 
         say(f"no service runs in {group}, so no rollout follows, and its options have no effect")
     if said := emptied(order, host.proposer.counting(group)):
         say(said)
-    with host.journal.quotes.errors_restored(privileged=request.privileged):
-        document, effects, is_new = await store(host, order, say, disclosure_to(request), dry_run=dry_run)
-    result = {
-        "group": str(group),
-        "version": document.version,
-        "effects": [effect.row() for effect in effects],
-        "applied": not dry_run,
-        "changed": is_new,
-    }
-    if dry_run:
-        report_dry_run_limits(host, group, document, say)
-        return result
-    if is_new:
-        did = [effect.row()["effect"] for effect in effects]
-        host.journal.write("config", str(group), f"version {document.version} is applied", by=order.by, why=order.why, effects=did)
-        host.sync.notify_services_soon()
-    for effect in effects:
-        say(f"{effect.service.name}: {effect.row()['effect']}: {effect.because}")
-    for shared in shared_domains(host, effects):
-        say(shared)
+    async with nullcontext() if dry_run else host.proposer.turn(group):
+        with host.journal.quotes.errors_restored(privileged=request.privileged):
+            document, effects, is_new = await store(host, order, say, disclosure_to(request), dry_run=dry_run)
+        result = {
+            "group": str(group),
+            "version": document.version,
+            "effects": [effect.row() for effect in effects],
+            "applied": not dry_run,
+            "changed": is_new,
+        }
+        if dry_run:
+            report_dry_run_limits(host, group, document, say)
+            return result
+        if is_new:
+            did = [effect.row()["effect"] for effect in effects]
+            host.journal.write("config", str(group), f"version {document.version} is applied", by=order.by, why=order.why, effects=did)
+            host.sync.notify_services_soon()
+        for effect in effects:
+            say(f"{effect.service.name}: {effect.row()['effect']}: {effect.because}")
+        for shared in shared_domains(host, effects):
+            say(shared)
+        change = await roll_out(host, order, document, policy, say) if is_new and document.rolled else None
     wait_s = request.number("wait_s", COMMAND_WAIT_S)
-    if is_new and document.rolled:
-        return {**result, "change": await roll_out(host, order, document, policy, wait_s, say)}
+    if change is not None:
+        return {**result, "change": await followed(host, change, wait_s if change.mode is not Mode.PAUSED else 0, say)}
     return result if wait_s <= 0 else {**result, **await acknowledged(host, group, document.version, wait_s, say)}
 
 
@@ -190,17 +193,19 @@ def report_dry_run_limits(host: Host, group: ServiceGroup, document: ConfigDocum
         say(f"it would go out together with {going.release}, which is on its way")
 
 
-async def roll_out(host: Host, order: Order, document: ConfigDocument, policy: Policy | None, wait_s: float, say: Say) -> dict[str, Any]:
+async def roll_out(host: Host, order: Order, document: ConfigDocument, policy: Policy | None, say: Say) -> Rollout:
     """Members take the configuration in batches. It joins a release that is being rolled out."""
     group = order.group
     why = order.why or f"configuration {document.version}"
     renew = partial(store_for_release, host, replace(order, version=None, expect=None), None)
-    change = await host.proposer.propose(group, RolloutTarget(None, document.version), by=order.by, why=why, policy=policy, renew=renew)
+    change = await repeatable(host.proposer.propose)(
+        group, RolloutTarget(None, document.version), by=order.by, why=why, policy=policy, renew=renew
+    )
     along = f" together with {change.target.release}, which is on its way" if change.target.release != change.base.release else ""
     waits = f"; {change.command_reason}: stead deploy resume {group}" if change.mode is Mode.PAUSED else ""
     if not host.proposer.waits(change):
         say(f"version {document.version} goes out to {len(change.roster)} members{along}: {change.policy.describe()}{waits}")
-    return await followed(host, change, wait_s if change.mode is not Mode.PAUSED else 0, say)
+    return change
 
 
 async def store_for_release(host: Host, order: Order, release: Ident | None) -> int:
@@ -241,33 +246,31 @@ def refuse_to_evict_active_version(host: Host, group: ServiceGroup, document: Co
         )
 
 
+@repeatable
 async def store(host: Host, order: Order, say: Say, disclosure: Disclosure, *, dry_run: bool) -> tuple[ConfigDocument, list[Effect], bool]:
-    """Merge, check and write the document. After a conflict this is repeated once, unless a certain version was expected."""
+    """Merge, check and write the document. If another version comes first this is repeated, unless a certain one was expected."""
     group = order.group
-    for last in (False, True):
-        current, before = host.groups.version(group), host.proposer.counting(group)
-        guessed = []
-        if dry_run and not order.privileged:
-            guessed = guessed_keys(order, before, partial(disclosed, kit_of_group(host, group), disclosure=disclosure))
-        document = compose(replace(order, version=current + 1) if guessed and order.version is None else order, before, current)
-        is_new = document is not before
-        if is_new and host.proposer.rolls(group):
-            document = replace(document, rolled=True)
-            refuse_to_evict_active_version(host, group, document)
-            host.proposer.refuse_members(group)
-        if here := members(host, group):
-            await host.secrets.read(references(document.table(group)).values())
-        effects = [effect_on(host, service, document, disclosure, guessed) for service in here]
-        if dry_run or not is_new:
-            break
+    current, before = host.groups.version(group), host.proposer.counting(group)
+    guessed = []
+    if dry_run and not order.privileged:
+        guessed = guessed_keys(order, before, partial(disclosed, kit_of_group(host, group), disclosure=disclosure))
+    document = compose(replace(order, version=current + 1) if guessed and order.version is None else order, before, current)
+    is_new = document is not before
+    if is_new and host.proposer.rolls(group):
+        document = replace(document, rolled=True)
+        refuse_to_evict_active_version(host, group, document)
+        host.proposer.refuse_members(group)
+    if here := members(host, group):
+        await host.secrets.read(references(document.table(group)).values())
+    effects = [effect_on(host, service, document, disclosure, guessed) for service in here]
+    if is_new and not dry_run:
         try:
             await host.ring.put(key_of(group), document.body(), expect=current, revision=order.version)
         except ConflictError as error:
-            if last or order.expect is not None or order.version is not None:
+            if not is_stale(error) or order.expect is not None or order.version is not None:
                 raise conflict(group, error.data.get("current")) from None
             say(f"{group} was changed meanwhile: comparing again")
-        else:
-            break
+            raise
     return document, effects, is_new
 
 

@@ -205,8 +205,8 @@ async def set_rules(host: Host, group: str, text: str, by: str) -> None:
             "count only from a host that can read them",
             next=f"run this on one of those that stead config secret-readers {group} shows",
         )
-    body, before = rules_body(text, by, clock.wall()), host.records.get(rules_key(group))
-    await host.ring.put(rules_key(group), body if text else None, expect=before.version.major if before is not None else 0)
+    body = rules_body(text, by, clock.wall())
+    await host.ring.put(rules_key(group), body if text else None, expect=None)
     host.journal.write("config", group, "the rules for readers of its secrets are changed", by=by)
 
 
@@ -217,7 +217,7 @@ async def forget(host: Host, group: str, name: str, by: str) -> None:
     if name in (ACCOUNT, DNS) and managing_command(host.records, group, name):
         because = "belongs to its certificates, which are not renewed without it"
         raise ConflictError(f"secret {name} of {group}", because, next=f"stead certificate authority {group} none")
-    await host.ring.put(record.key, None, expect=record.version.major)
+    await host.ring.put(record.key, None, expect=None)
     host.journal.write("config", group, f"secret {name} is removed from the ring", by=by)
 
 

@@ -7,11 +7,13 @@ changed. Waiting ends with this rollout; any result other than `done` is an erro
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
 
 from hart.dataclass import replace
 from hart.errors import ConflictError, FormatError, NotFoundError, ServiceError
+from hart.ident import Ident
 from hart.limits import CHANGE_NAMED, REHEARSAL_RUNS
 from hart.threads.background import load
 from supervisor import clock
@@ -24,6 +26,7 @@ from supervisor.control.client import Say
 from supervisor.control.request import Request
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.host import Host
+from supervisor.ring.repeatable import repeatable
 from supervisor.rollout import status
 from supervisor.rollout.document import CALLED_BACK, Mode, Result, Rollout
 from supervisor.rollout.freeze import frozen_because
@@ -92,6 +95,13 @@ async def start(host: Host, request: Request, say: Say) -> dict[str, Any]:
     group = known_group(host, request)
     refuse_at_once(host, group)
     release = await release_of(host, group, request, say)
+    async with host.proposer.turn(group) if request.fields.keys() & {"body", "config"} else nullcontext():
+        change = await begin(host, group, release, request, say)
+    return await followed(host, change, request.number("wait_s", 0), say)
+
+
+async def begin(host: Host, group: ServiceGroup, release: Ident | None, request: Request, say: Say) -> Rollout:
+    """Store the configuration, and propose the rollout; or hurry the one that has this target."""
     policy = policy_for(host, group, request) if "policy" in request.fields else None
     host.proposer.refuse_members(group, policy)
     config, renew = request.revision("config"), None
@@ -108,14 +118,14 @@ async def start(host: Host, request: Request, say: Say) -> dict[str, Any]:
     under_way = host.rollouts.change(group)
     going = host.rollouts.going(group)
     if urgent and under_way is not None and going is not None and not under_way.urgent and target.over(going) == going:
-        return await followed(host, await command(host, request, "hurried", urgent=True), request.number("wait_s", 0), say)
+        return await repeatable(command)(host, request, "hurried", urgent=True)
     if under_way is not None and not under_way.open and target.over(under_way.desired) == under_way.desired:
         say(f"{group} has that already: its members only prove it")
     for other, bad in bad_elsewhere(host, group, release):
         say(f"warning: {release} is in quarantine in {other}: {bad}")
     if away := [member.sys.hostname for member in host.census.members(group) if member.presence is MemberHealth.DEPARTED]:
         say(f"without {', '.join(away)}: stopped, or gone for good; who comes back is brought along then")
-    change = await host.proposer.propose(
+    change = await repeatable(host.proposer.propose)(
         group,
         target,
         by=signed(host, request),
@@ -130,7 +140,7 @@ async def start(host: Host, request: Request, say: Say) -> dict[str, Any]:
         say(f"the rollout of {group} to {change.target} is proposed to {len(change.roster)} members: {change.policy.describe()}")
     if not change.urgent and (held := frozen_because(host.records, group, clock.wall())):
         say(f"it waits: {held}; with --now it does not")
-    return await followed(host, change, request.number("wait_s", 0), say)
+    return change
 
 
 def refuse_at_once(host: Host, group: ServiceGroup) -> None:
@@ -196,6 +206,7 @@ async def command(host: Host, request: Request, verb: str, **changes: Any) -> Ro
     return made
 
 
+@repeatable
 async def pause(host: Host, request: Request, _: Say) -> dict[str, Any]:
     change = need_open(host, group_of(host, request))
     if change.mode is not Mode.GO:
@@ -203,6 +214,7 @@ async def pause(host: Host, request: Request, _: Say) -> dict[str, Any]:
     return detail_of(host, await command(host, request, "paused", mode=Mode.PAUSED))
 
 
+@repeatable
 async def resume(host: Host, request: Request, _: Say) -> dict[str, Any]:
     change = need_open(host, group_of(host, request))
     if change.mode is not Mode.PAUSED:
@@ -210,6 +222,7 @@ async def resume(host: Host, request: Request, _: Say) -> dict[str, Any]:
     return detail_of(host, await command(host, request, "resumed", mode=Mode.GO))
 
 
+@repeatable
 async def abort(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Cancel a rollout, and return to its base."""
     group = group_of(host, request)
@@ -242,6 +255,7 @@ def detail_of(host: Host, change: Rollout) -> dict[str, Any]:
     return detail(host, change.group, change)
 
 
+@repeatable
 async def rollback(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Roll back an open rollout. One that is done is undone, by the rules of the way back."""
     group = group_of(host, request)
@@ -271,6 +285,7 @@ async def rollback(host: Host, request: Request, say: Say) -> dict[str, Any]:
     return await ended(host, made, request, say)
 
 
+@repeatable
 async def retry(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Begin a new attempt of an open rollout. One that was rolled back is proposed again, and its release leaves quarantine."""
     group = group_of(host, request)
@@ -293,6 +308,7 @@ async def retry(host: Host, request: Request, say: Say) -> dict[str, Any]:
     return await followed(host, made, request.number("wait_s", 0), say)
 
 
+@repeatable
 async def skip(host: Host, request: Request, _: Say) -> dict[str, Any]:
     """Continue the rollout without a member. After its return the member is updated before it gets traffic."""
     group = group_of(host, request)

@@ -22,12 +22,14 @@ from supervisor.groups import file_reports
 from supervisor.groups.files import RingFile, key_of, safe_name
 from supervisor.host import Host
 from supervisor.lifecycle.events import UP
+from supervisor.ring.repeatable import repeatable
 from supervisor.service.group_files import DIRECTORY
 from supervisor.spec.spec import ServiceGroup
 
 RESTORED_S: Final = 5.0  # how long a refusal waits for the former content
 
 
+@repeatable
 async def upload(host: Host, request: Request, say: Say) -> dict[str, Any]:
     group, name, data = configured_group(host, request), safe_name(request.text("name")), request.fields.get("data")
     if not isinstance(data, bytes):
@@ -114,6 +116,7 @@ async def listing(host: Host, request: Request, _: Say) -> dict[str, Any]:
     return {"group": str(group), "rows": rows, "troubles": troubles}
 
 
+@repeatable
 async def remove(host: Host, request: Request, say: Say) -> dict[str, Any]:
     group, name = configured_group(host, request), request.text("name")
     if name not in host.files.records(group):

@@ -23,6 +23,7 @@ from supervisor.host import Host
 from supervisor.lease import documents
 from supervisor.lease.lease import NOBODY, LeaseOrders, next_lease_s, not_following
 from supervisor.ring.lookup import find_member
+from supervisor.ring.repeatable import repeatable
 from supervisor.spec.spec import ServiceGroup
 
 
@@ -69,6 +70,7 @@ def row(host: Host, group: ServiceGroup) -> dict[str, Any]:
     }
 
 
+@repeatable
 async def elect(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Declare the electors of a group."""
     group = group_of(host, request)

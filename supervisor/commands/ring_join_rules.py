@@ -14,7 +14,7 @@ from supervisor.identity.admission import document_of, rules_text
 from supervisor.identity.handshake import fingerprint
 from supervisor.identity.rules import DOCUMENT, read_rules
 from supervisor.identity.tokens import JoinDocument
-from supervisor.ring.afresh import afresh
+from supervisor.ring.repeatable import repeatable
 
 
 async def apply(host: Host, request: Request, _: Say) -> dict[str, Any]:
@@ -22,13 +22,14 @@ async def apply(host: Host, request: Request, _: Say) -> dict[str, Any]:
     text = request.text("text")
     rules = read_rules(text, thing=request.text("file", "join rules"), new=True)
 
+    @repeatable
     async def with_document() -> JoinDocument:
         found = ring_token.current(host)
         if document_of(host.ring) is None:
             await ring_token.propose(host, found)
         return found
 
-    known = await afresh(with_document)
+    known = await with_document()
     await host.ring.put(DOCUMENT, encode({"text": text, "by": request.text("by", ""), "at": clock.wall()}), expect=None)
     return {"ring": host.ring.name, "rules": len(rules.hosts), "fingerprint": fingerprint(known.key.public)}
 

@@ -22,8 +22,8 @@ from supervisor.gossip.keys.key_rotation import DOCUMENT, Issued, RingKeys, Uses
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.host import Host
-from supervisor.ring.afresh import afresh
 from supervisor.ring.keyfiles import document_of, issued
+from supervisor.ring.repeatable import repeatable
 
 
 async def show(host: Host, _: Request, __: Say) -> dict[str, Any]:
@@ -48,13 +48,14 @@ async def show(host: Host, _: Request, __: Say) -> dict[str, Any]:
 
 async def add(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Distribute a new key, or one of this host's cache. All members accept it from now on."""
-    new = await afresh(lambda: write_added(host, request, say))
+    new = await write_added(host, request, say)
     say(f"key {new.id.hex()} is being distributed; no member encrypts with it yet")
     done = await settled(host, request, say, new, lambda: key_rotation.without(new.id, uses(host), living(host)), "have it")
     say(f"to seal with it: stead ring key use {new.id.hex()}")
     return done
 
 
+@repeatable
 async def write_added(host: Host, request: Request, say: Say) -> Issued:
     keys = current(host, say)
     cache = cache_of(host)
@@ -72,6 +73,7 @@ async def write_added(host: Host, request: Request, say: Say) -> Issued:
     return new
 
 
+@repeatable
 async def use(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """All members encrypt with this key from now on."""
     keys = current(host, say)
@@ -95,19 +97,16 @@ async def use(host: Host, request: Request, say: Say) -> dict[str, Any]:
     return done
 
 
+@repeatable
 async def remove(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """All members reject this key from now on."""
-    keys = current(host, say)
-    chosen = key_rotation.find(keys, request.text("key"), ring=host.ring.name)
-    table = uses(host)
-    changed = key_rotation.remove(
-        keys, chosen.id, using=names(host, key_rotation.sealing(chosen.id, table, living(host))), force=request.flag("force")
-    )
-    if away := names(host, key_rotation.sealing(chosen.id, table, absent(host))):
+    chosen, changed = without_key(host, request, say)
+    if away := names(host, key_rotation.sealing(chosen.id, uses(host), absent(host))):
         say(f"away, and seen with it last: {', '.join(away)}; to come back they need the one in use by hand: stead ring key import")
     if exclude := request.flag("exclude"):
         ring_token = await load("supervisor.commands.ring_token")
         await ring_token.close(host)
+        chosen, changed = without_key(host, request)  # another command may have changed the keys meanwhile
     await propose(host, changed)
     if exclude:  # also what an excluded host has written meanwhile
         await ring_token.close(host)
@@ -118,6 +117,14 @@ async def remove(host: Host, request: Request, say: Say) -> dict[str, Any]:
         return [each for each in living(host) if each in now and chosen.id in now[each].held]
 
     return await settled(host, request, say, chosen, holders, "have dropped it")
+
+
+def without_key(host: Host, request: Request, say: Say | None = None) -> tuple[Issued, RingKeys]:
+    """The key that is to be removed, and those that remain."""
+    keys = current(host, say)
+    chosen = key_rotation.find(keys, request.text("key"), ring=host.ring.name)
+    using = names(host, key_rotation.sealing(chosen.id, uses(host), living(host)))
+    return chosen, key_rotation.remove(keys, chosen.id, using=using, force=request.flag("force"))
 
 
 # --- state
@@ -172,7 +179,7 @@ def names(host: Host, members: Iterable[MemberId]) -> list[str]:
 
 
 async def propose(host: Host, keys: RingKeys) -> None:
-    """ConflictError: another change came first."""
+    """Made from what was read with no `await` in between. ConflictError: another change came first."""
     record = host.records.get(DOCUMENT)
     await host.ring.put(DOCUMENT, key_rotation.write(keys), expect=NO_REVISION if record is None else record.version.major)
 

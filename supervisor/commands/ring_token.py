@@ -16,8 +16,8 @@ from supervisor.identity import rules, tokens
 from supervisor.identity.admission import document_of
 from supervisor.identity.handshake import fingerprint
 from supervisor.identity.tokens import DOCUMENT, Admittance, JoinDocument, JoinToken
-from supervisor.ring.afresh import afresh
 from supervisor.ring.keyfiles import replaced_by_hand
+from supervisor.ring.repeatable import repeatable
 
 
 async def create(host: Host, request: Request, say: Say) -> dict[str, Any]:
@@ -30,13 +30,14 @@ async def create(host: Host, request: Request, say: Say) -> dict[str, Any]:
         raise LimitError("--note", f"has more than {RING_WHY_MAX} characters")
     until = round(clock.wall() + for_s)
 
-    async def attempt() -> JoinToken:
+    @repeatable
+    async def write() -> JoinToken:
         document = current(host)
         made = JoinToken(host.ring.name, fingerprint(document.key.public), secrets.token_bytes(16))
         await propose(host, tokens.add(document, made.key.id, Admittance(until, uses, note=note), clock.wall()))
         return made
 
-    token = await afresh(attempt)
+    token = await write()
     if replaced_by_hand(host.ring.keyring, host.records):
         say("the ring's key is being replaced by hand: hosts are admitted after stead ring key remove OLD")
     return {"token": token.text(), "id": tokens.short(token.key.id), "ring": token.ring, "expires": clock.stamp(until), "uses": uses}
@@ -63,12 +64,13 @@ async def show(host: Host, _: Request, __: Say) -> dict[str, Any]:
 
 async def revoke(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Revoke one token, or all; then the ring gets another fingerprint, too."""
-    found = await afresh(lambda: write_revocation(host, request))
+    found = await write_revocation(host, request)
     if request.flag("all"):
         say(f"new hosts recognize the ring by {found['fingerprint']} from now on")
     return found
 
 
+@repeatable
 async def write_revocation(host: Host, request: Request) -> dict[str, Any]:
     document = current(host)
     if request.flag("all"):
@@ -104,6 +106,6 @@ def current(host: Host) -> JoinDocument:
 
 
 async def propose(host: Host, document: JoinDocument) -> None:
-    """ConflictError: another change came first."""
+    """Made from what was read with no `await` in between. ConflictError: another change came first."""
     record = host.records.get(DOCUMENT)
     await host.ring.put(DOCUMENT, tokens.write(document), expect=NO_REVISION if record is None else record.version.major)

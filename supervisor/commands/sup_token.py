@@ -16,7 +16,7 @@ from supervisor.gossip.records.records import NO_REVISION
 from supervisor.host import Host
 from supervisor.remote import operators
 from supervisor.remote.operators import DOCUMENT, TOKEN, OperatorRole, Operators, OperatorToken
-from supervisor.ring.afresh import afresh
+from supervisor.ring.repeatable import repeatable
 
 NAME: Final = re.compile(r"[\w.@+-]{1,64}")
 
@@ -60,13 +60,10 @@ def current(host: Host) -> Operators:
     return host.remote.operators()
 
 
+@repeatable
 async def change(host: Host, edit: Callable[[Operators], Operators]) -> tuple[Operators, Operators]:
-    """Edit the ring's document, again if another change came first. The tokens before and after it."""
-
-    async def attempt() -> tuple[Operators, Operators]:
-        before, record = current(host), host.records.get(DOCUMENT)
-        after = edit(before)
-        await host.ring.put(DOCUMENT, operators.write(after), expect=NO_REVISION if record is None else record.version.major)
-        return before, after
-
-    return await afresh(attempt)
+    """Edit the ring's document. The tokens before and after it."""
+    before, record = current(host), host.records.get(DOCUMENT)
+    after = edit(before)
+    await host.ring.put(DOCUMENT, operators.write(after), expect=NO_REVISION if record is None else record.version.major)
+    return before, after

@@ -31,7 +31,7 @@ from supervisor.restore.history import Unknown
 from supervisor.restore.moment import parse_moment
 from supervisor.restore.plan import GroupPlan, Verdict, digest, few
 from supervisor.restore.recorder import job_groups
-from supervisor.ring.afresh import afresh
+from supervisor.ring.repeatable import repeatable
 from supervisor.rollout.document import Mode, Rollout
 from supervisor.rollout.target import RolloutTarget
 from supervisor.spec.spec import ServiceGroup
@@ -142,18 +142,18 @@ async def start(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Store the restore in the ring, which then carries it out."""
     if host.ring.departed:
         raise ConflictError("this host", f"takes no part in the ring: {host.ring.departed}", next="ask another one")
-    plan, made = await afresh(partial(store, host, request))
+    plan, made = await store(host, request)
     if made is None:
         return shown(host, new_restore(host, request, plan))
     host.journal.write("change", "restore", f"{title(made)} of {few([*plan.stages]) or 'no group'}", by=made.by, why=made.why)
     for each in plan.groups:
-        change = host.rollouts.change(each.present.group)
-        if each.joins and change is not None and change.open and (change.mode is Mode.PAUSED or made.urgent > change.urgent):
-            await host.proposer.command(change, partial(continued, made))
+        if each.joins:
+            await join(host, made, each.present.group)
     host.changed.notify_all()
     return await followed(host, made, request.number("wait_s", 0), say)
 
 
+@repeatable
 async def store(host: Host, request: Request) -> tuple[RestorePlan, Restore | None]:
     """The restore is None if there is nothing to change, and none to replace."""
     plan = make_plan(host, request)
@@ -166,6 +166,14 @@ async def store(host: Host, request: Request) -> tuple[RestorePlan, Restore | No
         return plan, None
     await host.ring.put(document.KEY, made.body(), expect=plan.revision)
     return plan, made
+
+
+@repeatable
+async def join(host: Host, restore: Restore, group: ServiceGroup) -> None:
+    """Let the rollout that has the target already go on."""
+    change = host.rollouts.change(group)
+    if change is not None and change.open and (change.mode is Mode.PAUSED or restore.urgent > change.urgent):
+        await host.proposer.command(change, partial(continued, restore))
 
 
 def continued(restore: Restore, change: Rollout) -> Rollout:

@@ -307,6 +307,7 @@ class Ring:
                 "was changed by another command meanwhile",
                 next="look at it and try again",
                 current=current.version.major,
+                stale=True,
             )
         return record
 

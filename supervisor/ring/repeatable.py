@@ -6,26 +6,33 @@ progress of a restore, or the use of a token. A command is then decided again, a
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import wraps
+from typing import Any, ParamSpec, TypeVar
 
 from hart.errors import ConflictError
 from hart.limits import RING_WRITE_TRIES
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 
-async def afresh(attempt: Callable[[], Awaitable[T]]) -> T:
+def repeatable(attempt: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Repeat it while its write meets a newer revision. It reads, checks and writes; it does nothing before that must not be repeated."""
-    for _ in range(RING_WRITE_TRIES - 1):
-        try:
-            return await attempt()
-        except ConflictError as error:
-            if not is_stale(error):
-                raise
-    return await attempt()
+
+    @wraps(attempt)
+    async def run(*arguments: P.args, **named: P.kwargs) -> T:
+        for _ in range(RING_WRITE_TRIES - 1):
+            try:
+                return await attempt(*arguments, **named)
+            except ConflictError as error:
+                if not is_stale(error):
+                    raise
+        return await attempt(*arguments, **named)
+
+    return run
 
 
 def is_stale(error: ConflictError) -> bool:
     """Whether a write was refused only because another one came first."""
-    return "current" in error.data
+    return error.data.get("stale") is True

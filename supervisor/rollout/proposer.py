@@ -6,7 +6,9 @@ for meanwhile is kept, and starts afterwards (kept_request.py). Not here: the co
 
 from __future__ import annotations
 
+import asyncio
 import secrets
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
@@ -18,7 +20,7 @@ from supervisor import clock
 from supervisor.gossip.messages import MemberHealth
 from supervisor.groups.acknowledgements import named
 from supervisor.groups.config import ConfigDocument
-from supervisor.ring.afresh import is_stale
+from supervisor.ring.repeatable import is_stale
 from supervisor.rollout import document, kept_request
 from supervisor.rollout.closing import after_way_back
 from supervisor.rollout.document import Mode, Rollout
@@ -58,8 +60,13 @@ class Proposer:
         self.kept = RequestKeeper(host, observed)
         self.wishes: dict[ServiceGroup, PendingRequest] = {}
         self._same: dict[ServiceGroup, set[str]] = {}  # ids of rollouts from the same request
+        self._turns = defaultdict[ServiceGroup, asyncio.Lock](asyncio.Lock)
 
     # --- requests
+
+    def turn(self, group: ServiceGroup) -> asyncio.Lock:
+        """Held from storing a configuration until it is proposed: only then does it count, so the next one would be merged without it."""
+        return self._turns[group]
 
     def is_same(self, change: Rollout, now: Rollout) -> bool:
         """Whether the present rollout is that one, or a repetition of the same request."""
@@ -122,11 +129,8 @@ class Proposer:
         if unread := self.observed.unread(change.group):
             raise ConflictError(f"change of {change.group}", f"cannot be read here: {unread}", next="ask a host with a newer supervisor")
         expect = over.mark.revision if over is not None else None
-        changed = ConflictError(
-            f"change of {change.group}", "was changed by another command meanwhile", next=f"stead deploy status {change.group}"
-        )
         if over is not None and (current := self.observed.change(change.group)) is not None and current.mark != over.mark:
-            raise changed
+            raise self._changed(change.group, over)
         key = document.key_of(change.group)
         if over is None:
             known = self.host.records.get(key)
@@ -134,11 +138,18 @@ class Proposer:
         try:
             await self.host.ring.put(key, change.body(), expect=expect)
         except ConflictError as error:
-            raise changed if is_stale(error) else error from None
+            raise self._changed(change.group, over) if is_stale(error) else error from None
         self.host.rollout_driver.wake()
         found = self.observed.change(change.group)
         assert found is not None
         return found
+
+    def _changed(self, group: ServiceGroup, over: Rollout | None) -> ConflictError:
+        """A person's command may be decided again if the same rollout has moved on. It replaces no other one that it has not seen."""
+        now = self.observed.change(group)
+        same = now is not None and over is not None and now.id == over.id
+        cause = "has moved on meanwhile" if same else "was changed by another command meanwhile"
+        return ConflictError(f"change of {group}", cause, next=f"stead deploy status {group}", stale=same)
 
     async def propose(self, group: ServiceGroup, target: RolloutTarget, *, urgent: bool = False, **how: Any) -> Rollout:
         """Write a new rollout of a group over the present one; `how` has the arguments of `draft`.

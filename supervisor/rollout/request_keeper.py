@@ -11,7 +11,7 @@ from supervisor import clock
 from supervisor.gossip.keys.identity import member_id as id_of
 from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.gossip.records.records import NO_REVISION
-from supervisor.ring.afresh import afresh
+from supervisor.ring.repeatable import repeatable
 from supervisor.rollout import kept_request
 from supervisor.rollout.kept_request import KeptRequest, starts_after_s
 from supervisor.rollout.observed import ObservedRollouts
@@ -49,12 +49,13 @@ class RequestKeeper:
         """Store the request, together with one that is kept already. ConflictError: others are stored all the time."""
         key = kept_request.key_of(request.group)
 
-        async def attempt() -> KeptRequest:
+        @repeatable
+        async def write() -> KeptRequest:
             before, joined = self._host.records.get(key), request.after(self.of(request.group))
             await self._host.ring.put(key, joined.body(), expect=before.version.major if before is not None else NO_REVISION)
             return joined
 
-        made = await afresh(attempt)
+        made = await write()
         self._host.journal.write("change", request.group.service, f"kept until the way back has ended: to {made.target}", by=made.by)
         return made
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from functools import partial
 from typing import Any, Final
 
 from hart.errors import ConflictError, NotFoundError, UnavailableError, UsageError
@@ -24,7 +23,7 @@ from supervisor.commands.deploy_view import configured_group
 from supervisor.control.client import Say
 from supervisor.control.request import Request
 from supervisor.host import Host
-from supervisor.ring.afresh import afresh
+from supervisor.ring.repeatable import repeatable
 from supervisor.secrets import sealed
 from supervisor.text import moment
 
@@ -39,14 +38,34 @@ async def put(host: Host, key: str, body: bytes | None) -> None:
     host.sync.notify_services_soon()
 
 
-async def want(host: Host, group: str, name: str, *, again: bool) -> None:
-    """Ask for a certificate, unless a host is getting it. `again`: also if it has been asked for before."""
-    before = request_of(host, group, name) if name in documents.requests(host.records, group) else None
-    if before is None or (again and before.stage is not Stage.ASKING):
-        record = host.records.get(key := documents.request_key(group, name))
-        body = documents.request_body(schedule.wanted(before, clock.wall()))
-        await host.ring.put(key, body, expect=record.version.major if record is not None else 0)
-        host.sync.notify_services_soon()
+async def want(host: Host, group: str, name: str, before: CertificateRequest | None) -> None:
+    """Ask for a certificate. `before`: its present request. ConflictError: another one came first."""
+    record = host.records.get(key := documents.request_key(group, name))
+    body = documents.request_body(schedule.wanted(before, clock.wall()))
+    await host.ring.put(key, body, expect=record.version.major if record is not None else 0)
+    host.sync.notify_services_soon()
+
+
+@repeatable
+async def want_first(host: Host, group: str, name: str) -> None:
+    if name not in documents.requests(host.records, group):
+        await want(host, group, name, None)
+
+
+@repeatable
+async def want_next(host: Host, group: str, name: str) -> None:
+    if (before := renewable(host, group, name)).stage is not Stage.ASKING:
+        await want(host, group, name, before)
+
+
+def renewable(host: Host, group: str, name: str) -> CertificateRequest:
+    """The present request. NotFoundError, ConflictError."""
+    before = request_of(host, group, name)
+    if before.own:
+        raise ConflictError(f"certificate of {name}", "was given by an operator", next=OWN.format(group, name))
+    if wait_s := schedule.limited_s(Standing(request=before, age_s=max(0.0, clock.wall() - before.at))):
+        raise ConflictError(f"certificate of {name}", f"the authority accepts no request before {clock.stamp(clock.wall() + wait_s)}")
+    return before
 
 
 async def authority(host: Host, request: Request, say: Say) -> dict[str, Any]:
@@ -110,7 +129,7 @@ async def add(host: Host, request: Request, say: Say) -> dict[str, Any]:
         if name.startswith("*.") and not by_dns:
             cause = "needs a DNS provider that takes the answer to the authority's check"
             raise UsageError(f"certificate of {name}", cause, next=f"stead certificate dns {group} PROVIDER, or {OWN.format(group, name)}")
-        await afresh(partial(want, host, group, name, again=False))
+        await want_first(host, group, name)
     return await result(host, request, group, names, say)
 
 
@@ -132,14 +151,10 @@ async def renew(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Ask for new certificates now."""
     group, names = named(host, request)
     need_authority(host, group, names)
+    for name in names:  # all, before one is changed
+        renewable(host, group, name)
     for name in names:
-        before = request_of(host, group, name)
-        if before.own:
-            raise ConflictError(f"certificate of {name}", "was given by an operator", next=OWN.format(group, name))
-        if wait_s := schedule.limited_s(Standing(request=before, age_s=max(0.0, clock.wall() - before.at))):
-            raise ConflictError(f"certificate of {name}", f"the authority accepts no request before {clock.stamp(clock.wall() + wait_s)}")
-    for name in names:
-        await afresh(partial(want, host, group, name, again=True))
+        await want_next(host, group, name)
     host.journal.write("certificate", group, f"new certificates are wanted for {', '.join(names)}", by=signed(host, request))
     return await result(host, request, group, names, say)
 

@@ -23,7 +23,7 @@ from supervisor.monitoring.incident_rules import DOCUMENT, GroupBy, IncidentRule
 from supervisor.monitoring.incidents import Sign
 from supervisor.monitoring.message import checked_address
 from supervisor.monitoring.ring_signs import all_signs, situations
-from supervisor.ring.afresh import afresh
+from supervisor.ring.repeatable import repeatable
 from supervisor.text import one_line
 
 INTERVAL_MIN_S: Final = NOTIFY_SAME_S + 60  # sooner, hosts would take a message for the one before
@@ -34,12 +34,10 @@ def rules_of(host: Host) -> IncidentRules:
     return replace(found, silences=tuple(each for each in found.silences if clock.wall() < each.until))
 
 
+@repeatable
 async def change(host: Host, changed: Callable[[IncidentRules], IncidentRules]) -> None:
-    async def attempt() -> None:
-        record = host.records.get(DOCUMENT)
-        await host.ring.put(DOCUMENT, changed(rules_of(host)).body(), expect=record.version.major if record is not None else 0)
-
-    await afresh(attempt)
+    record = host.records.get(DOCUMENT)
+    await host.ring.put(DOCUMENT, changed(rules_of(host)).body(), expect=record.version.major if record is not None else 0)
 
 
 async def listing(host: Host, _: Request, __: Say) -> dict[str, Any]:

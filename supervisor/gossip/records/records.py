@@ -342,7 +342,9 @@ class Records:
         current = slot.held[0].version.major if slot is not None else NO_REVISION
         if expect is not None and expect != current:
             was = f"revision {current} is current" if current else "it does not exist"
-            raise ConflictError(f"document {key}", f"{was}, not revision {expect}", next="look at it and apply again", current=current)
+            raise ConflictError(
+                f"document {key}", f"{was}, not revision {expect}", next="look at it and apply again", current=current, stale=True
+            )
         if body is not None and len(body) > where.kind.body_max:
             raise LimitError(f"document {key}", f"has {len(body)} bytes, more than {where.kind.body_max}")
         following = current + 1 if revision is None else revision

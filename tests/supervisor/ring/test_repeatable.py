@@ -7,23 +7,32 @@ from unittest.mock import patch
 
 import pytest
 
-from hart.errors import ConflictError
+from hart.dataclass import replace
+from hart.errors import ConflictError, NotFoundError
 from hart.limits import RING_WRITE_TRIES
 from hart.root import Root
+from supervisor.certificates import documents
+from supervisor.certificates.documents import Authority, CertificateRequest, Stage
 from supervisor.restore.driver import RestoreDriver
-from supervisor.ring.afresh import afresh
-from tests.supervisor.restore.scene import scene
+from supervisor.ring.repeatable import repeatable
+from supervisor.rollout.document import key_of
+from supervisor.secrets import sealed
+from supervisor.spec.spec import ServiceGroup
+from tests.supervisor.restore.scene import lay, scene
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 
+GROUP = "api.default"
+ROLLOUT = key_of(ServiceGroup.parse(GROUP))
 
-def meanwhile(host: Simulated, key: str):
-    """Just before the next write of the document, another one stores it again."""
+
+def meanwhile(host: Simulated, key: str, change=lambda body: body):
+    """Just before the next write of the document, another one stores it."""
     ring, put, waiting = host.inside.ring, host.inside.ring.put, [key]
 
     async def second(name, body, **how):
         if name in waiting:
             waiting.remove(name)
-            await put(name, host.inside.records.get(name).body, expect=None)
+            await put(name, change(host.inside.records.get(name).body), expect=None)
         return await put(name, body, **how)
 
     return patch.object(ring, "put", second)
@@ -72,8 +81,97 @@ def test_keys_that_are_added_at_the_same_time_are_both_kept(host: Simulated) -> 
     assert len(host.inside.ring.keyring.key_ids) == 3
 
 
+@pytest.mark.parametrize(("verb", "left"), [("add", 3), ("use", 2), ("remove", 1)])
+def test_an_exclusion_keeps_another_change_of_the_keys(host: Simulated, verb: str, left: int) -> None:
+    host.ask("ring token create")
+    first, second = (host.ask("ring key add", wait_s=0)["key"] for _ in range(2))
+    other = {"command": f"ring key {verb}", "wait_s": 0} | ({"key": second} if verb != "add" else {})
+    host.ask_together(other, {"command": "ring key remove", "key": first, "exclude": True, "wait_s": 0})
+    in_use = {each["id"]: each["in_use"] for each in host.ask("ring key list")["keys"]}
+    assert (len(in_use), first in in_use, in_use.get(second, False)) == (left, False, verb == "use")
+
+
+@pytest.fixture
+def made(tmp_path: Path):
+    with scene(tmp_path, min_healthy_time="3s") as found:
+        found.load("api")
+        yield found
+
+
+@pytest.mark.parametrize(("verb", "mode"), [("pause", "paused"), ("abort", "back"), ("rollback", "back")])
+def test_a_rollout_is_commanded_while_its_progress_is_stored(made, verb: str, mode: str) -> None:
+    made.deploy("api", 2, wait_s=0)
+    with meanwhile(made.host, ROLLOUT):
+        made.host.ask(f"deploy {verb}", group="api", wait_s=0)
+    assert made.host.inside.rollouts.change(ServiceGroup.parse(GROUP)).mode == mode
+
+
+def test_a_rollout_begins_while_the_one_before_is_stored_but_replaces_none_that_it_has_not_seen(made) -> None:
+    made.deploy("api", 2)
+    with meanwhile(made.host, ROLLOUT):
+        made.deploy("api", 3)
+    other = replace(made.host.inside.rollouts.change(ServiceGroup.parse(GROUP)), id="0123456789abcdef")
+    with meanwhile(made.host, ROLLOUT, lambda _: other.body()), pytest.raises(ConflictError, match="by another command"):
+        made.deploy("api", 4)
+    assert made.running("api").release == 3
+
+
+def test_a_restore_continues_a_paused_rollout_while_that_is_stored(made) -> None:
+    at = made.moment()
+    made.deploy("api", 2)
+    made.deploy("api", 1, wait_s=0)
+    made.host.ask("deploy pause", group="api")
+    with meanwhile(made.host, ROLLOUT):
+        assert made.restore(at)["result"] == "done"
+
+
+def test_configurations_at_the_same_time_are_all_merged(made) -> None:
+    keys = [f"key{number}" for number in range(4)]
+    made.host.ask_together(*({"command": "config apply", "group": GROUP, "body": f"{key} = 1".encode(), "wait_s": 0} for key in keys))
+    made.host.wait(30)
+    assert [key for key in keys if key in made.host.inside.proposer.counting(ServiceGroup.parse(GROUP)).text] == keys
+
+
+def test_a_configuration_that_comes_with_a_release_is_merged_too(made) -> None:
+    with_release = {"command": "deploy start", "group": GROUP, "release": lay(made.host.root, "api", 2), "body": b'word = "new"'}
+    made.host.ask_together(with_release, {"command": "config apply", "group": GROUP, "body": b"other = 1", "wait_s": 0})
+    made.host.wait(30)
+    assert made.running("api")[:2] == (2, "new")
+    assert "other" in made.host.inside.proposer.counting(ServiceGroup.parse(GROUP)).text
+
+
+def test_files_at_the_same_time_get_a_version_each(made) -> None:
+    uploads = ({"command": "file upload", "group": GROUP, "name": "f", "data": data, "wait_s": 0} for data in (b"a", b"b"))
+    assert [each["version"] for each in made.host.ask_together(*uploads)] == [1, 2]
+
+
+def store(host: Simulated, key: str, body: bytes) -> None:
+    host.soon(lambda: host.inside.tasks.create_task(host.inside.ring.put(key, body, expect=None)))
+    host.wait(0.1)
+
+
+def test_a_secret_is_forgotten_while_a_new_host_gets_it(made) -> None:
+    host, key = made.host, sealed.record_key(GROUP, "pin")
+    store(host, key, sealed.seal(GROUP, "pin", "1", [host.inside.ring.identity.key.public]).body())
+    with meanwhile(host, key):
+        host.ask("config secret-readers", group=GROUP, forget=["pin"])
+    assert host.inside.records.get(key).body is None
+
+
+@pytest.mark.parametrize("own", [True, False])
+def test_a_certificate_that_was_given_or_removed_meanwhile_is_not_renewed(made, own: bool) -> None:
+    host, key = made.host, documents.request_key(GROUP, "a.example.com")
+    done = CertificateRequest(stage=Stage.DONE, at=1.0, ends=2e9)
+    store(host, documents.authority_key(GROUP), Authority(directory="internal").body())
+    store(host, key, documents.request_body(done))
+    body = documents.request_body(replace(done, own=True)) if own else None
+    with meanwhile(host, key, lambda _: body), pytest.raises(ConflictError if own else NotFoundError):
+        host.ask("certificate renew", group=GROUP, names=["a.example.com"], wait_s=0)
+    assert host.inside.records.get(key).body == body
+
+
 @pytest.mark.asyncio
-@pytest.mark.parametrize(("data", "tries"), [({"current": 3}, RING_WRITE_TRIES), ({}, 1)])
+@pytest.mark.parametrize(("data", "tries"), [({"stale": True}, RING_WRITE_TRIES), ({"current": 3}, 1)])
 async def test_only_a_newer_revision_is_a_reason_to_repeat_and_not_for_ever(data, tries) -> None:
     seen = []
 
@@ -82,5 +180,5 @@ async def test_only_a_newer_revision_is_a_reason_to_repeat_and_not_for_ever(data
         raise ConflictError("document", "is in the way", **data)
 
     with pytest.raises(ConflictError):
-        await afresh(attempt)
+        await repeatable(attempt)()
     assert len(seen) == tries

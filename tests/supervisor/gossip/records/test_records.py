@@ -381,7 +381,7 @@ def test_a_draft_against_another_revision_is_a_conflict() -> None:
     for expect in (0, 3, 5):
         with pytest.raises(ConflictError, match="revision 4 is current") as error:
             records.draft(CONFIG, b"", expect=expect, author=KEYS[0])
-        assert error.value.data == {"current": 4}
+        assert error.value.data == {"current": 4, "stale": True}
     with pytest.raises(ConflictError, match="does not exist"):
         records.draft(FILE, b"", expect=1, author=KEYS[0])
 
