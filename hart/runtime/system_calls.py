@@ -14,7 +14,7 @@ MFD_CLOEXEC = 1
 
 def pidfd_open(pid: int) -> int:
     """A descriptor of the process, which is closed at an exec. ProcessLookupError."""
-    return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else call("syscall", SYS_PIDFD_OPEN, pid, 0)
+    return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else by_libc("syscall", SYS_PIDFD_OPEN, pid, 0)
 
 
 def pidfd_send_signal(pidfd: int, signum: int, flags: int = 0) -> None:
@@ -22,15 +22,15 @@ def pidfd_send_signal(pidfd: int, signum: int, flags: int = 0) -> None:
     if hasattr(signal, "pidfd_send_signal"):
         signal.pidfd_send_signal(pidfd, signum, None, flags)
     else:
-        call("syscall", SYS_PIDFD_SEND_SIGNAL, pidfd, signum, 0, flags)
+        by_libc("syscall", SYS_PIDFD_SEND_SIGNAL, pidfd, signum, 0, flags)
 
 
 def memfd_create(name: str) -> int:
     """A file in memory, which is closed at an exec."""
-    return os.memfd_create(name) if hasattr(os, "memfd_create") else call("memfd_create", name.encode(), MFD_CLOEXEC)
+    return os.memfd_create(name) if hasattr(os, "memfd_create") else by_libc("memfd_create", name.encode(), MFD_CLOEXEC)
 
 
-def call(function: str, *arguments: int | bytes) -> int:
+def by_libc(function: str, *arguments: int | bytes) -> int:
     """A function of the C library that returns -1 for an error. OSError."""
     import ctypes
 
