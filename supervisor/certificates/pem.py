@@ -80,6 +80,7 @@ def issue(name: str, key: bytes, root: bytes, root_key: bytes, now: float) -> by
     made = made.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
     made = made.add_extension(_usage(signs=False), critical=True)
     made = made.add_extension(x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+    made = made.add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(_private(root_key).public_key()), critical=False)
     signed: bytes = made.sign(_private(root_key), SHA256()).public_bytes(Encoding.PEM)
     return signed + root
 

@@ -290,6 +290,7 @@ def test_a_group_can_have_an_authority_of_its_own(root: Root, tmp_path: Path) ->
         folder = root.path / "svc" / "web" / "data" / "certificates" / "_.shop.internal"
         host.until("it is there", (folder / "privkey.pem").exists)
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.create_default_context(cafile=tmp_path / "root.pem")
+    client.verify_flags |= ssl.VERIFY_X509_STRICT  # as every client does from Python 3.13 on
     server.load_cert_chain(folder / "fullchain.pem", folder / "privkey.pem")
     assert shaken_hands(server, client, "www.shop.internal")
     with pytest.raises(ssl.SSLCertVerificationError):
