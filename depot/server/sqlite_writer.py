@@ -217,7 +217,10 @@ class SqliteWriter:
         return True
 
     def demote(self, channel: Channel, package: Package) -> bool:
-        cursor = self._do("DELETE FROM channel_packages WHERE channel_id = ? AND package_id = ?", channel.id, package.id)
+        cursor = self._do(  # by the whole key: with a part of it, a new SQLite reads the whole channel and not the index
+            "DELETE FROM channel_packages WHERE channel_id = ? AND name = ? AND target = ? AND sort_key = ? AND package_id = ?",
+            channel.id, *_place_in_channel(package), package.id,
+        )  # fmt: skip
         if not cursor.rowcount:
             return False
         self._log(channel, "?", package.id, added=False)
@@ -253,15 +256,11 @@ class SqliteWriter:
         return cursor.rowcount
 
     def _enter(self, channel: Channel, package: Package) -> bool:
-        ident = package.ident
-        assert ident.version is not None, ident
-        assert ident.release is not None, ident
-        key = version_sort_key.sort_key(ident.version, ident.release)
         cursor = self._do(
             "INSERT INTO channel_packages VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING",
-            channel.id, ident.name, package.new.target, key, package.id, self.at_us,
+            channel.id, *_place_in_channel(package), package.id, self.at_us,
         )  # fmt: skip
-        self._change(channel, ident.name)
+        self._change(channel, package.ident.name)
         if cursor.rowcount:
             self._log(channel, "?", package.id, added=True)
         return bool(cursor.rowcount)
@@ -329,3 +328,11 @@ def words(origin: str, name: str) -> Iterable[str]:
     """A package's search words: origin, name, and their parts between hyphens, in lower case."""
     whole = [origin.lower(), name.lower()]
     return sorted({part for text in whole for part in (text, *text.split("-")) if part})
+
+
+def _place_in_channel(package: Package) -> tuple[str, str, bytes]:
+    """Name, target and sort key."""
+    ident = package.ident
+    assert ident.version is not None, ident
+    assert ident.release is not None, ident
+    return ident.name, package.new.target, version_sort_key.sort_key(ident.version, ident.release)
