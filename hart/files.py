@@ -142,6 +142,17 @@ def is_absent(path: Path) -> bool:
     return nearest != whole and Path(nearest).is_dir()
 
 
+def mode_of(path: Path) -> int:
+    """Type and permissions of what a name leads to; 0 if there is nothing. OSError if that cannot be found out: from Python 3.14 on,
+    `Path.exists` and `Path.is_dir` answer no then."""
+    try:
+        return path.stat().st_mode
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            return 0
+        raise
+
+
 def sees_dir(path: Path | str) -> bool:
     """Whether this user sees a directory there. For places of the environment and of other users: `Path.is_dir` raises where a folder above
     is closed, as /root of a PATH that `sudo -E` passes on."""
@@ -329,5 +340,5 @@ def descend(top: Path, parts: Collection[str]) -> Iterator[tuple[str, ...]]:
     except (FileNotFoundError, NotADirectoryError):
         return
     for name in names:
-        if (top / name).is_dir():
+        if stat.S_ISDIR(mode_of(top / name)):
             yield from ((name, *below) for below in descend(top / name, rest))

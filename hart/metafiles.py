@@ -11,13 +11,14 @@ from __future__ import annotations
 import errno
 import os
 import re
+import stat
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 from hart.dataclass import dataclass, field, replace
 from hart.errors import FormatError, LimitError, NotFoundError
-from hart.files import storage
+from hart.files import mode_of, storage
 from hart.ident import Ident
 from hart.lazy_pattern import regex
 from hart.limits import METAFILE_MAX, METAFILES_MAX
@@ -194,10 +195,10 @@ def render(meta: Metadata) -> dict[str, bytes]:
 
 def read(directory: Path, root: Root | None = None) -> Metadata:
     """The metadata of an unpacked release. With `root`, the paths of a relocatable package are those under that root."""
-    if not directory.is_dir():
+    if not stat.S_ISDIR(mode_of(directory)):
         raise NotFoundError(str(directory), "no such directory")
     with storage(directory):
-        files = {name: b"" for name in ("run", "hooks/run") if (directory / name).is_file()}
+        files = {name: b"" for name in ("run", "hooks/run") if stat.S_ISREG(mode_of(directory / name))}
         for name in IN_ORDER:
             if (data := read_bounded(f"{directory}/{name}")) is not None:  # most are missing: a Path would take longer than the attempt
                 files[name] = data

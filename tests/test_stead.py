@@ -143,6 +143,7 @@ stead.main(["pkg", "build", {str(workplace / "app")!r}, "--results", {str(workpl
 
 SLOW_TO_LOAD = {"asyncio", "aiohttp", "concurrent.futures", "importlib.metadata", "jsonschema", "logging", "rich", "ssl"}
 SLOW_TO_LOAD |= {"click", "dataclasses", "inspect", "platform"}
+BY_PYTHON = {"dataclasses", "inspect", "threading"} if sys.version_info >= (3, 14) else set()  # its traceback and its ctypes load them
 
 
 @pytest.mark.parametrize(
@@ -163,6 +164,7 @@ SLOW_TO_LOAD |= {"click", "dataclasses", "inspect", "platform"}
 def test_a_small_command_loads_only_what_it_needs(workplace: Path, words: str, not_needed: set[str]) -> None:
     """The time of these commands is that of their imports. `benchmarks/commands.py` measures it."""
     while_waiting = {"concurrent.futures", "logging"} if words.startswith("pkg build") else set()  # for a step, if that lasts
+    while_waiting |= BY_PYTHON
     code = f"""
 import os, sys, stead
 os.environ.update(STEAD_ROOT={str(workplace / "root")!r}, STEAD_ORIGIN="bench")
@@ -190,7 +192,7 @@ stead.main(["sup", "run", "--root={tmp_path}", "--join=ec2:tag:ring=prod", "--jo
 def test_the_supervisor_loads_the_http_library_when_a_request_needs_it() -> None:
     """It would be a third of each start, and of the time that services are without a supervisor after a crash."""
     late = {"aiohttp", "click", "dataclasses", "jsonschema", "prometheus_client", "supervisor.identity.admission"}
-    done = python(f"import sys, supervisor.run; print({late} & set(sys.modules))")
+    done = python(f"import sys, supervisor.run; print({late - BY_PYTHON} & set(sys.modules))")
     assert (done.returncode, done.stdout) == (0, "set()\n"), done.stderr
 
 

@@ -27,7 +27,8 @@ TABLES: Final[dict[int, dict[int, int]]] = {3: {zstd.CompressionParameter.hash_l
 
 def compress(data: bytes, level: int) -> bytes:
     """One frame, which says its size and has no checksum of its own."""
-    return zstd.compress(data, level)
+    packed: bytes = zstd.compress(data, level)
+    return packed
 
 
 class Compressor:
@@ -48,7 +49,8 @@ def compress_patch(data: bytes, old: bytes, level: int) -> bytes:
         zstd.CompressionParameter.window_log: WINDOW,
         zstd.CompressionParameter.enable_long_distance_matching: 1,
     }
-    return zstd.compress(data, options=options, zstd_dict=_prefix(old))
+    packed: bytes = zstd.compress(data, options=options, zstd_dict=_prefix(old))
+    return packed
 
 
 def _prefix(old: bytes) -> Any:

@@ -96,13 +96,13 @@ def sign(origin: str | None, source: Path, dest: Path, root: str | None, cache_k
 def verify(source: str, root: str | None, cache_key_path: str | None, *, as_json: bool) -> None:
     """Verify a signed file, or all files of an installed package, with the keys in the key cache."""
     from hart.errors import NotFoundError
-    from hart.files import storage
+    from hart.files import mode_of, storage
 
     keys = key_cache(root, cache_key_path)
     path = Path(source)
     is_path = path.suffix == ".hart" or path.is_absolute() or "/" not in source
     with storage(path):
-        is_file = path.exists() if is_path else path.is_file()
+        is_file = bool(mode_of(path)) if is_path else path.is_file()
     if is_file:
         _verify_file(path, keys, as_json=as_json)
     elif is_path:

@@ -7,11 +7,12 @@ strings that are idents count, so that files of other versions never pin too lit
 
 from __future__ import annotations
 
+import stat
 from pathlib import Path
 from typing import Any
 
 from hart.errors import SteadError, StorageError
-from hart.files import is_absent, read_optional, storage
+from hart.files import is_absent, mode_of, read_optional, storage
 from hart.ident import Ident
 from hart.limits import SPEC_MAX, TOML_MAX
 from hart.metafiles import read_bounded
@@ -25,7 +26,7 @@ def supervisor_pins(root: Root, installed: list[Ident]) -> set[Ident]:
     pins: set[Ident] = set()
     specs = root.sup / "specs"
     with storage(specs):
-        if not specs.is_dir() and not is_absent(specs):  # for example a link to a disk that is not mounted
+        if not stat.S_ISDIR(mode_of(specs)) and not is_absent(specs):  # for example a link to a disk that is not mounted
             raise StorageError(str(specs), "cannot be read, so the packages in use are unknown", next=f"ls -ld {specs} {root.sup}")
         files = sorted(specs.glob("*.spec"))
     for path in files:

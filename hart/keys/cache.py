@@ -18,7 +18,7 @@ from pathlib import Path
 
 from hart.dataclass import dataclass
 from hart.errors import ConflictError, FormatError, NotFoundError, SteadError, TrustError
-from hart.files import make_dirs, storage, write_atomic
+from hart.files import make_dirs, mode_of, storage, write_atomic
 from hart.keys.format import (
     Key,
     KeyKind,
@@ -174,7 +174,7 @@ class KeyCache:
 
     def demand_valid(self, key: KeyName) -> None:
         """TrustError for a revoked key."""
-        if self._revoked(key).exists():
+        if mode_of(self._revoked(key)):
             advice = f"{key.name} must build and promote it again with another key; what is installed stays"
             raise TrustError(f"key {key}", f"was revoked by {key.name}, so nothing that it signed is installed", next=advice)
 

@@ -18,7 +18,6 @@ import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from gzip import GzipFile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -37,6 +36,7 @@ if TYPE_CHECKING:
 
 PART = f"{PACKED}.part"
 LEVEL = 6
+GZIP = 16 + zlib.MAX_WBITS  # with its header and checksum
 OF_PROCESS: Final = frozenset({"run.log", f"{SECOND_RUN}.log"})
 
 
@@ -115,11 +115,14 @@ def pack(directory: Path, name: str) -> None:
 def _compress(top: int, source: int, part: str, found: os.stat_result) -> None:
     target = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600, dir_fd=top)
     try:
-        with os.fdopen(os.dup(target), "wb") as raw, GzipFile("", "wb", LEVEL, raw, mtime=0) as out:
+        packer = zlib.compressobj(LEVEL, wbits=GZIP)  # GzipFile holds back more than the reserve, from Python 3.12 on
+        with os.fdopen(os.dup(target), "wb") as out:
             while block := os.read(source, CHUNK):
                 if spare_on_disk(target, reserve=DISK_RESERVE // 2) < len(block):
                     raise OSError(errno.ENOSPC, NO_ROOM)
-                out.write(block)
+                out.write(packer.compress(block))
+                out.flush()
+            out.write(packer.flush())
         if os.geteuid() == 0:
             os.fchown(target, found.st_uid, found.st_gid)
         os.fchmod(target, stat.S_IMODE(found.st_mode))

@@ -178,7 +178,7 @@ def test_a_line_without_end_is_not_read() -> None:
     """The cap of a header line bounds what is read of it."""
     stream = EndlessLine()
     with pytest.raises(FormatError, match="line 1: is longer than 512 bytes"):
-        read_header(io.BufferedReader(stream))
+        read_header(io.BufferedReader(stream, 8192))
     assert stream.given <= 64 * 1024
 
 

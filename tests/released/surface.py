@@ -6,6 +6,7 @@ be added when it is optional, and may become optional. Old module paths must sti
 
 from __future__ import annotations
 
+import enum
 import importlib
 import inspect
 import json
@@ -85,6 +86,8 @@ def names_of(module: str) -> Iterator[Row]:
 
 def parameters(thing: Any) -> list[Any] | None:
     """Name, kind and whether there is a default, of each; None where Python does not say."""
+    if isinstance(thing, enum.EnumType):  # its parameters are Python's own, and differ between versions
+        return None
     try:
         found = inspect.signature(thing).parameters.values()
     except (TypeError, ValueError):

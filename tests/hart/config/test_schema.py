@@ -341,7 +341,7 @@ def test_attack_schemas_that_grow_or_nest_without_end_are_refused() -> None:
     for schema in ({**doubling, "$ref": "#/$defs/d0"}, nested):
         with pytest.raises(LimitError):
             load(schema)
-    for text in (" " * 300_000, '{"not":' * 20_000):
+    for text in (" " * 300_000, '{"not":' * 20_000 + "{}" + "}" * 20_000):
         with pytest.raises(LimitError):
             Schema.load(text, thing="config.schema.json")
 
