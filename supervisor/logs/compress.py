@@ -115,7 +115,7 @@ def pack(directory: Path, name: str) -> None:
 def _compress(top: int, source: int, part: str, found: os.stat_result) -> None:
     target = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600, dir_fd=top)
     try:
-        packer = zlib.compressobj(LEVEL, wbits=GZIP)  # GzipFile holds back more than the reserve, from Python 3.12 on
+        packer = zlib.compressobj(LEVEL, wbits=GZIP)  # GzipFile holds back more than the reserve, from Python 3.14 on
         with os.fdopen(os.dup(target), "wb") as out:
             while block := os.read(source, CHUNK):
                 if spare_on_disk(target, reserve=DISK_RESERVE // 2) < len(block):

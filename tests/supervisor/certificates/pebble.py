@@ -127,7 +127,8 @@ def await_answer(address: str) -> None:
     while True:
         try:
             urllib.request.urlopen(address, timeout=10).close()
-        except urllib.error.HTTPError:
+        except urllib.error.HTTPError as error:
+            error.close()
             return
         except OSError:
             assert time.monotonic() < deadline, f"no answer from {address}"
