@@ -189,6 +189,12 @@ stead.main(["sup", "run", "--root={tmp_path}", "--join=ec2:tag:ring=prod", "--jo
     assert (done.returncode, done.stdout) == (0, "set()\n"), done.stderr
 
 
+def test_the_depot_loads_the_library_of_pages_with_the_first_page() -> None:
+    """It is 2 MB, and many depots serve only programs."""
+    done = python("import sys, depot.server.app; print('jinja2' in sys.modules)")
+    assert (done.returncode, done.stdout) == (0, "False\n"), done.stderr
+
+
 def test_the_supervisor_loads_the_http_library_when_a_request_needs_it() -> None:
     """It would be a third of each start, and of the time that services are without a supervisor after a crash."""
     late = {"aiohttp", "click", "dataclasses", "jsonschema", "prometheus_client", "supervisor.identity.admission"}
