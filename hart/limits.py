@@ -407,6 +407,7 @@ GATEWAY_RETRY_S: Final = 10.0  # between attempts to listen on a used port, or w
 GATEWAY_PORTS: Final = 100  # ports that are tried when the default is used: more than supervisors on one host
 RING_JOIN_S: Final = 10.0  # that `ring join` waits for an answer: a name to look up, and a probe or two
 RING_WRITE_TRIES: Final = 100  # of a command that writes a document: of so many at once, each gets its turn
+RING_LASTING_TRIES: Final = 10  # of a command whose write another host has overwritten: in each round one host wins
 RING_WHY_MAX: Final = 200  # characters of the reason for a departure: one line in each member's journal
 RING_SHOWN: Final = 5000  # members or records in one answer: below what one reply of the control socket can carry
 RING_SHOWN_BYTES: Final = 1 * MIB  # of bodies in one answer: a hex or escaped one takes some times its size, and a reply has 4 MiB

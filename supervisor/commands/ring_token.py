@@ -17,6 +17,7 @@ from supervisor.identity.admission import document_of
 from supervisor.identity.handshake import fingerprint
 from supervisor.identity.tokens import DOCUMENT, Admittance, JoinDocument, JoinToken
 from supervisor.ring.keyfiles import replaced_by_hand
+from supervisor.ring.lasting import lasting
 from supervisor.ring.repeatable import repeatable
 
 
@@ -37,7 +38,11 @@ async def create(host: Host, request: Request, say: Say) -> dict[str, Any]:
         await propose(host, tokens.add(document, made.key.id, Admittance(until, uses, note=note), clock.wall()))
         return made
 
-    token = await write()
+    def holds(made: JoinToken) -> bool:
+        now = current(host)
+        return made.key.id in now.tokens and made.fingerprint == fingerprint(now.key.public)
+
+    token = await lasting(host.ring, "join tokens", write, holds)
     if replaced_by_hand(host.ring.keyring, host.records):
         say("the ring's key is being replaced by hand: hosts are admitted after stead ring key remove OLD")
     return {"token": token.text(), "id": tokens.short(token.key.id), "ring": token.ring, "expires": clock.stamp(until), "uses": uses}
@@ -64,14 +69,20 @@ async def show(host: Host, _: Request, __: Say) -> dict[str, Any]:
 
 async def revoke(host: Host, request: Request, say: Say) -> dict[str, Any]:
     """Revoke one token, or all; then the ring gets another fingerprint, too."""
-    found = await write_revocation(host, request)
+
+    def holds(written: tuple[list[bytes], JoinDocument]) -> bool:
+        now, (gone, left) = current(host), written
+        return now.tokens.keys().isdisjoint(gone) and (now.seed == left.seed or not request.flag("all"))
+
+    gone, left = await lasting(host.ring, "join tokens", lambda: write_revocation(host, request), holds)
     if request.flag("all"):
-        say(f"new hosts recognize the ring by {found['fingerprint']} from now on")
-    return found
+        say(f"new hosts recognize the ring by {fingerprint(left.key.public)} from now on")
+    return {"ring": host.ring.name, "revoked": [tokens.short(each) for each in gone], "fingerprint": fingerprint(left.key.public)}
 
 
 @repeatable
-async def write_revocation(host: Host, request: Request) -> dict[str, Any]:
+async def write_revocation(host: Host, request: Request) -> tuple[list[bytes], JoinDocument]:
+    """The tokens that are gone, and what is left."""
     document = current(host)
     if request.flag("all"):
         gone = [each for each, found in document.tokens.items() if not found.document]
@@ -86,7 +97,7 @@ async def write_revocation(host: Host, request: Request) -> dict[str, Any]:
             )
         left = tokens.revoke(document, gone)
     await propose(host, left)
-    return {"ring": host.ring.name, "revoked": [tokens.short(each) for each in gone], "fingerprint": fingerprint(left.key.public)}
+    return gone, left
 
 
 async def close(host: Host) -> None:

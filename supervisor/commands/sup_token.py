@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from hart.errors import FormatError, LimitError
@@ -16,6 +17,7 @@ from supervisor.gossip.records.records import NO_REVISION
 from supervisor.host import Host
 from supervisor.remote import operators
 from supervisor.remote.operators import DOCUMENT, TOKEN, OperatorRole, Operators, OperatorToken
+from supervisor.ring.lasting import lasting
 from supervisor.ring.repeatable import repeatable
 
 NAME: Final = re.compile(r"[\w.@+-]{1,64}")
@@ -32,7 +34,8 @@ async def create(host: Host, request: Request, _: Say) -> dict[str, Any]:
         raise LimitError("--expires", f"is not between 1 second and {OPERATOR_TOKEN_MAX_S / 86_400:g} days")
     text, presented = TOKEN.new(secrets.token_bytes)
     made = OperatorToken(name=name, role=OperatorRole(role), digest=presented.digest, until=round(clock.wall() + for_s))
-    await change(host, lambda found: operators.add(found, presented, made, clock.wall()))
+    write = partial(change, host, lambda found: operators.add(found, presented, made, clock.wall()))
+    await lasting(host.ring, "tokens of operators", write, lambda _: presented.public_id in current(host))
     return {"token": text, **row(presented.public_id, made)}
 
 
@@ -52,7 +55,8 @@ async def revoke(host: Host, request: Request, _: Say) -> dict[str, Any]:
     text = request.text("id")
     presented = TOKEN.present(text)
     public_id = presented.public_id if presented is not None else text
-    before, left = await change(host, lambda found: operators.revoke(found, public_id))
+    write = partial(change, host, lambda found: operators.revoke(found, public_id))
+    before, left = await lasting(host.ring, "tokens of operators", write, lambda _: public_id not in current(host))
     return {"id": public_id, "name": before[public_id].name, "sessions": len(before) - len(left) - 1}
 
 

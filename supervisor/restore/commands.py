@@ -31,6 +31,7 @@ from supervisor.restore.history import Unknown
 from supervisor.restore.moment import parse_moment
 from supervisor.restore.plan import GroupPlan, Verdict, digest, few
 from supervisor.restore.recorder import job_groups
+from supervisor.ring.lasting import lasting
 from supervisor.ring.repeatable import repeatable
 from supervisor.rollout.document import Mode, Rollout
 from supervisor.rollout.target import RolloutTarget
@@ -149,7 +150,7 @@ async def start(host: Host, request: Request, say: Say) -> dict[str, Any]:
     for each in plan.groups:
         if each.joins:
             await join(host, made, each.present.group)
-    host.changed.notify_all()
+    await lasting(host.ring, "restore", partial(uphold, host, made, plan.last), lambda _: not is_lost(host, plan.last))
     return await followed(host, made, request.number("wait_s", 0), say)
 
 
@@ -166,6 +167,18 @@ async def store(host: Host, request: Request) -> tuple[RestorePlan, Restore | No
         return plan, None
     await host.ring.put(document.KEY, made.body(), expect=plan.revision)
     return plan, made
+
+
+def is_lost(host: Host, earlier: Restore | None) -> bool:
+    """Whether the restore before is back: its host has stored its progress in the moment in which it was replaced."""
+    now = document.read(host.records.get(document.KEY))
+    return earlier is not None and now is not None and now.id == earlier.id
+
+
+async def uphold(host: Host, made: Restore, earlier: Restore | None) -> None:
+    if is_lost(host, earlier):
+        await host.ring.put(document.KEY, made.body(), expect=None)
+    host.changed.notify_all()
 
 
 @repeatable

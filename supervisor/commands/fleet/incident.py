@@ -23,6 +23,7 @@ from supervisor.monitoring.incident_rules import DOCUMENT, GroupBy, IncidentRule
 from supervisor.monitoring.incidents import Sign
 from supervisor.monitoring.message import checked_address
 from supervisor.monitoring.ring_signs import all_signs, situations
+from supervisor.ring.lasting import lasting
 from supervisor.ring.repeatable import repeatable
 from supervisor.text import one_line
 
@@ -34,10 +35,15 @@ def rules_of(host: Host) -> IncidentRules:
     return replace(found, silences=tuple(each for each in found.silences if clock.wall() < each.until))
 
 
-@repeatable
 async def change(host: Host, changed: Callable[[IncidentRules], IncidentRules]) -> None:
-    record = host.records.get(DOCUMENT)
-    await host.ring.put(DOCUMENT, changed(rules_of(host)).body(), expect=record.version.major if record is not None else 0)
+    """`changed` leaves rules as they are that have the change already."""
+
+    @repeatable
+    async def write() -> None:
+        record = host.records.get(DOCUMENT)
+        await host.ring.put(DOCUMENT, changed(rules_of(host)).body(), expect=record.version.major if record is not None else 0)
+
+    await lasting(host.ring, "silences and rules of incidents", write, lambda _: changed(now := rules_of(host)) == now)
 
 
 async def listing(host: Host, _: Request, __: Say) -> dict[str, Any]:
@@ -67,7 +73,12 @@ async def silence(host: Host, request: Request, say: Say) -> dict[str, Any]:
         raise LimitError("silences", f"are {SILENCES_MAX} already", next="stead incident list; then stead incident unsilence ID")
     name, by, why = f"{host.chance.getrandbits(32):08x}", one_line(signed(host, request), 64), one_line(why_of(host, request), 200)
     made = Silence(id=name, matchers=matchers, until=clock.wall() + seconds, by=by, why=why)
-    await change(host, lambda rules: replace(rules, silences=(*rules.silences, made)))
+
+    def added(rules: IncidentRules) -> IncidentRules:
+        needless = clock.wall() >= made.until or any(each.id == made.id for each in rules.silences)
+        return rules if needless else replace(rules, silences=(*rules.silences, made))
+
+    await change(host, added)
     if not any(row["silence"] for row in (await listing(host, request, say))["incidents"]):
         say("no present incident fits; it holds for those that come")
     return shown(made)
