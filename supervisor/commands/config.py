@@ -13,16 +13,17 @@ Not here: the next document (config_change.py), the fallback of a member that ca
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
 
 from hart.config.schema import Schema
-from hart.config.secret_reference import references
+from hart.config.secret_reference import SecretReference, references
 from hart.dataclass import dataclass, replace
 from hart.errors import ConflictError, FormatError, InputError, ServiceError, UnavailableError
 from hart.ident import Ident
+from hart.installed.tree import InstalledPackage
 from hart.limits import COMMAND_WAIT_S, RING_CONFIG_KEPT
 from supervisor.commands import update_view
 from supervisor.commands.command import disclosure_to
@@ -144,9 +145,11 @@ async def apply_change(host: Host, order: Order, request: Request, say: Say) -> 
         say(f"no service runs in {group}, so no rollout follows, and its options have no effect")
     if said := emptied(order, host.proposer.counting(group)):
         say(said)
+    with host.journal.quotes.errors_restored(privileged=request.privileged):
+        tried = set() if dry_run else await read_secrets(host, group, composed(host, order))  # may take long, so not in its turn
     async with nullcontext() if dry_run else host.proposer.turn(group):
         with host.journal.quotes.errors_restored(privileged=request.privileged):
-            document, effects, is_new = await store(host, order, say, disclosure_to(request), dry_run=dry_run)
+            document, effects, is_new = await store(host, order, say, disclosure_to(request), dry_run=dry_run, tried=tried)
         result = {
             "group": str(group),
             "version": document.version,
@@ -208,6 +211,38 @@ async def roll_out(host: Host, order: Order, document: ConfigDocument, policy: P
     return change
 
 
+def composed(host: Host, order: Order) -> ConfigDocument:
+    """The document that the order would give now."""
+    return compose(order, host.proposer.counting(order.group), host.groups.version(order.group))
+
+
+async def read_secrets(
+    host: Host, group: ServiceGroup, document: ConfigDocument, but: Collection[SecretReference] = ()
+) -> set[SecretReference]:
+    """Try to read the secrets that this host's members need for the document. Returns them."""
+    if not members(host, group):
+        return set()
+    wanted = {each for each in references(document.table(group)).values() if each not in but}
+    await host.secrets.read(wanted)
+    return wanted
+
+
+async def package_for(host: Host, service: Service, release: Ident | None) -> InstalledPackage | None:
+    """The release, else that of the service; from the depot if it is not installed."""
+    wanted = release or service.release
+    if wanted is None:
+        return None
+    return host.tree.find(wanted) or await host.depots.install(service.spec.url, wanted, channel=service.spec.channel)
+
+
+async def install_for_check(host: Host, order: Order, release: Ident | None) -> None:
+    """Download what `store_for_release` will need. That may take long, so it comes before the group's turn."""
+    before = host.proposer.counting(order.group)
+    if compose(order, before, host.groups.version(order.group)) is not before:
+        for service in members(host, order.group):
+            await package_for(host, service, release)
+
+
 async def store_for_release(host: Host, order: Order, release: Ident | None) -> int:
     """Store a configuration that is rolled out together with a release. It must be valid for that one, not for the present one. Returns
     its version."""
@@ -221,11 +256,7 @@ async def store_for_release(host: Host, order: Order, release: Ident | None) -> 
         return newest.version
     refuse_to_evict_active_version(host, group, document)
     for service in members(host, group):
-        wanted = release or service.release
-        package = None if wanted is None else host.tree.find(wanted)
-        if package is None and wanted is not None:
-            package = await host.depots.install(service.spec.url, wanted, channel=service.spec.channel)
-        if package is not None:
+        if (package := await package_for(host, service, release)) is not None:
             with host.journal.quotes.errors_restored(privileged=order.privileged):
                 configure(host, service.spec, prepare_release(host, service.spec, package), document)
     await host.ring.put(key_of(group), replace(document, rolled=True).body(), expect=current)
@@ -247,7 +278,9 @@ def refuse_to_evict_active_version(host: Host, group: ServiceGroup, document: Co
 
 
 @repeatable
-async def store(host: Host, order: Order, say: Say, disclosure: Disclosure, *, dry_run: bool) -> tuple[ConfigDocument, list[Effect], bool]:
+async def store(
+    host: Host, order: Order, say: Say, disclosure: Disclosure, *, dry_run: bool, tried: Collection[SecretReference] = ()
+) -> tuple[ConfigDocument, list[Effect], bool]:
     """Merge, check and write the document. If another version comes first this is repeated, unless a certain one was expected."""
     group = order.group
     current, before = host.groups.version(group), host.proposer.counting(group)
@@ -260,8 +293,8 @@ async def store(host: Host, order: Order, say: Say, disclosure: Disclosure, *, d
         document = replace(document, rolled=True)
         refuse_to_evict_active_version(host, group, document)
         host.proposer.refuse_members(group)
-    if here := members(host, group):
-        await host.secrets.read(references(document.table(group)).values())
+    here = members(host, group)
+    await read_secrets(host, group, document, but=tried)
     effects = [effect_on(host, service, document, disclosure, guessed) for service in here]
     if is_new and not dry_run:
         try:

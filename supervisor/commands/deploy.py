@@ -19,8 +19,8 @@ from hart.threads.background import load
 from supervisor import clock
 from supervisor.commands import freeze
 from supervisor.commands.command import Command, operate, view
-from supervisor.commands.config import policy_for, signed
-from supervisor.commands.deploy_request import bad_elsewhere, configured, follows_channel, refuse_secrets, release_of
+from supervisor.commands.config import install_for_check, policy_for, signed
+from supervisor.commands.deploy_request import bad_elsewhere, configured, follows_channel, order_of, refuse_secrets, release_of
 from supervisor.commands.deploy_view import NOWHERE, detail, followed, group_of, known_group, need_known, overview, why_of
 from supervisor.control.client import Say
 from supervisor.control.request import Request
@@ -34,6 +34,7 @@ from supervisor.rollout.proposal import last_good
 from supervisor.rollout.target import RolloutTarget
 from supervisor.spec import update_policy
 from supervisor.spec.spec import ServiceGroup, Strategy
+from supervisor.spec.update_policy import Policy
 from supervisor.spec.windows import closed_because
 
 
@@ -95,30 +96,32 @@ async def start(host: Host, request: Request, say: Say) -> dict[str, Any]:
     group = known_group(host, request)
     refuse_at_once(host, group)
     release = await release_of(host, group, request, say)
-    async with host.proposer.turn(group) if request.fields.keys() & {"body", "config"} else nullcontext():
-        change = await begin(host, group, release, request, say)
-    return await followed(host, change, request.number("wait_s", 0), say)
-
-
-async def begin(host: Host, group: ServiceGroup, release: Ident | None, request: Request, say: Say) -> Rollout:
-    """Store the configuration, and propose the rollout; or hurry the one that has this target."""
     policy = policy_for(host, group, request) if "policy" in request.fields else None
     host.proposer.refuse_members(group, policy)
-    config, renew = request.revision("config"), None
-    if config is not None or "body" in request.fields:
+    if with_config := request.revision("config") is not None or "body" in request.fields:
         if not host.proposer.rolls(group):
             raise ConflictError(
                 f"configuration of {group}",
                 "takes effect at once: no member has the strategy rolling",
                 next=f"stead svc load ORIGIN/{group.service} --force --strategy rolling",
             )
+        if (order := order_of(host, group, request, request.revision("config"))) is not None:
+            await install_for_check(host, order, release)
+    async with host.proposer.turn(group) if with_config else nullcontext():
+        change = await begin(host, group, release, policy, request, say)
+    return await followed(host, change, request.number("wait_s", 0), say)
+
+
+async def begin(host: Host, group: ServiceGroup, release: Ident | None, policy: Policy | None, request: Request, say: Say) -> Rollout:
+    """Store the configuration, and propose the rollout; or hurry the one that has this target."""
+    config, renew = request.revision("config"), None
+    if config is not None or "body" in request.fields:
         renew = partial(configured, host, group, release, request, None) if config is None else None
         config = await configured(host, group, release, request, config)
     target, urgent = RolloutTarget(release, config), request.flag("now")
+    if urgent and (hurried := await hurry(host, group, target, request)) is not None:
+        return hurried
     under_way = host.rollouts.change(group)
-    going = host.rollouts.going(group)
-    if urgent and under_way is not None and going is not None and not under_way.urgent and target.over(going) == going:
-        return await repeatable(command)(host, request, "hurried", urgent=True)
     if under_way is not None and not under_way.open and target.over(under_way.desired) == under_way.desired:
         say(f"{group} has that already: its members only prove it")
     for other, bad in bad_elsewhere(host, group, release):
@@ -141,6 +144,15 @@ async def begin(host: Host, group: ServiceGroup, release: Ident | None, request:
     if not change.urgent and (held := frozen_because(host.records, group, clock.wall())):
         say(f"it waits: {held}; with --now it does not")
     return change
+
+
+@repeatable
+async def hurry(host: Host, group: ServiceGroup, target: RolloutTarget, request: Request) -> Rollout | None:
+    """Make the rollout urgent that is on its way to this target. None: there is no such one."""
+    under_way, going = host.rollouts.change(group), host.rollouts.going(group)
+    if under_way is None or going is None or under_way.urgent or target.over(going) != going:
+        return None
+    return await command(host, request, "hurried", urgent=True)
 
 
 def refuse_at_once(host: Host, group: ServiceGroup) -> None:
@@ -222,9 +234,8 @@ async def resume(host: Host, request: Request, _: Say) -> dict[str, Any]:
     return detail_of(host, await command(host, request, "resumed", mode=Mode.GO))
 
 
-@repeatable
 async def abort(host: Host, request: Request, say: Say) -> dict[str, Any]:
-    """Cancel a rollout, and return to its base."""
+    """Cancel a rollout, and return to its base. Its caller repeats it: a rollback undoes one that has ended meanwhile."""
     group = group_of(host, request)
     await host.proposer.hear_out(group, if_done=True)
     change = need_open(host, group)
@@ -344,7 +355,7 @@ COMMANDS: Final[dict[str, Command]] = {
     "deploy start": operate(start),
     "deploy pause": operate(pause),
     "deploy resume": operate(resume),
-    "deploy abort": operate(abort),
+    "deploy abort": operate(repeatable(abort)),
     "deploy rollback": operate(rollback),
     "deploy retry": operate(retry),
     "deploy skip": operate(skip),

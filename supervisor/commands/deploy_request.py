@@ -10,6 +10,7 @@ from supervisor.commands.deploy_view import why_of
 from supervisor.control.client import Say
 from supervisor.control.request import Request
 from supervisor.host import Host
+from supervisor.ring.repeatable import repeatable
 from supervisor.spec.spec import ServiceGroup, ServiceSpec
 
 
@@ -19,20 +20,28 @@ def follows_channel(request: Request) -> bool:
     return "channel" not in request.fields and (not text or not Ident.parse(text).is_full)
 
 
+@repeatable
 async def configured(host: Host, group: ServiceGroup, release: Ident | None, request: Request, version: int | None) -> int:
     """The requested version of the configuration. Values from the command are checked for the requested release, and stored."""
+    if (order := order_of(host, group, request, version)) is not None:
+        return await store_for_release(host, order, release)
+    assert version is not None
+    refuse_secrets(host, group, version, request)
+    return version
+
+
+def order_of(host: Host, group: ServiceGroup, request: Request, version: int | None) -> Order | None:
+    """What has to be stored; None: the requested version serves as it is."""
     raw, whole, why = request.fields.get("body", b""), request.flag("replace"), why_of(host, request)
     if version is not None:
         chosen = host.groups.at(group, version) if version else None
         if host.groups.candidates(group, pin=version)[0] is chosen:
-            refuse_secrets(host, group, version, request)
-            return version
+            return None
         # a later version was applied at once for all members: this one needs a higher number
         raw, whole, why = chosen.text.encode() if chosen is not None else b"", True, f"as version {version}"
     if not isinstance(raw, bytes):
         raise FormatError("request", "body is not bytes")
-    order = Order(group=group, raw=raw, whole=whole, by=signed(host, request), why=why, privileged=request.privileged)
-    return await store_for_release(host, order, release)
+    return Order(group=group, raw=raw, whole=whole, by=signed(host, request), why=why, privileged=request.privileged)
 
 
 def refuse_secrets(host: Host, group: ServiceGroup, version: int | None, request: Request) -> None:

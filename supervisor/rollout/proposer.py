@@ -65,7 +65,8 @@ class Proposer:
     # --- requests
 
     def turn(self, group: ServiceGroup) -> asyncio.Lock:
-        """Held from storing a configuration until it is proposed: only then does it count, so the next one would be merged without it."""
+        """Held from storing a configuration until it is proposed: only then does it count, so the next one would be merged without it.
+        A revert waits for it, so downloads and secrets are fetched before."""
         return self._turns[group]
 
     def is_same(self, change: Rollout, now: Rollout) -> bool:

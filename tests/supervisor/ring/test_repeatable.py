@@ -2,23 +2,29 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
 from hart.dataclass import replace
-from hart.errors import ConflictError, NotFoundError
+from hart.errors import ConflictError, NotFoundError, SteadError, UnavailableError
+from hart.ident import Ident
 from hart.limits import RING_WRITE_TRIES
 from hart.root import Root
+from supervisor import clock
 from supervisor.certificates import documents
 from supervisor.certificates.documents import Authority, CertificateRequest, Stage
+from supervisor.commands import table
+from supervisor.groups import config
 from supervisor.restore.driver import RestoreDriver
 from supervisor.ring.repeatable import repeatable
-from supervisor.rollout.document import key_of
+from supervisor.rollout.document import Mode, key_of
 from supervisor.secrets import sealed
 from supervisor.spec.spec import ServiceGroup
-from tests.supervisor.restore.scene import lay, scene
+from tests.supervisor.restore.scene import ident, lay, scene
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 
 GROUP = "api.default"
@@ -182,3 +188,71 @@ async def test_only_a_newer_revision_is_a_reason_to_repeat_and_not_for_ever(data
     with pytest.raises(ConflictError):
         await repeatable(attempt)()
     assert len(seen) == tries
+
+
+def test_a_rollout_that_turns_back_meanwhile_is_not_hurried_but_asked_for_again(made) -> None:
+    made.deploy("api", 2, wait_s=0)
+    group, inside = ServiceGroup.parse(GROUP), made.host.inside
+    back = inside.rollouts.change(group).commanded("aborted by bob", mode=Mode.BACK)
+    with meanwhile(made.host, ROLLOUT, lambda _: back.body()):
+        made.deploy("api", 2, now=True, despite=True, wait_s=0)
+    made.host.wait(30)
+    assert made.running("api").release == 2
+
+
+def test_a_rollback_undoes_a_rollout_whose_end_is_stored_meanwhile(made) -> None:
+    made.deploy("api", 2)
+    done = made.host.inside.rollouts.change(ServiceGroup.parse(GROUP))
+    made.deploy("api", 3, wait_s=0)
+    ended = replace(made.host.inside.rollouts.change(done.group), result=done.result)
+    with meanwhile(made.host, ROLLOUT, lambda _: ended.body()):
+        made.host.ask("deploy rollback", group="api", wait_s=0)
+    assert made.host.inside.rollouts.change(done.group).mode is Mode.UNDO
+
+
+def test_a_configuration_for_a_release_is_stored_while_another_one_is(made) -> None:
+    made.configure("api", "other = 1", wait_s=60)
+    with meanwhile(made.host, config.key_of(ServiceGroup.parse(GROUP))):
+        made.deploy("api", 2, body=b'word = "new"')
+    assert made.running("api")[:2] == (2, "new")
+
+
+def seconds_of_a_revert_beside(made, **slow) -> float:
+    """The other command has come just before."""
+    host = made.host
+    for word in ("good", "bad"):
+        made.configure("api", f'word = "{word}"', wait_s=60)
+    host.soon(lambda: host.inside.tasks.create_task(answered(host, {"group": GROUP, "wait_s": 0, **slow})))
+    host.wait(1)
+    began = clock.now()
+    host.ask("config revert", group=GROUP, version=1, wait_s=0)
+    took = clock.now() - began
+    host.wait(200)
+    return took
+
+
+async def answered(host: Simulated, request) -> None:
+    with suppress(SteadError):
+        await table.answer(host.inside, request, host.said.append)
+
+
+def test_a_revert_waits_for_no_download(made) -> None:
+    depots, release = made.host.inside.depots, ident("api", 2)
+
+    async def install(*_, **__):
+        await asyncio.sleep(100)
+        return made.host.inside.tree.get(Ident.parse(lay(made.host.root, "api", 2)))
+
+    with patch.object(depots, "install", install), patch("supervisor.commands.deploy_request.refuse_unknown"):
+        assert seconds_of_a_revert_beside(made, command="deploy start", release=release, body=b"other = 1") < 1
+    assert made.running("api")[:2] == (2, "good")
+
+
+def test_a_revert_waits_for_no_secret_of_another_change(made) -> None:
+    async def read(*_):
+        await asyncio.sleep(100)
+        raise UnavailableError("secret", "no answer")
+
+    with patch.object(type(made.host.inside.secrets._sources), "read", side_effect=read) as asked:
+        assert seconds_of_a_revert_beside(made, command="config apply", body=b'pin = { secret = "env:PIN" }') < 1
+    assert asked.called
