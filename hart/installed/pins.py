@@ -28,7 +28,8 @@ def supervisor_pins(root: Root, installed: list[Ident]) -> set[Ident]:
     with storage(specs):
         if not stat.S_ISDIR(mode_of(specs)) and not is_absent(specs):  # for example a link to a disk that is not mounted
             raise StorageError(str(specs), "cannot be read, so the packages in use are unknown", next=f"ls -ld {specs} {root.sup}")
-        files = sorted(specs.glob("*.spec"))
+        names = list(specs.iterdir()) if mode_of(specs) else []  # glob finds nothing in a closed folder
+    files = sorted(each for each in names if each.name.endswith(".spec"))
     for path in files:
         wanted = ident_of(read_table(path).get("ident")) or family_named(path.stem, installed)
         recorded = {ident for value in read_table(root.sup / "running" / f"{path.stem}.toml").values() if (ident := ident_of(value))}

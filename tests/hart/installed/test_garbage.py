@@ -104,6 +104,21 @@ def test_an_unreadable_directory_of_specs_is_an_error(tmp_path: Path) -> None:
         supervisor_pins(root, [OLD])
 
 
+def test_a_closed_directory_of_specs_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A user may see it, but not list it."""
+
+    def closed(path: Path) -> None:
+        raise PermissionError(13, "Permission denied", str(path))
+
+    root = Root(tmp_path)
+    (root.sup / "specs").mkdir(parents=True)
+    with monkeypatch.context() as patched:
+        patched.setattr("os.scandir", closed)
+        patched.setattr("os.listdir", closed)
+        with pytest.raises(StorageError, match="specs"):
+            supervisor_pins(root, [OLD])
+
+
 def test_a_loaded_service_pins_its_running_next_and_previous_release(tmp_path: Path) -> None:
     """According to its record; older releases may be removed."""
     root = Root(tmp_path)
