@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from hart.config.schema import Schema
 from hart.config.secret_reference import SecretReference, references
@@ -25,9 +25,10 @@ from hart.errors import ConflictError, FormatError, InputError, ServiceError, Un
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from hart.limits import COMMAND_WAIT_S, RING_CONFIG_KEPT
+from supervisor import clock
 from supervisor.commands import update_view
 from supervisor.commands.command import disclosure_to
-from supervisor.commands.config_change import Order, compose, conflict, emptied, guessed_keys
+from supervisor.commands.config_change import Order, compose, conflict, emptied, guessed_keys, has_change
 from supervisor.commands.deploy_view import configured_group, followed
 from supervisor.control.client import Say
 from supervisor.control.request import Request
@@ -54,6 +55,8 @@ from supervisor.spec.update_policy import Policy
 from supervisor.text import some
 
 ROLLBACK_S = 3.0  # from a member's report that its service fails to the version that its host writes: a disk write and a round of gossip
+
+AGAIN: Final = "stead config history {}; then repeat the command"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -150,7 +153,7 @@ async def apply_change(host: Host, order: Order, request: Request, say: Say) -> 
     async with nullcontext() if dry_run else host.proposer.turn(group):
         with host.journal.quotes.errors_restored(privileged=request.privileged):
             document, effects, is_new = await store(host, order, say, disclosure_to(request), dry_run=dry_run, tried=tried)
-        result = {
+        result: dict[str, Any] = {
             "group": str(group),
             "version": document.version,
             "effects": [effect.row() for effect in effects],
@@ -171,8 +174,34 @@ async def apply_change(host: Host, order: Order, request: Request, say: Say) -> 
         change = await roll_out(host, order, document, policy, say) if is_new and document.rolled else None
     wait_s = request.number("wait_s", COMMAND_WAIT_S)
     if change is not None:
-        return {**result, "change": await followed(host, change, wait_s if change.mode is not Mode.PAUSED else 0, say)}
-    return result if wait_s <= 0 else {**result, **await acknowledged(host, group, document.version, wait_s, say)}
+        result["change"] = await rolled_out(host, order, change, wait_s if change.mode is not Mode.PAUSED else 0, say)
+    elif wait_s > 0:
+        result |= await acknowledged(host, group, document.version, wait_s, say)
+    refuse_overwritten(host, order, document)
+    return result
+
+
+async def rolled_out(host: Host, order: Order, change: Rollout, wait_s: float, say: Say) -> dict[str, Any]:
+    """As `followed`. A rollout that replaces this one is followed, too, if it has the values of the order."""
+    deadline = clock.now() + wait_s
+    while True:
+        try:
+            return await followed(host, change, wait_s, say)
+        except ConflictError as error:
+            if not error.data.get("superseded") or (now := host.rollouts.change(order.group)) is None:
+                raise
+            if not has_change(host.proposer.counting(order.group), order):
+                raise ConflictError(error.thing, f"{error.cause}; that lacks your change", next=AGAIN.format(order.group)) from None
+            say(f"your change is part of {now.target}, which {now.by} rolls out in its place")
+            change, wait_s = now, max(1, round(deadline - clock.now()))
+
+
+def refuse_overwritten(host: Host, order: Order, document: ConfigDocument) -> None:
+    """ConflictError if another host has stored its own change as this version, before either had heard of the other."""
+    stored = next((each for each in host.groups.documents(order.group) if each.version == document.version), document)
+    if stored.text != document.text and not has_change(host.proposer.counting(order.group), order):
+        cause = f"{stored.by} has applied another one as version {stored.version} in the same moment, so yours is not applied"
+        raise ConflictError(f"configuration of {order.group}", cause, next=AGAIN.format(order.group))
 
 
 def shared_domains(host: Host, effects: list[Effect]) -> list[str]:

@@ -7,6 +7,8 @@ without a right to secrets cannot add a reference to a secret, or move one: the 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
+from copy import deepcopy
 from typing import Any
 
 from hart.config.declared_types import as_declared, placed
@@ -75,6 +77,17 @@ def changed(order: Order, before: ConfigDocument | None, version: int) -> Config
     if order.whole or (not base and not order.unset):
         return made
     return replace(made, text=parse_document(group, version, dumps(wanted).encode()).text)
+
+
+def has_change(document: ConfigDocument | None, order: Order) -> bool:
+    """Whether the document has the values of the order, and none of the keys that it unsets."""
+    if document is None or document.trouble:
+        return False
+    for key in order.unset:
+        with suppress(NotFoundError):
+            without(deepcopy(document.table(order.group)), (key,), order.group)
+            return False
+    return changed(replace(order, unset=(), version=None), document, document.version + 1) is document
 
 
 def fitted(order: Order, given: ConfigDocument) -> ConfigDocument:

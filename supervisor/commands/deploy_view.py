@@ -196,7 +196,7 @@ def refuse_other_end(host: Host, change: Rollout, now: Rollout, waited_s: float)
         raise UnavailableError(f"rollout of {group} to {change.target}", cause, next=status_of)
     if not host.proposer.is_same(change, now):
         cause = f"was superseded by the rollout of {now.target}, by {now.by}: {now.why}"
-        raise ConflictError(f"rollout of {group}", cause, next=status_of)
+        raise ConflictError(f"rollout of {group}", cause, next=status_of, superseded=True)
     if now.open:
         raise UnavailableError(f"rollout of {group}", f"is not over after {waited_s:g} s: {situation(host, now).because}", next=status_of)
     if now.result is not Result.DONE:

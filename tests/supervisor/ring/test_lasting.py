@@ -11,6 +11,7 @@ import pytest
 
 from hart.errors import ConflictError
 from hart.root import Root
+from supervisor.groups.config import ConfigDocument
 from supervisor.identity import tokens
 from supervisor.monitoring import incident_rules
 from supervisor.remote import operators
@@ -96,3 +97,37 @@ def test_an_undo_stays_although_another_host_has_stored_the_end_of_the_restore(t
         with overwritten(made.host, document.KEY):
             found = made.restore(undo=True)
         assert (found["undo"], found["result"], made.running("api").release) == (True, "done", 2)
+
+
+def apply(*words: str, **fields):
+    return {"command": "config apply", "group": "api.default", "body": "\n".join(words).encode(), "wait_s": 60, **fields}
+
+
+def test_a_configuration_that_another_host_has_stored_as_the_same_version_is_an_error(tmp_path: Path) -> None:
+    with scene(tmp_path, min_healthy_time="3s") as made:
+        made.load("api")
+        theirs = ConfigDocument(1, 'word = "theirs"\n', by="bob@b", at=1.0, why="", rolled=True)
+        groups, documents = made.host.inside.groups, made.host.inside.groups.documents
+        with (
+            patch.object(groups, "documents", lambda group: [theirs] if documents(group) else []),
+            pytest.raises(ConflictError, match="bob@b has applied another one as version 1 in the same moment, so yours is not applied"),
+        ):
+            made.configure("api", 'word = "mine"\n')
+
+
+def test_a_change_that_goes_out_with_a_later_one_is_followed_to_its_end(tmp_path: Path) -> None:
+    with scene(tmp_path, min_healthy_time="3s") as made:
+        made.load("api")
+        made.configure("api", "gone = 1\n")
+        answers = made.host.ask_together(apply('word = "new"', unset=["gone"]), apply("other = 1"))
+        assert [each["change"]["result"] for each in answers] == ["done", "done"]
+        assert made.running("api").word == "new"
+
+
+@pytest.mark.parametrize(("first", "second"), [(apply('word = "a"'), apply('word = "b"')), (apply(unset=["gone"]), apply("gone = 2"))])
+def test_a_change_that_a_later_one_takes_back_says_so(tmp_path: Path, first, second) -> None:
+    with scene(tmp_path, min_healthy_time="3s") as made:
+        made.load("api")
+        made.configure("api", "gone = 1\n")
+        with pytest.raises(ConflictError, match=r"was superseded by .*; that lacks your change"):
+            made.host.ask_together(first, second | {"wait_s": 0})
