@@ -61,7 +61,7 @@ def check_plan(context: Path, *, root: Root, environ: Mapping[str, str]) -> Chec
     if plan is None:  # skip checks that need a valid plan
         found = [finding for finding in found if finding.file != place.file.name and finding.severity is Severity.ERROR]
     elif not place.is_shell:
-        found += checks.check_sources(plan) + list(missing_files(plan, place))
+        found += [*checks.check_sources(plan), *missing_files(plan, place), *unknown_zones(plan, place)]
     return CheckOutcome(place.file, findings + found)
 
 
@@ -72,6 +72,18 @@ def missing_files(plan: Plan, place: PlanPlace) -> Iterator[PlanFinding]:
             source_file(place.directory, pin.locator)
         except SteadError as error:
             yield checks.warning(place.file.name, f"source {with_next(error)}")
+
+
+def unknown_zones(plan: Plan, place: PlanPlace) -> Iterator[PlanFinding]:
+    """Warnings, since the hosts that run the jobs may know more time zones."""
+    for name, process in (plan.service.processes if plan.service is not None else {}).items():
+        if zone := process.schedule.get("time_zone"):
+            from hart.timing.time_zone import zone_of
+
+            try:
+                zone_of(zone)
+            except SteadError as error:
+                yield checks.warning(place.file.name, f"process.{name}: {with_next(error)}")
 
 
 def read_any(place: PlanPlace, *, root: Root, environ: Mapping[str, str]) -> Plan:

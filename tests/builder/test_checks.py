@@ -259,3 +259,11 @@ def test_a_source_that_the_folder_lacks_is_a_warning(tmp_path: Path) -> None:
     assert found() == [(Severity.WARNING, f"source file a.c: is not a regular file in {tmp_path}")]
     (tmp_path / "a.c").touch()
     assert not found()
+
+
+@pytest.mark.parametrize(("zone", "count"), [("Europe/Berln", 1), ("UTC", 0)])
+def test_a_time_zone_that_this_host_does_not_know_is_a_warning(tmp_path: Path, zone: str, count: int) -> None:
+    job = f'[service]\nrun = "x"\n[process.a]\nrun = "x"\ncron = "@daily"\ntime_zone = "{zone}"\n'
+    (tmp_path / "plan.toml").write_text(f'[package]\nname = "a"\nversion = "1"\n{job}')
+    outcome = check_plan(tmp_path, root=Root(tmp_path / "root"), environ={})
+    assert (outcome.errors, sum("is not known here" in each.message for each in outcome.findings)) == ([], count)
