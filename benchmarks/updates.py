@@ -90,7 +90,7 @@ def install(bench: Bench, name: str, host: Path, url: str) -> int:
 
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__)
-    options.add_argument("rows", nargs="*", metavar="ROW", help=f"parts of: {', '.join(ROWS)}")
+    options.add_argument("rows", nargs="*", metavar="ROW", help=f"parts of: {', '.join(ROWS)}".replace("%", "%%"))
     options.add_argument("--most", type=int, default=1000, metavar="MB", help="size of the largest tree")
     given = arguments(options, most=2)
     with tempfile.TemporaryDirectory(prefix="stead-updates-") as home, ExitStack() as stack:

@@ -43,7 +43,8 @@ def status(name: str, path: str) -> int:
         with urlopen(f"http://127.0.0.1:{8000 if name == 'php' else 8080}/{path}", timeout=10) as answer:
             return int(answer.status)
     except HTTPError as error:
-        return error.code
+        with error:
+            return error.code
 
 
 def becomes_a_healthy_service(

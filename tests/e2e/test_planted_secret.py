@@ -111,7 +111,8 @@ class Searched:
                     with urllib.request.urlopen(request, timeout=10) as answer:
                         self.see(path, answer.read() + str(answer.headers).encode())
                 except urllib.error.HTTPError as error:
-                    self.see(path, error.read() + str(error.headers).encode())
+                    with error:
+                        self.see(path, error.read() + str(error.headers).encode())
         own = {self.host.ask("sup status")[name] for name in ("pid", "holder_pid")}
         mark = str(self.root.path).encode()
         for pid in procfs.processes():

@@ -124,7 +124,8 @@ class Observer(QuickStory):
             with urllib.request.urlopen(request, timeout=10) as answer:
                 status, body, kind_of = answer.status, answer.read(), answer.headers["Content-Type"] or ""
         except urllib.error.HTTPError as error:
-            status, body, kind_of = error.code, error.read(), error.headers["Content-Type"] or ""
+            with error:
+                status, body, kind_of = error.code, error.read(), error.headers["Content-Type"] or ""
         self.seen[part][route] = {"status": status, "body": shape(json.loads(body)) if "json" in kind_of and body.strip() else "text"}
 
 

@@ -131,7 +131,8 @@ class StoredData:
             ) as answer:
                 status, text = answer.status, answer.read()
         except urllib.error.HTTPError as error:
-            status, text = error.code, error.read()
+            with error:
+                status, text = error.code, error.read()
         assert status == question.get("status", 200), f"{question['what']}: status {status}: {text[:300]!r}"
         try:
             return json.loads(text or "null")

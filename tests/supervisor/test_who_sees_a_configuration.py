@@ -230,7 +230,8 @@ def fetch(browser: urllib.request.OpenerDirector, address: str, headers: dict[st
             content = found.read1() if is_stream else found.read()
             return html.unescape(f"{found.headers}{content.decode()}")
     except urllib.error.HTTPError as error:
-        return html.unescape(error.read().decode())
+        with error:
+            return html.unescape(error.read().decode())
 
 
 def files(ring: Ring) -> Seen:
