@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import socket
+import sys
 from collections.abc import Iterator
 from ipaddress import ip_address
 from pathlib import Path
@@ -103,6 +104,15 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
         return (yield)
     with isolation.entered():
         return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
+    """After the last test of a file, nothing of a simulation is left for those of other files."""
+    yield
+    simulation = sys.modules.get("tests.supervisor.simulated_supervisor")
+    if simulation is not None and (nextitem is None or nextitem.path != item.path) and (left := simulation.still_replaced()):
+        pytest.fail(f"{', '.join(left)} stays replaced: patch it inside `simulated` with monkeypatch.context()")
 
 
 def resolve(host: Any, *details: Any, **more: Any) -> Any:

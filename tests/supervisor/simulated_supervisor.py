@@ -25,7 +25,7 @@ from unittest.mock import patch
 
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
-from supervisor import daemon, file_watch
+from supervisor import clock, daemon, file_watch
 from supervisor.commands import table
 from supervisor.groups.census import GroupMember
 from supervisor.holder_client import HolderClient
@@ -47,6 +47,18 @@ Parts = Sequence[Callable[[Host], HostPart]]
 DEADLINE_S = 600.0  # of virtual time
 LOOK_S = 0.5  # between looks at what reports no change, such as a file
 BACKOFF = RestartBackoff(min_s=0.2, max_s=0.5)
+REPLACED = {
+    sockets: ("provide", "share", "choose", "settle", "close", "listens", "can_share"),
+    hook_runner: ("run",),
+    os: ("fsync",),
+    clock: ("now", "wall"),
+}
+REAL = {(module, name): getattr(module, name) for module, names in REPLACED.items() for name in names}
+
+
+def still_replaced() -> list[str]:
+    """Outside of a simulation: what a patch has left of it that began inside and ended later. Real supervisors inherit that."""
+    return [f"{module.__name__}.{name}" for (module, name), real in REAL.items() if getattr(module, name) is not real]
 
 
 class Simulated(Operator):

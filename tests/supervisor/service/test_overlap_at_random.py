@@ -85,9 +85,9 @@ def happens(host: Simulated, chance: Random, number: int) -> str:
 def test_one_copy_remains_and_serves(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     root, chance, said = Root(tmp_path / "root"), Random(seed), list[str]()
     lay_package(root, "t/web/1.0/20260101000000", metafiles={"service.toml": f"overlap = true\n{SERVICE_TOML}"})
-    with simulated(root, in_ring=True) as host:
+    with simulated(root, in_ring=True) as host, monkeypatch.context() as patch:
         host.load("t/web", warm_up_s=2.0 * (seed % 2))
-        port = Port(host.holder, monkeypatch)
+        port = Port(host.holder, patch)
         host.ask("restart", name="web", wait_s=60)
         for number in range(1, STEPS):
             with suppress(SteadError):
