@@ -107,7 +107,11 @@ async def test_a_session_ends_with_its_operator_or_its_token(fleet: Fleet) -> No
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
     fleet.tokens["leaver"] = fleet.here.ask("sup token create", name="bob", role="view")["token"]
     async with signed_in(fleet, "leaver") as page:
+        await page.route("**/live", lambda route: route.fulfill(content_type="text/event-stream", body="retry: 600000\n\n"))
+        await page.reload()
         fleet.here.ask("sup token revoke", id=fleet.tokens["leaver"])
+        await page.evaluate("refresh()")  # as at the next change
+        await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()  # an open page does not go blank
         await page.goto("/groups")
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
 

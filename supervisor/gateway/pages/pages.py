@@ -78,7 +78,10 @@ async def answer(host: Host, request: web.BaseRequest) -> web.StreamResponse:
             return await _sign_in(host, request, form)
         found = operator_of(host, request)
         if found is None:
-            return _sign_in_page(target=request.path_qs if request.method == "GET" else "/")
+            response = _sign_in_page(target=request.path_qs if request.method == "GET" else "/")
+            if "HX-Request" in request.headers:  # it wants a part of an open page, and would replace that with nothing
+                response.headers["HX-Refresh"] = "true"
+            return response
         context = PageContext(host=host, request=request, token=found[0], operator=found[1], form=form)
         return await _route(context)
     except SteadError as error:
