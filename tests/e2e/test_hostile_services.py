@@ -79,8 +79,8 @@ class Villain:
         assert self.host.ask("stop", name=self.name)["state"] == "down"
         assert self.left() == []
 
-    def stop_soon(self) -> None:
-        """As `stop`, for what is killed in that moment and need not be gone in the same: a hook, or hundreds of processes."""
+    def stop_hook(self) -> None:
+        """As `stop`; a hook that is called off is killed in that moment, and need not be gone in the same."""
         assert self.host.ask("stop", name=self.name)["state"] == "down"
         self.host.until("nobody of it is there", lambda: self.left() == [])
 
@@ -171,7 +171,7 @@ def test_a_bounded_fork_bomb_without_limits(villain: Villain) -> None:
     with undisturbed(villain.host):
         villain.load()
         villain.until_left(256)
-        villain.stop_soon()
+        villain.stop()
 
 
 @needs_groups
@@ -260,10 +260,10 @@ def test_a_hook_that_hangs(villain: Villain, hook: str) -> None:
             villain.host.until_state(villain.name, "ready")
             villain.host.apply(f"{villain.name}.default", 1, 'word = "second"\n', wait_s=0)
         villain.host.until("the hook hangs", (villain.data / "hangs").exists)
-        villain.stop_soon()
+        villain.stop_hook()
 
 
-def test_a_pre_stop_soon_that_hangs(villain: Villain) -> None:
+def test_a_pre_stop_hook_that_hangs(villain: Villain) -> None:
     """It has its minute; others are stopped and started meanwhile."""
     villain.lay(WAITS, hooks={"pre-stop": hanging(villain)})
     with undisturbed(villain.host):

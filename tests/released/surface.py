@@ -12,6 +12,7 @@ import inspect
 import json
 import pkgutil
 import re
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -86,7 +87,7 @@ def names_of(module: str) -> Iterator[Row]:
 
 def parameters(thing: Any) -> list[Any] | None:
     """Name, kind and whether there is a default, of each; None where Python does not say."""
-    if isinstance(thing, enum.EnumType):  # its parameters are Python's own, and differ between versions
+    if sys.version_info >= (3, 12) and isinstance(thing, enum.EnumType):  # Python's own parameters, recorded with 3.11
         return None
     try:
         found = inspect.signature(thing).parameters.values()
