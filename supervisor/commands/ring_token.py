@@ -38,11 +38,7 @@ async def create(host: Host, request: Request, say: Say) -> dict[str, Any]:
         await propose(host, tokens.add(document, made.key.id, Admittance(until, uses, note=note), clock.wall()))
         return made
 
-    def holds(made: JoinToken) -> bool:
-        now = current(host)
-        return made.key.id in now.tokens and made.fingerprint == fingerprint(now.key.public)
-
-    token = await lasting(host.ring, "join tokens", write, holds)
+    token = await lasting(host.ring, "join tokens", write, lambda made: made.key.id in current(host).tokens)
     if replaced_by_hand(host.ring.keyring, host.records):
         say("the ring's key is being replaced by hand: hosts are admitted after stead ring key remove OLD")
     return {"token": token.text(), "id": tokens.short(token.key.id), "ring": token.ring, "expires": clock.stamp(until), "uses": uses}
