@@ -222,5 +222,5 @@ def source_file(plan_dir: Path, name: str) -> Path:
     if not path.is_relative_to(base):
         raise DeniedError(f"file {name}", "is outside the plan's folder", next=f"copy the file below {plan_dir}")
     if not path.is_file():
-        raise NotFoundError(f"file {name}", f"is not a regular file in {plan_dir}")
+        raise NotFoundError(f"file {name}", f"is not a regular file in {plan_dir}", next="correct the path, or create the file")
     return path

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from builder.source.file_copy import copy_file
 from hart.dataclass import dataclass
-from hart.files import fsync_dir, make_dirs, storage, write_atomic
+from hart.files import fsync_dir, make_dirs, storage, temporary_for, write_atomic
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +40,7 @@ class SourceCache:
         place = self.path / Path(name).name
         if not place.is_file() or not os.access(place, os.R_OK) or sha256_of(place) != sha256:
             return None
-        copy = place.with_name(f".{os.urandom(8).hex()}.tmp")
+        copy = temporary_for(place)
         try:
             with storage(place):
                 copy_file(place, copy)
@@ -62,7 +62,7 @@ class SourceCache:
         place = self.place(sha256)
         make_dirs(place.parent)
         with storage(place):
-            temporary = place.with_name(f".{os.urandom(8).hex()}.tmp")
+            temporary = temporary_for(place)
             try:
                 shutil.move(file, temporary)
                 temporary.chmod(0o444)

@@ -256,7 +256,9 @@ def test_a_source_that_the_folder_lacks_is_a_warning(tmp_path: Path) -> None:
         outcome = check_plan(tmp_path, root=Root(tmp_path / "root"), environ={})
         return [(each.severity, each.message) for each in outcome.findings if "a.c" in each.message]
 
-    assert found() == [(Severity.WARNING, f"source file a.c: is not a regular file in {tmp_path}")]
+    assert found() == [
+        (Severity.WARNING, f"source file a.c: is not a regular file in {tmp_path}; next: correct the path, or create the file")
+    ]
     (tmp_path / "a.c").touch()
     assert not found()
 
