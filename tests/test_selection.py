@@ -39,7 +39,6 @@ def test_a_file_is_read_where_a_test_may_have_the_marks(wanted: str, text: str, 
 
 
 @pytest.mark.slow  # only then the tests are handed out by groups
-@pytest.mark.xdist_group("selection")
 def test_the_group_that_keeps_tests_together_is_in_their_names(
     request: pytest.FixtureRequest,
 ) -> None:

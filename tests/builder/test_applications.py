@@ -122,7 +122,6 @@ def test_an_application_becomes_a_healthy_service(
 
 
 @pytest.mark.slow
-@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", COMPILED)
 def test_a_compiled_application_becomes_a_healthy_service(
@@ -145,7 +144,6 @@ def test_an_application_with_packages_becomes_a_healthy_service(
 
 
 @pytest.mark.slow
-@pytest.mark.long
 @pytest.mark.network
 @pytest.mark.timeout(600)
 def test_a_maven_project_becomes_a_healthy_service(

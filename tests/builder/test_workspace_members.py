@@ -121,7 +121,7 @@ LOCKS = {
     "node": ["npm", "install", "--package-lock-only", "--offline", "--no-update-notifier"],
     "cargo": ["cargo", "generate-lockfile", "--offline"],
 }
-MARKS = {"gradle": pytest.mark.long, "mvn": [pytest.mark.long, pytest.mark.network]}
+MARKS = {"mvn": pytest.mark.network}
 PROGRAMS = {
     "gradle": ["java", "-cp", "lib/*", "org.acme.Main"],
     "mvn": ["java", "-cp", "lib/*", "org.acme.Main"],

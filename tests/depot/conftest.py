@@ -54,7 +54,7 @@ def objects(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> str:
 @pytest.fixture(
     params=[
         "sqlite",
-        pytest.param("postgres", marks=[pytest.mark.slow, pytest.mark.xdist_group("postgres")]),
+        pytest.param("postgres", marks=pytest.mark.slow),
     ]
 )
 def storage(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:

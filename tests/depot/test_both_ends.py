@@ -39,7 +39,7 @@ from steadlib.errors import (
 )
 from tests.depot.simulator import RELEASE, TARGET, ident, key_of, make_package, trusting
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("both_ends")]
+pytestmark = pytest.mark.slow
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
 DEADLINE_S = 60.0

@@ -33,16 +33,13 @@ from tests.depot.conformance.postgres import Database
 from tests.depot.conformance.process import token
 from tests.depot.conformance.running_depot import parts
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.xdist_group("postgres"),
-    pytest.mark.timeout(900),
-    pytest.mark.asyncio,
-]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.asyncio]
 _numbers = count()
 KILLS = RACES = 50  # of one test
-# `make test-systems` runs the first one, `make depot-faults` all: 1,000 kills and races
-PARTS = pytest.mark.parametrize("seed", range(20))
+# Twenty seeds give 1,000 kills or races for each scenario.
+PARTS = pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 20))]
+)
 # as if a day had passed since each deletion, so that servers remove the files when they start
 AGE = "UPDATE {}deleted_packages SET deleted_us = 0 WHERE collected = 0"
 

@@ -40,7 +40,6 @@ def went_back(
     assert traffic.report.most_away <= 1
 
 
-@pytest.mark.long
 def test_a_good_release_goes_out_to_nine_members_one_at_a_time(tmp_path: Path) -> None:
     """No request is lost, at most one member is away at any sample, and the history says who, what
     and how it ended on each host.
@@ -94,7 +93,6 @@ def test_a_bad_release_stops_in_the_first_batch_and_undoes_itself(
         assert found["quarantine"][0]["release"] == bad
 
 
-@pytest.mark.long
 def test_a_release_that_sickens_after_it_was_done_is_undone_everywhere(tmp_path: Path) -> None:
     """Health is not read once: whoever was done goes back too, the last first."""
     with fleet(tmp_path, 4, min_healthy_time="0.5s") as made:
@@ -105,7 +103,6 @@ def test_a_release_that_sickens_after_it_was_done_is_undone_everywhere(tmp_path:
         made.until("all serve again", lambda: made.all_serve(FIRST))
 
 
-@pytest.mark.long
 def test_a_host_that_is_rebooted_in_the_middle_is_waited_for_and_keeps_what_it_had(
     tmp_path: Path,
 ) -> None:
@@ -135,7 +132,6 @@ def test_a_host_that_is_rebooted_in_the_middle_is_waited_for_and_keeps_what_it_h
         assert len(made.watcher.ask("deploy history", group=GROUP)["rows"]) == 1
 
 
-@pytest.mark.long
 def test_a_bad_value_is_refused_by_schema_and_another_undone_by_health(tmp_path: Path) -> None:
     """Nothing starts anywhere for the one; the other stops in its first batch, and the version
     before counts again.
@@ -231,7 +227,6 @@ def test_whoever_is_killed_the_change_ends_and_nothing_is_lost(tmp_path: Path, v
         assert traffic.report.most_away <= 1
 
 
-@pytest.mark.long
 def test_commands_steer_a_change_from_any_member(tmp_path: Path) -> None:
     """Pause, resume, abort, retry, hold and lift; each says what it did."""
     with fleet(tmp_path, 3) as made:

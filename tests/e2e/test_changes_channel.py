@@ -102,7 +102,6 @@ def ring(tmp_path: Path, count: int, **options: Any) -> Iterator[Ring]:
         yield made
 
 
-@pytest.mark.long
 def test_the_group_follows_its_channel_there_and_back(tmp_path: Path) -> None:
     """Promote: all update. Demote: all go back, and a later promotion still works (reference 10.1:
     7 and 8).
@@ -133,7 +132,6 @@ def test_the_group_follows_its_channel_there_and_back(tmp_path: Path) -> None:
         )
 
 
-@pytest.mark.long
 def test_a_channel_that_is_demoted_in_the_middle_supersedes_and_wedges_nothing(
     tmp_path: Path,
 ) -> None:
@@ -169,7 +167,6 @@ def test_the_depot_may_be_killed_when_all_have_prepared(tmp_path: Path) -> None:
         assert made.status()["result"] in ("done", "rolling")
 
 
-@pytest.mark.long
 def test_a_host_that_joins_during_a_change_starts_the_last_good_release(tmp_path: Path) -> None:
     """The channel's head is a release that is just being tried, and it fails."""
     bad = {
@@ -216,7 +213,6 @@ def test_a_release_that_is_promoted_again_is_tried_again(tmp_path: Path) -> None
         )
 
 
-@pytest.mark.long
 def test_another_host_asks_when_the_depot_does_not_answer_the_first(tmp_path: Path) -> None:
     """One broken route must not keep a whole group from its updates."""
     with ring(tmp_path, 2) as made:
@@ -289,7 +285,6 @@ def cutting_proxy(url: str, after_s: float) -> Iterator[str]:
         loop.close()
 
 
-@pytest.mark.long
 def test_an_approval_is_waited_for(tmp_path: Path) -> None:
     """The channel's head is named, with what to type."""
     careful = {**OPTIONS, "policy": {"min_healthy_time": "0.5s", "approve": True}}

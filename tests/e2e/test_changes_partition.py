@@ -22,7 +22,6 @@ KEY = generate_ring_key("prod", "20260101000000")
 CUT_S = float(os.environ.get("STEAD_CUT_S", "20"))  # 120 before a release
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.long,
     pytest.mark.timeout(300 + CUT_S),
     pytest.mark.skipif(bool(why := possible()), reason=why),
 ]

@@ -15,7 +15,7 @@ from tests.e2e.story import running_under
 from tests.paths import PROJECT
 
 NOBODY = 65534
-pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 def environment(home: Path) -> dict[str, str]:

@@ -25,7 +25,7 @@ from tests.depot.conftest import endpoint, objects, postgres  # noqa: F401  fixt
 from tests.forked import STEAD
 from tests.paths import PROJECT
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("postgres")]
+pytestmark = pytest.mark.slow
 PAGE = (PROJECT / "docs/reference/depot-server.md").read_text()
 DATA, SAVED = "/var/lib/stead-depot", "/backup/depot"
 

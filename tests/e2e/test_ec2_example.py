@@ -14,13 +14,7 @@ from tests.paths import PROJECT
 from tests.stead.aws.template.test_cloudformation import delete_routes
 from tests.supervisor.clouds.aws.conftest import aws, front  # noqa: F401  fixtures
 
-pytestmark = [
-    pytest.mark.network,
-    pytest.mark.slow,
-    pytest.mark.long,
-    pytest.mark.timeout(900),
-    pytest.mark.xdist_group(__name__),
-]
+pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(900)]
 COMMAND_LINE = "awscli==1.46.3"
 
 

@@ -53,7 +53,7 @@ async def signed_in(port: int, token: str) -> AsyncIterator[Page]:
         yield page
 
 
-@pytest.mark.parametrize("count", [3, pytest.param(9, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [3, 9])
 async def test_a_bad_release_is_rolled_back_from_the_page_of_a_host_without_services(
     tmp_path: Path, count: int
 ) -> None:

@@ -21,11 +21,7 @@ from tests.e2e.witness import answers, carriers, lay_calm, stead, undisturbed
 from tests.supervisor.holder.test_contained import needs_groups
 from tests.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.timeout(600),
-    pytest.mark.xdist_group("hostile_services"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")
@@ -321,7 +317,6 @@ def test_a_pre_stop_hook_that_hangs(villain: Villain) -> None:
         assert villain.left() == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("what", ["head -c 1000000000 /dev/zero", "yes | head -c 1000000000"])
 def test_a_hook_that_writes_a_gigabyte(villain: Villain, what: str) -> None:
     """One endless line, or many short ones: its log stays small, and has the end."""
@@ -356,7 +351,6 @@ while True:
 """
 
 
-@pytest.mark.long
 def test_who_fills_the_disk(small: Root) -> None:
     """Nobody is stopped for it; the supervisor survives its own death; what cannot be done is said,
     and done once there is room.

@@ -11,14 +11,12 @@ from benchmarks import kill_changes, kill_host, kill_loops
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-@pytest.mark.long
 def test_a_killed_supervisor_costs_no_process_no_answer_and_no_line() -> None:
     report = kill_loops.kill_supervisors(30, services=20, seed=30)
     assert sum(report.kills.values()) == 30
     assert report.counters["responses"] > 1000
 
 
-@pytest.mark.long
 def test_a_killed_holder_leaves_one_copy_of_everything_and_strangers_alone() -> None:
     assert sum(kill_loops.kill_holders(15, services=5, seed=15).kills.values()) == 15
 

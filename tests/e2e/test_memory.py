@@ -15,7 +15,7 @@ from tests.e2e.story import until
 from tests.paths import PROJECT
 from tests.ports import free_port
 
-pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 SIZE = 300_000_000
 BOUND = 100_000_000
 

@@ -223,7 +223,6 @@ def missing(scraped: Prometheus, queries: Iterable[str]) -> list[str]:
 
 @needs_prometheus
 @pytest.mark.slow
-@pytest.mark.xdist_group(__name__)
 @pytest.mark.timeout(600)
 def test_every_panel_shows_something(scraped: Prometheus) -> None:
     """A renamed metric or label leaves a panel empty, without an error."""
@@ -234,7 +233,6 @@ def test_every_panel_shows_something(scraped: Prometheus) -> None:
 
 @needs_prometheus
 @pytest.mark.slow
-@pytest.mark.xdist_group(__name__)
 @pytest.mark.timeout(600)
 def test_rules_read_metrics_that_exist_and_a_healthy_ring_causes_no_alert(
     scraped: Prometheus,

@@ -14,13 +14,7 @@ import pytest
 from tests.e2e.story import Story, running_under, stead
 from tests.paths import PROJECT
 
-pytestmark = [
-    pytest.mark.network,
-    pytest.mark.slow,
-    pytest.mark.long,
-    pytest.mark.timeout(600),
-    pytest.mark.xdist_group("story"),
-]
+pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")

@@ -36,12 +36,7 @@ from tests.builder.workshop import Workshop
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.network,
-    pytest.mark.timeout(1800),
-    pytest.mark.xdist_group(__name__),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
 
 APPLICATION = """
 import http.server, signal, sys, threading

@@ -2,7 +2,7 @@
 new release.
 
 `make plans` runs this file for all plans, or for those in the variable PLANS, and prints a table
-(conftest.py). `make test-systems` takes the smallest plan only.
+(conftest.py).
 """
 
 from __future__ import annotations
@@ -32,25 +32,14 @@ pytestmark = pytest.mark.slow
 
 
 def parameters() -> list[Any]:
-    """The smallest first: `make test-systems` takes the first one."""
-    known = sorted(
-        (path.parent.name for path in PROJECT.glob("plans/*/plan.toml")),
-        key=lambda name: (name != SMALLEST, name),
-    )
+    known = sorted(path.parent.name for path in PROJECT.glob("plans/*/plan.toml"))
     names = os.environ.get("PLANS", "").split() or known
     if unknown := set(names) - set(known):
         raise pytest.UsageError(
             f"PLANS: {', '.join(sorted(unknown))} not found in plans/, which has {', '.join(known)}"
         )
-    long = (pytest.mark.long, pytest.mark.network, pytest.mark.timeout(900))
-    return [
-        pytest.param(
-            name,
-            id=name,
-            marks=[pytest.mark.xdist_group(name), *(long if name != SMALLEST else ())],
-        )
-        for name in names
-    ]
+    marks = (pytest.mark.network, pytest.mark.timeout(900))
+    return [pytest.param(name, marks=marks if name != SMALLEST else ()) for name in names]
 
 
 every_plan = pytest.mark.parametrize("name", parameters())

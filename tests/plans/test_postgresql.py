@@ -28,7 +28,7 @@ from tests.supervisor.real_supervisor import Supervised, supervised
 PROGRAMS = Path(min(Path("/usr/lib/postgresql").glob("*/bin"), default="/nowhere"))
 GROUP = "postgresql.default"
 
-pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 needs_postgresql = pytest.mark.skipif(
     not (PROGRAMS / "postgres").exists(), reason="no PostgreSQL server below /usr/lib/postgresql"
 )

@@ -23,7 +23,7 @@ from tests.ports import free_port
 PROJECT = Path(__file__).parents[2]
 FIRST, SECOND = "20260102030405", "20260102030406"
 
-pytestmark = [pytest.mark.long, pytest.mark.network, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.network, pytest.mark.timeout(1200)]
 
 
 class Host:

@@ -18,7 +18,7 @@ from tests.released.releases import STEAD, code_of, python_for
 from tests.supervisor.real_supervisor import Supervised, supervised
 from tests.supervisor.test_overlap import LISTEN, clients, is_free, listeners, release
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 ONE_COPY = "6e80becf"
 OPTIONS = ("--own-user", "--no-mdns", "--http-disable")

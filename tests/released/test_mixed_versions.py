@@ -21,7 +21,7 @@ from tests.supervisor.clouds.aws.conftest import aws, front  # noqa: F401  fixtu
 from tests.supervisor.clouds.aws.front import Front
 from tests.supervisor.real_supervisor import RUN, Supervised, lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 RELEASES = [f"t/web/1.0/2026010100000{number}" for number in range(2)]
 

@@ -25,7 +25,7 @@ from tests.released.releases import STEAD, first_release, python_for  # noqa: F4
 from tests.supervisor.real_depot import KEY, depot
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 FIRST, SECOND = (f"t/web/1.0/2026010100000{number}" for number in (1, 2))
 OPTIONS = {

@@ -19,7 +19,7 @@ from tests.ports import free_port
 from tests.released.releases import RELEASES, STEAD, code_of, python_for
 from tests.supervisor.real_supervisor import lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 PRESENT = "present"
 TOML = (

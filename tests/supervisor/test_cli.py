@@ -20,8 +20,6 @@ from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 STEAD = str(Path(sys.executable).with_name("stead"))
 WEB = "t/web/1.0/20260101000000"
 
-pytestmark = pytest.mark.xdist_group("cli")
-
 
 def stead(root: Root, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     clean = {

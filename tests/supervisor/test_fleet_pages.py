@@ -15,12 +15,7 @@ from tests.supervisor.real_supervisor import lay_package
 from tests.supervisor.test_remote_control import Fleet, fleet
 
 __all__ = ["fleet"]  # a fixture
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.xdist_group("remote_control"),
-    pytest.mark.asyncio,
-    needs_chromium,
-]
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio, needs_chromium]
 
 SLOW = "#!/bin/sh\nwhile ! test -e {{pkg.svc_data_path}}/go; do sleep 0.02; done\n"
 

@@ -20,7 +20,7 @@ from supervisor.service.jobs import job
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 from tests.supervisor.test_cli import STEAD, stead
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("job_runs")]
+pytestmark = pytest.mark.slow
 
 JOB = "t/job/1.0/20260101000000"
 # Notes that it runs, waits until `go` is there when it is told to, and exits as it is told to.

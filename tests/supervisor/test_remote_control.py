@@ -21,7 +21,7 @@ from tests import forked
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 from tests.supervisor.test_ring_cli import OWN_PORTS, WEB, journal, status
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("remote_control")]
+pytestmark = pytest.mark.slow
 
 
 SCHEMA = '{"properties": {"word": {"type": "string"}}, "additionalProperties": true}'

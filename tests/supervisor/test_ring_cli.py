@@ -22,7 +22,7 @@ from tests import forked
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("ring_cli")]
+pytestmark = pytest.mark.slow
 STEAD = str(Path(sys.executable).with_name("stead"))
 WEB = "t/web/1.0/20260101000000"
 OWN_PORTS = ("--listen-gossip=127.0.0.1:0", "--listen-http=127.0.0.1:0")

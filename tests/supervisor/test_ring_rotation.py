@@ -130,7 +130,6 @@ def test_somebody_with_the_old_key_is_shut_out_by_a_key_that_never_travels_throu
         assert [seals_with(host) for host in (a, b)] == [(new, [])] * 2
 
 
-@pytest.mark.long
 def test_a_host_that_was_away_for_all_of_it_says_so_and_comes_back_with_the_key_by_hand(
     tmp_path: Path,
 ) -> None:

@@ -119,7 +119,6 @@ site = "../site"
     assert not running_under(bench.home)
 
 
-@pytest.mark.long
 def test_a_service_that_does_not_start_is_a_failed_check_with_its_reason(bench: Bench) -> None:
     """And a suite with another configuration runs all the same; a changed test builds nothing."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -141,7 +140,6 @@ def test_a_service_that_does_not_start_is_a_failed_check_with_its_reason(bench: 
     assert (again.code, "building" in again.err) == (0, False), again.err
 
 
-@pytest.mark.long
 def test_a_fixed_address_can_be_given_and_the_services_kept(bench: Bench) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         bench.write(
@@ -188,7 +186,6 @@ def test_a_package_without_a_service_is_checked_too(bench: Bench) -> None:
     ), done.err
 
 
-@pytest.mark.long
 def test_a_missing_bind_is_named(bench: Bench) -> None:
     bench.write(
         "lonely",

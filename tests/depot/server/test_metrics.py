@@ -111,7 +111,6 @@ async def test_probes_learn_that_the_object_store_is_away_and_cost_it_nothing(
 
 
 @pytest.mark.slow
-@pytest.mark.xdist_group("postgres")
 async def test_metrics_are_there_while_the_database_is_away(
     tmp_path: Path, postgres: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:

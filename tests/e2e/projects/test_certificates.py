@@ -10,12 +10,7 @@ from tests.isolation import entered
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.network,
-    pytest.mark.timeout(2400),
-    pytest.mark.xdist_group("projects"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 CERTIFICATES = (
     "cat /hab/svc/web-server/data/certificates/*/fullchain.pem; stead certificate root web-server"
 )
@@ -67,7 +62,6 @@ def test_the_authority_changes_only_after_it_has_issued_the_certificates(
     )
 
 
-@pytest.mark.long
 def test_a_project_moves_away_from_the_hosts_that_can_read_its_certificates(
     ann: Laptop, hosts: Lab
 ) -> None:

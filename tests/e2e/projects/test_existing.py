@@ -20,13 +20,7 @@ from tests.stead.project.lab import ROUTER, Lab
 from tests.stead.project.laptop import Laptop, naming
 from tests.supervisor.real_supervisor import lay_package
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.long,
-    pytest.mark.network,
-    pytest.mark.timeout(2400),
-    pytest.mark.xdist_group("projects"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 AS_THE_MANUAL = """
 tar -xzf - -C / && /hab/bin/stead pkg binlink stead/stead
 useradd --system --user-group hab

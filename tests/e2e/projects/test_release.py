@@ -18,12 +18,7 @@ from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import APPLICATIONS
 from tests.supervisor.clouds.aws.front import serving
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.network,
-    pytest.mark.timeout(2400),
-    pytest.mark.xdist_group("projects"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 
 
 def install(source: str | Path, script: Path, prefix: Path) -> subprocess.CompletedProcess[str]:

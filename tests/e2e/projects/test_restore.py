@@ -14,12 +14,7 @@ from tests.e2e.story import until
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.network,
-    pytest.mark.timeout(3000),
-    pytest.mark.xdist_group("projects"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(3000)]
 DATA = "/hab/svc/greeter/data/uploads"
 POSTGRESQL = (
     "stead svc exec --plain greeter-postgresql env -C data/pgdata PGHOST=/proc/self/cwd "
@@ -273,7 +268,7 @@ def test_a_restore_that_fails_leaves_the_hosts_and_the_file_as_they_were(
     assert_unchanged()
 
 
-@pytest.mark.parametrize("failure", ["alive", pytest.param("off", marks=pytest.mark.long), "lost"])
+@pytest.mark.parametrize("failure", ["alive", "off", "lost"])
 def test_the_application_moves_with_its_database_to_its_second_host(
     ann: Laptop, hosts: Lab, tmp_path: Path, failure: str
 ) -> None:
@@ -312,10 +307,7 @@ def test_the_application_moves_with_its_database_to_its_second_host(
     assert ann.json("status")["problems"] == []
 
 
-@pytest.mark.parametrize(
-    "old_host",
-    ["alive", *(pytest.param(state, marks=pytest.mark.long) for state in ("same", "off", "lost"))],
-)
+@pytest.mark.parametrize("old_host", ["alive", "same", "off", "lost"])
 def test_the_site_survives_an_interruption_after_each_step(
     ann: Laptop, hosts: Lab, tmp_path: Path, old_host: str
 ) -> None:
@@ -395,7 +387,6 @@ def test_the_site_survives_an_interruption_after_each_step(
         assert "greeter" not in hosts.run(old, "stead svc status").stdout
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("event", ["reboots", "is lost"])
 def test_the_old_host_resumes_if_the_new_one_fails_during_the_cutover(
     ann: Laptop, hosts: Lab, event: str
@@ -432,7 +423,6 @@ def test_the_old_host_resumes_if_the_new_one_fails_during_the_cutover(
     assert read(hosts, new) == "saved fine ['saved']"
 
 
-@pytest.mark.long
 def test_an_unfinished_restore_does_not_stand_in_for_one_from_another_copy(
     ann: Laptop, hosts: Lab, tmp_path: Path
 ) -> None:

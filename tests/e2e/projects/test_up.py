@@ -15,12 +15,7 @@ from tests.scramble import unscramble
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.network,
-    pytest.mark.timeout(2400),
-    pytest.mark.xdist_group("projects"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 DOMAIN, QUICK = "greeter.test", 'healthy-for = "1s"\n'
 SECRET = "hunter2-of-the-project"
 
@@ -216,7 +211,6 @@ def test_people_queue_and_an_older_commit_is_refused(ann: Laptop, hosts: Lab) ->
     )
 
 
-@pytest.mark.long
 def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back(
     ann: Laptop, hosts: Lab
 ) -> None:
@@ -263,7 +257,6 @@ def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back
     assert pages(hosts, both) == {"five fine"}
 
 
-@pytest.mark.long
 def test_hosts_come_and_go_without_the_laptop_that_has_built(ann: Laptop, hosts: Lab) -> None:
     (first,) = deployed(ann, 1)
     ann.stead("set", "MOOD", given="secretly glad\n")
@@ -299,7 +292,6 @@ def test_hosts_come_and_go_without_the_laptop_that_has_built(ann: Laptop, hosts:
     assert pages(hosts, [first, second]) == {"three secretly glad"}
 
 
-@pytest.mark.long
 def test_old_releases_are_removed(ann: Laptop, hosts: Lab) -> None:
     (host,) = hosts.boot(1)
     ann.create("greeter", QUICK + 'backup-at = "never"\n')

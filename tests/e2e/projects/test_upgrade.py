@@ -23,12 +23,7 @@ from tests.released.stored import extract
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.network,
-    pytest.mark.timeout(2400),
-    pytest.mark.xdist_group("projects"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 OLD = "ef783e63"
 DOMAIN = "greeter.test"
 
@@ -180,7 +175,6 @@ def test_the_newest_stored_backup_restores_on_a_new_host(ann: Laptop, hosts: Lab
         assert notes.execute("SELECT * FROM notes").fetchall() == [("kept in SQLite",)]
 
 
-@pytest.mark.long
 def test_old_backups_of_mariadb_and_redis_restore_on_a_new_host(
     ann: Laptop, hosts: Lab, old_release: Path
 ) -> None:

@@ -16,12 +16,7 @@ from tests import forked
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.network,
-    pytest.mark.timeout(2400),
-    pytest.mark.xdist_group("projects"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 FRAGMENTS = [
     "\n",
     "\r\n",

@@ -24,7 +24,7 @@ from tests.ports import free_port
 from tests.supervisor.clouds.aws.front import json_error, query_error
 from tests.supervisor.real_supervisor import lay_package
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
 SYSTEMCTL = """#!/bin/sh
 echo "systemctl $*" >> {folder}/log

@@ -53,7 +53,6 @@ def files(built: Built) -> set[str]:
         PLAN,
         pytest.param(
             STEP.replace('--no-deps "$plan_dir"', '-r "$sources/python.txt"'),
-            marks=pytest.mark.long,
         ),
     ],
 )
@@ -70,7 +69,6 @@ def test_python_packages_are_those_of_the_target(workshop: Workshop, plan: str) 
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_a_package_without_a_wheel_for_the_target_is_named(workshop: Workshop) -> None:
     index = workshop.base / "index"
     here = next(machine for target, machine in ARCHITECTURES.items() if target != OTHER)

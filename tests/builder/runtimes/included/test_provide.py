@@ -165,9 +165,7 @@ def minimal() -> Iterator[Path]:
 
 @pytest.mark.network
 @pytest.mark.slow
-@pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.xdist_group(__name__)
 @pytest.mark.skipif(shutil.which("bwrap") is None, reason="needs bubblewrap")
 @pytest.mark.parametrize("runtime", TELLS)
 def test_a_runtime_works_on_a_minimal_host(runtime: str, minimal: Path, tmp_path: Path) -> None:

@@ -36,7 +36,6 @@ LOCK = f"""{{
 
 @needs_npm
 @pytest.mark.network
-@pytest.mark.long
 def test_bun_installs_the_locked_packages_without_a_network(tmp_path: Path) -> None:
     """A package with another hash is refused."""
     workshop, environ = Workshop(tmp_path), with_client("bun", tmp_path / "client")

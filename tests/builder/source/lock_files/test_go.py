@@ -61,7 +61,6 @@ def test_go_finds_the_modules_without_a_network(tmp_path: Path) -> None:
 
 @needs_go
 @pytest.mark.network
-@pytest.mark.long
 def test_a_program_is_built_from_the_modules(tmp_path: Path) -> None:
     workshop = Workshop(tmp_path)
     built = workshop.build(application(workshop, "build -o shop ."), environ=dict(os.environ))

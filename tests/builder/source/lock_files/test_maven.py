@@ -60,7 +60,6 @@ MAIN = 'class Main { String name = org.apache.commons.lang3.StringUtils.capitali
 
 @pytest.mark.skipif(shutil.which("mvn") is None, reason="mvn is not installed")
 @pytest.mark.network
-@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_maven_builds_with_the_recorded_artifacts_without_a_network(tmp_path: Path) -> None:
     workshop, environ = Workshop(tmp_path), dict(os.environ)

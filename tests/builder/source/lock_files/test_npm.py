@@ -69,7 +69,7 @@ def with_ms(folder: Path, integrity: str = SHA512, *, address: bool = True) -> N
 
 @needs_npm
 @pytest.mark.network
-@pytest.mark.parametrize("address", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize("address", [True, False])
 def test_npm_ci_installs_the_locked_packages_without_a_network(
     tmp_path: Path, *, address: bool
 ) -> None:

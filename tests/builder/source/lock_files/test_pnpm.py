@@ -47,7 +47,6 @@ snapshots:
 
 @needs_npm
 @pytest.mark.network
-@pytest.mark.long
 @pytest.mark.parametrize("client", ["pnpm@10", "pnpm@12"])
 def test_pnpm_installs_the_locked_packages_without_a_network(client: str, tmp_path: Path) -> None:
     """Also where the project has rules for new packages, and names another release of pnpm."""
@@ -67,7 +66,6 @@ def test_pnpm_installs_the_locked_packages_without_a_network(client: str, tmp_pa
 
 @needs_npm
 @pytest.mark.network
-@pytest.mark.long
 def test_a_lock_file_of_an_older_pnpm_is_refused(tmp_path: Path) -> None:
     """pnpm would fetch nothing and succeed, and the build step would then blame package.json."""
     workshop, environ = Workshop(tmp_path), with_client("pnpm@10", tmp_path / "client")
@@ -88,7 +86,6 @@ def test_a_lock_file_of_an_older_pnpm_is_refused(tmp_path: Path) -> None:
 
 @needs_npm
 @pytest.mark.network
-@pytest.mark.long
 def test_the_rules_for_new_packages_hold_while_they_are_fetched(tmp_path: Path) -> None:
     """Also for a lock file whose packages were fetched under weaker rules."""
     workshop, environ = Workshop(tmp_path), with_client("pnpm@12", tmp_path / "client")

@@ -182,7 +182,6 @@ def source(index: Path, name: str) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 def test_steps_build_the_application_and_packages_without_a_wheel(tmp_path: Path) -> None:
     """What builds them is fetched too, and is no part of the package."""
     workshop, index = Workshop(tmp_path), tmp_path / "index"

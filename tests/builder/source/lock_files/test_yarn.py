@@ -71,7 +71,6 @@ HAS_HEADERS = "[ ! -e /usr/include/node ] || [ -e $npm_config_nodedir/include/no
 
 @needs_npm
 @pytest.mark.network
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("client", "text", "option", "checksum", "wrong"),
     [

@@ -29,7 +29,7 @@ from tests.depot.conformance.artifacts import artifact, ident
 from tests.depot.conformance.running_depot import RunningDepot, running_depot
 from tests.supervisor.clouds.aws.front import ACCOUNT, Front, query_error
 
-pytestmark = [pytest.mark.asyncio, pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 INSTANCE, ROLE = "i-0123456789abcdef0", f"arn:aws:iam::{ACCOUNT}:role/stead-host"
 ONCE = ClientSettings(backoff=Backoff(tries=1, connect_tries=1))
 

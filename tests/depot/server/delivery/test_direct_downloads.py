@@ -32,7 +32,6 @@ async def publish(depot: RunningDepot, directory: Path, size: int) -> Artifact:
     return made
 
 
-@pytest.mark.xdist_group("postgres")
 async def test_an_object_store_sends_packages(
     tmp_path: Path, objects: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

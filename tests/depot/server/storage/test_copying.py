@@ -157,7 +157,6 @@ async def test_damaged_and_missing_files_are_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.xdist_group("postgres")
 async def test_a_depot_moves_to_postgresql_and_an_object_store_and_back(
     tmp_path: Path, postgres: Database, objects: str
 ) -> None:

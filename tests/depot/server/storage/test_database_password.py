@@ -72,7 +72,6 @@ def place(postgres: Database) -> Iterator[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.xdist_group("postgres")
 @pytest.mark.asyncio
 # the fixture
 async def test_a_changed_password_is_read_again(aws: Front, postgres: Database, place: str) -> None:  # noqa: F811

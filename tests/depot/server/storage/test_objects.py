@@ -105,7 +105,6 @@ def test_other_urls_are_refused_without_being_shown(url: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.xdist_group("postgres")
 @pytest.mark.parametrize("size", [0, 5, 20 << 20])
 def test_a_blob_comes_back_and_damage_is_noticed(tmp_path: Path, objects: str, size: int) -> None:
     """Of any size; larger ones are stored in parts."""
@@ -129,7 +128,6 @@ def test_a_blob_comes_back_and_damage_is_noticed(tmp_path: Path, objects: str, s
 
 
 @pytest.mark.slow
-@pytest.mark.xdist_group("postgres")
 @pytest.mark.asyncio
 async def test_downloads_come_from_the_object_store(
     tmp_path: Path, objects: str, monkeypatch: pytest.MonkeyPatch

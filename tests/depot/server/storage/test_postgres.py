@@ -23,7 +23,7 @@ from tests.depot.conformance.postgres import Database
 from tests.depot.conformance.running_depot import parts, running_depot
 from tests.depot.server.database.test_catalog import Story, new, open_postgres
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("postgres"), pytest.mark.asyncio]
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
 
 @asynccontextmanager

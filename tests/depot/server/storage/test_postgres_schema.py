@@ -29,7 +29,7 @@ from tests.depot.conformance.postgres import Database
 from tests.depot.conformance.running_depot import parts, running_depot
 from tests.depot.server.database.test_catalog import Story, open_postgres
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("postgres"), pytest.mark.asyncio]
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 RELEASED = Path(__file__).parents[3] / "released"
 ADDED = [*dialect.table_names("".join(schema.ADDED_TABLES.values()))]
 TABLES = {*dialect.table_names(schema.TABLES), *ADDED}

@@ -19,7 +19,7 @@ from tests import forked
 from tests.stead.aws.template.fleets import FLEETS
 from tests.supervisor.clouds.aws.front import json_error, query_error
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 NO_REFRESHES = (
     200,

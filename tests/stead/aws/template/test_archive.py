@@ -23,7 +23,6 @@ from tests.supervisor.clouds.aws.front import Call, Front, MetadataService, quer
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.xdist_group(__name__),
     pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl"),
 ]
 PROGRAM = "hab/pkgs/stead/stead/0.1.0/20260101000000/bin/stead"

@@ -104,7 +104,6 @@ def compare(*options: str) -> Any:
 
 
 @pytest.mark.slow
-@pytest.mark.xdist_group(__name__)
 def test_a_template_is_compared_with_the_running_stack(aws: Front) -> None:
     """moto says nothing of replacements, so this test adds what AWS says of a security group with
     another description.

@@ -18,7 +18,6 @@ from tests.stead.aws.template.fleets import FLEETS
 pytestmark = [
     pytest.mark.network,
     pytest.mark.slow,
-    pytest.mark.xdist_group(__name__),
     pytest.mark.skipif(
         not shutil.which("apt-get"), reason="the schema comes from a Debian package"
     ),

@@ -16,7 +16,7 @@ from steadlib.clouds.aws.client import Aws
 from supervisor.clouds.aws.permissions import load_permissions
 from tests.stead.aws.template.fleets import FLEETS
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("name", FLEETS)

@@ -46,7 +46,6 @@ pytestmark = [
     # for Debian's packages and those of the archive; the trial itself has no way out
     pytest.mark.network,
     pytest.mark.slow,
-    pytest.mark.xdist_group(__name__),
     pytest.mark.timeout(900),
     pytest.mark.skipif(bool(impossible()), reason=impossible()),
 ]

@@ -26,7 +26,7 @@ from tests.supervisor.clouds.aws.front import Front, MetadataService
 from tests.supervisor.clouds.aws.scaling.stack_group import render_user_data
 from tests.supervisor.real_depot import KEY, depot
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 WHEEL = "https://example.org/stead-0.1.0-py3-none-any.whl"
 SERVER = "#!/bin/sh\nexec {{sh cfg.python}} -m http.server --bind 127.0.0.1 {{cfg.port}}\n"

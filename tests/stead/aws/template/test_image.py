@@ -27,7 +27,7 @@ from tests.stead.aws.template.test_first_host import program
 from tests.supervisor.clouds.aws.front import Front
 from tests.supervisor.real_depot import KEY, depot
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 PLAIN = Fleet(archive=ARCHIVE, archive_sha256=SHA256)
 OF_SERVICES = Fleet(
     archive="https://example.org/stead-0.1.0-aarch64-linux.tar.gz",

@@ -20,7 +20,7 @@ from tests.stead.aws.template.fleets import FLEETS
 from tests.supervisor.clouds.aws.front import query_error
 from tests.supervisor.clouds.aws.scaling.stack_group import CREDENTIALS, StackGroup
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 TEMPLATE = build_fleet_template(
     replace(FLEETS["plain"], notify=("eventbridge",)), load_permissions()
 )

@@ -26,11 +26,7 @@ from tests.stead.aws.template.fleets import RELEASED_FLEET, RELEASED_STACK
 from tests.stead.aws.template.test_cloudformation import delete_routes, for_moto
 
 ACCOUNT = os.environ.get("STEAD_TEST_AWS_ACCOUNT", "")
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.xdist_group(__name__),
-    pytest.mark.timeout(7200 if ACCOUNT else 600),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200 if ACCOUNT else 600)]
 
 
 def wait_until(condition):

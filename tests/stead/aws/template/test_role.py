@@ -32,7 +32,7 @@ from tests.supervisor.clouds.aws.scaling.group import Group
 from tests.supervisor.clouds.aws.target_groups import TargetGroups as Simulated
 from tests.supervisor.clouds.aws.target_groups import create_group
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 # without any option that brings a permission
 PLAIN = Fleet(wheel=WHEEL, port=0, fingerprint="0123456789abcdef" * 2)

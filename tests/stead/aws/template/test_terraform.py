@@ -118,7 +118,6 @@ END_OF_TEXT
 
 @installed
 @pytest.mark.slow
-@pytest.mark.xdist_group(__name__)
 @pytest.mark.timeout(900)
 def test_terraform_accepts_the_module(tmp_path: Path) -> None:
     """Each fleet's, in the form that `terraform fmt` writes, as a module of a configuration."""
@@ -193,9 +192,7 @@ MADE = {
 
 @installed
 @pytest.mark.slow
-@pytest.mark.long
 @pytest.mark.timeout(1200)
-@pytest.mark.xdist_group(__name__)
 @pytest.mark.parametrize("name", MADE)
 def test_terraform_creates_changes_and_destroys_the_fleet(
     tmp_path: Path, aws: Front, name: str
@@ -244,9 +241,7 @@ def test_terraform_creates_changes_and_destroys_the_fleet(
 
 @installed
 @pytest.mark.slow
-@pytest.mark.long
 @pytest.mark.timeout(1200)
-@pytest.mark.xdist_group(__name__)
 def test_terraform_keeps_the_volume_of_a_released_module(tmp_path: Path, aws: Front) -> None:
     """The volume survives the upgrade and a later replacement, and leaves a snapshot at the end."""
     ec2 = pytest.importorskip("boto3").client("ec2", endpoint_url=aws.url, region_name="eu-west-1")

@@ -9,7 +9,7 @@ from steadlib.clouds.aws.client import Aws
 from steadlib.errors import DeniedError, FormatError, UnavailableError
 from tests.supervisor.clouds.aws.front import ACCOUNT
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 ONE, OTHER = b"1" * 32, b"2" * 32
 PARTS = {
     "region": "eu-west-1",

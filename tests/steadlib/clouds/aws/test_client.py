@@ -9,7 +9,7 @@ from steadlib.clouds.aws.client import Aws, CallTarget
 from steadlib.errors import DeniedError, UnavailableError, UsageError
 from tests.supervisor.clouds.aws.front import query_error
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 
 def run(work):

@@ -14,9 +14,7 @@ from tests.supervisor.clouds.aws.front import Front, MetadataService, moto, serv
 
 @pytest.fixture(scope="session")
 def front() -> Iterator[Front]:
-    """One process of moto for each worker. Mark the tests `slow` and `xdist_group(__name__)`: then
-    those of a file share it.
-    """
+    """Start one moto process for each worker. Mark the tests that use it as `slow`."""
     with moto() as port:
         found = Front(port)
         with serving(found.server):

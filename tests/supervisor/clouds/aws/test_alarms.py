@@ -12,7 +12,7 @@ from tests.e2e.fleet import Fleet, fleet
 from tests.forked import stead
 from tests.supervisor.clouds.aws.front import Front
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from supervisor.cluster.certificates.dns_providers.challenge_record import (
 from supervisor.cluster.certificates.dns_providers.table import build_settings
 from tests.supervisor.clouds.aws.front import query_error
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 NAME = "_acme-challenge.shop.example.org"
 CHANGE = (
     "<GetChangeResponse><ChangeInfo><Id>/change/C1</Id><Status>PENDING</Status>"

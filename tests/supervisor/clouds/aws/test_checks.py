@@ -43,8 +43,6 @@ def test_ports_that_the_whole_world_reaches() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
-@pytest.mark.xdist_group(__name__)
 def test_the_supervisor_asks_aws_for_each_kind(aws: Front, tmp_path: Path) -> None:
     boto3 = pytest.importorskip("boto3")
 

@@ -8,7 +8,7 @@ from depot.server.secrets.vault import Vault
 from supervisor.clouds.aws.depot_key import fetch
 from tests.supervisor.clouds.aws.front import Front
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 
 def test_all_hosts_of_a_depot_have_the_same_key(aws: Front, tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from tests.ports import free_port
 from tests.supervisor.clouds.aws.front import Answer, Call, Front, json_answer, json_error
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 RELEASE = "t/web/1.0/20260101000000"
 

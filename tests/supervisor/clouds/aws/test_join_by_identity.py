@@ -33,7 +33,7 @@ from tests.supervisor.ring.admission.test_joining import (
     stead,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 RULES = f"""[[host]]
 account = "{ACCOUNT}"
 role = "stead-host"

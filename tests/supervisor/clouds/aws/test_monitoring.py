@@ -12,7 +12,7 @@ from hart.root import Root
 from tests.supervisor.clouds.aws.front import Call, Front, forward
 from tests.supervisor.real_supervisor import lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 GROUP = "/stead/test"
 

@@ -17,7 +17,7 @@ from tests.supervisor.clouds.aws.front import ACCOUNT, Front
 from tests.supervisor.real_depot import depot
 from tests.supervisor.real_supervisor import supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 TOKEN = re.compile(rb"stead_[a-z2-7]{20}")
 INSTANCE = "i-0123456789abcdef0"
 

@@ -13,7 +13,7 @@ from tests.supervisor.model.secrets.test_secrets_of_services import FILES, WEB
 from tests.supervisor.model.secrets.test_secrets_of_the_ring import stead
 from tests.supervisor.real_supervisor import lay_package
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 URL = "s3://fleet/prod.snapshot"
 CRASHING = {**FILES, "hooks/run": "#!/bin/sh\nexit 1\n"}
 

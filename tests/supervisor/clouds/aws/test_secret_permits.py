@@ -17,7 +17,7 @@ from tests.supervisor.model.secrets.test_secrets_of_services import FILES, WEB, 
 from tests.supervisor.model.secrets.test_secrets_of_the_ring import member, stead
 from tests.supervisor.real_supervisor import lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 RULES = f'[[host]]\naccount = "{ACCOUNT}"\nrole = "stead-web"\ntags = {{ ring = "prod" }}\n'
 
 

@@ -13,7 +13,7 @@ from supervisor.model.cloud import Clouds
 from supervisor.model.secrets.sources import Sources
 from tests.supervisor.clouds.aws.front import Front, json_error
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 
 def read(*references: str) -> list[str]:

@@ -31,7 +31,7 @@ from tests.supervisor.real_supervisor import (
     supervised,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 KINDS = ("aws-sm", "aws-ssm", "file", "env", "ring")
 PLANTED = {kind: f"{kind}-{secrets.token_hex(16)}" for kind in KINDS}

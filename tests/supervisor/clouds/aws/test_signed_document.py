@@ -8,7 +8,7 @@ from steadlib.errors import FormatError, SteadError, TrustError
 from supervisor.clouds.aws.signed_document import parse_signed_document
 from tests.supervisor.clouds.aws.identity_document import authority, signed
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 TEXT = (
     b'{"instanceId": "i-0123456789abcdef0", "accountId": "123456789012", "region": '
     b'"eu-west-1", "more": "than one piece"}'

@@ -19,7 +19,7 @@ from tests.supervisor.clouds.aws.front import ACCOUNT
 from tests.supervisor.clouds.aws.target_groups import TargetGroups as Simulated
 from tests.supervisor.clouds.aws.target_groups import create_group
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 ME, DEAD = bytes([1]) * 16, bytes([2]) * 16
 WEB = "aws-target-group:web"

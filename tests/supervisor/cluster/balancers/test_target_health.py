@@ -12,7 +12,7 @@ from tests.supervisor.clouds.aws.front import MetadataService, serving
 from tests.supervisor.clouds.aws.target_groups import TargetGroups, create_group
 from tests.supervisor.real_supervisor import lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def answer(host):

@@ -36,7 +36,7 @@ from tests.supervisor.cluster.certificates.name_server import (
 )
 from tests.supervisor.cluster.certificates.pebble import BINDING, Pebble, pebble
 
-pytestmark = [pytest.mark.network, pytest.mark.xdist_group("pebble")]
+pytestmark = pytest.mark.network
 NAME = "www.example.com"
 
 

@@ -23,7 +23,7 @@ from tests.supervisor.cluster.certificates.pebble import BINDING, Pebble, pebble
 from tests.supervisor.pair import two_hosts
 from tests.supervisor.real_supervisor import RECONFIGURE, Supervised, lay_package
 
-pytestmark = [pytest.mark.network, pytest.mark.xdist_group("pebble")]
+pytestmark = pytest.mark.network
 NAME = "www.example.com"
 
 

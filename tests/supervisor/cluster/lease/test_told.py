@@ -22,7 +22,6 @@ def rendered(host: Supervised) -> dict[str, Any]:
     return dict(json.loads((host.root.service("web") / "config" / "service.json").read_text()))
 
 
-@pytest.mark.long
 def test_a_new_supervisor_of_a_follower_restarts_nothing(tmp_path: Path) -> None:
     """It knows the leader before it looks whether anything has changed."""
     port, tested = (

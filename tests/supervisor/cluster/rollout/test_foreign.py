@@ -236,7 +236,6 @@ def test_no_value_in_a_foreign_body_ends_a_supervisor(kind: str) -> None:
     replace_each(kind, 6)
 
 
-@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_nor_does_any_other_value() -> None:

@@ -27,7 +27,7 @@ from tests import forked
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import Supervised, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("joining")]
+pytestmark = pytest.mark.slow
 STEAD = str(Path(sys.executable).with_name("stead"))
 LOCAL = ("--local-gossip-mode", "--no-mdns", "--network=local", "--listen-http=127.0.0.1:0")
 KEY = generate_ring_key("prod", "20260101000000")

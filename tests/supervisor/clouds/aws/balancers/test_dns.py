@@ -23,7 +23,7 @@ from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
 from tests.supervisor.clouds.aws.front import forward, json_answer
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 
 class Memory:

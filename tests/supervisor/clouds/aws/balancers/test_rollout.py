@@ -17,7 +17,7 @@ from tests.e2e.web import stops
 from tests.supervisor.clouds.aws.front import Front, MetadataService, query_error, serving
 from tests.supervisor.clouds.aws.target_groups import TargetGroups, accepts, create_group
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from tests.supervisor.clouds.aws.front import Front, MetadataService, query_erro
 from tests.supervisor.clouds.aws.target_groups import TargetGroups, create_group
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 WEB = "t/web/1.0/20260101000000"
 

@@ -13,7 +13,7 @@ from tests.supervisor.clouds.aws.front import query_error
 from tests.supervisor.clouds.aws.target_groups import TargetGroups as Simulated
 from tests.supervisor.clouds.aws.target_groups import create_group
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 
 class Memory:

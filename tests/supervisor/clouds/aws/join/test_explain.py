@@ -11,7 +11,7 @@ from tests import forked
 from tests.supervisor.clouds.aws.front import query_error
 from tests.supervisor.clouds.aws.join.test_source import launch, run
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 
 def explain(*arguments):

@@ -20,7 +20,7 @@ from tests.supervisor.clouds.aws.instances import Instances, crash
 from tests.supervisor.election import GROUP, are_electors, elect, leads
 from tests.supervisor.real_supervisor import Supervised, lay_package
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from supervisor.clouds.aws.join.source import create_ec2_sources
 from supervisor.ring.sources import NoRing
 from tests.supervisor.clouds.aws.front import query_error
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 
 
 async def launch(connection, count=1, region="eu-west-1", **tags):

@@ -11,7 +11,7 @@ from tests.supervisor.clouds.aws.conftest import aws, front, imds  # noqa: F401 
 from tests.supervisor.clouds.aws.scaling.group import Group
 from tests.supervisor.real_supervisor import lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__)]
+pytestmark = pytest.mark.slow
 WEB = "t/web/1.0/20260101000000"
 
 

@@ -14,7 +14,7 @@ from tests.e2e.web import logged, stops
 from tests.supervisor.clouds.aws.front import Front
 from tests.supervisor.clouds.aws.scaling.web_group import NOTICE_S, WAIT_S, WebGroup, make_impatient
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 FIRST = "t/web/1.0/20260101000001"
 REPLACING = {
     "SetInstanceHealth",

@@ -14,7 +14,7 @@ from tests.e2e.fleet import Fleet
 from tests.supervisor.clouds.aws.front import Front
 from tests.supervisor.clouds.aws.scaling.web_group import WAIT_S, WebGroup, make_impatient
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(autouse=True)

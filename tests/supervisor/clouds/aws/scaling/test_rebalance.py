@@ -16,7 +16,7 @@ from tests.supervisor.clouds.aws.scaling.test_auto_scaling import spot_notice
 from tests.supervisor.election import are_electors, elect, leads, token
 from tests.supervisor.real_supervisor import supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def recommendation():

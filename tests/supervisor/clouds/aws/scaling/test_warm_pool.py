@@ -11,7 +11,7 @@ from tests.supervisor.clouds.aws.scaling.test_auto_scaling import departures, ne
 from tests.supervisor.clouds.aws.target_groups import TargetGroups, create_group
 from tests.supervisor.real_supervisor import lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group(__name__), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 OLD, NEW = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"
 POLICY = {"min_healthy_time": "1s", "deadline": "20s"}
 
