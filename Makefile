@@ -9,7 +9,7 @@ INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check --req
 # Some machines disable cached bytecode. With it, test and demo processes start a third faster.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help docs screenshots demo test test-core test-smoke test-components test-systems test-projects test-scrambled test-long test-postgres depot-faults plans check types fast-tests kill-loops change-seeds rollouts benchmarks fix lock release clean
+.PHONY: help docs screenshots demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds rollouts benchmarks fix lock release clean
 
 help:
 	@echo "make demo            Run services on three local hosts and roll out releases (5 minutes)"
@@ -24,14 +24,11 @@ help:
 	@echo "make clean           Remove the virtual environment, the built manual and the demo's files"
 	@echo
 	@echo "Longer tests, which CI does not run:"
-	@echo "make test-components Run the slow tests of the builder and the depot"
-	@echo "make test-systems    Test real supervisors and applications, AWS and plans"
-	@echo "make test-projects   Test stead up on fresh Debian hosts (needs root)"
+	@echo "make test-NAME       Run one suite, such as test-depot; CONTRIBUTING.md lists them"
+	@echo "make test-all        Run all suites, and print one summary (needs root)"
 	@echo "make test-scrambled  Test stead up with scrambled messages: nothing may depend on wording"
-	@echo "make test-long       Run every test with all its parameters"
 	@echo "make test-postgres   Run the depot's tests with PostgreSQL"
 	@echo "make plans           Build, test and upgrade each plan in plans/, or PLANS='redis guestbook'"
-	@echo "make depot-faults    Race and kill depot servers, 1,000 times for each scenario"
 	@echo "make kill-loops      Kill supervisor, holder and services repeatedly: LOOPS='--minutes 60'"
 	@echo "make change-seeds    Simulate rollouts and leases with random faults: COUNT=5000"
 	@echo "make rollouts        Run rollouts of real processes with random faults: COUNT=100"
@@ -57,11 +54,13 @@ $(AWS): $(READY) requirements/aws-test.lock
 demo: $(READY)
 	@$(BIN)/python examples/demo/demo.py
 
-check: $(READY)
+check: $(AWS)
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync --keep-going test-fast lint types docs
+
+lint: $(READY)
 	@$(BIN)/ruff format --check --quiet . || { echo "next: make fix"; exit 1; }
 	@$(BIN)/ruff check --quiet .
 	@output=$$($(BIN)/lint-imports --no-cache) || { echo "$$output"; exit 1; }
-	@$(MAKE) --no-print-directory --jobs 5 --output-sync --keep-going types docs fast-tests
 
 docs: $(READY)
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
@@ -72,52 +71,18 @@ screenshots: $(READY)
 types: $(READY)
 	@$(BIN)/mypy --no-error-summary
 
-# The fast tests run as four parallel parts of similar duration. With xdist, every worker would
-# import all tests.
-FAST_1 = tests/depot
-FAST_2 = tests/hart tests/builder tests/steadlib
-FAST_3 = $(addprefix tests/supervisor/,service gossip clouds monitoring cli api holder)
-FAST_4 = tests $(addprefix --ignore=,$(FAST_1) $(FAST_2) $(FAST_3))
-fast-tests: fast-tests-1 fast-tests-2 fast-tests-3 fast-tests-4
-
-fast-tests-%: $(READY)
-	@STEAD_TEST_PART=$*/4 $(BIN)/pytest -q -m "not slow and not network and not simulation" $(FAST_$*)
-
-SLOW = $(BIN)/pytest -n 4 --dist loadgroup --short -m "slow or network or simulation"
-CORE = tests/sim tests/hart tests/steadlib tests/stead $(shell find tests -maxdepth 1 -name 'test_*.py') \
-  tests/supervisor/api/restore/test_commands.py tests/supervisor/cluster/rollout/test_preparation.py
-SMOKE = tests/released tests/e2e/test_tutorials.py
-SYSTEMS = tests/e2e tests/plans tests/supervisor tests/stead/aws tests/builder/runtimes/packaged_python tests/depot/test_shared_process.py \
-  tests/builder/runtimes/included/test_provide.py tests/builder/test_applications.py tests/builder/workspace/test_cluster.py
-
-# The seed fixes the order of the tests and Python's hashes. `make test SEED=N` varies both.
+# The seed fixes the order of the tests and Python's hashes. SEED=N varies both.
 SEED ?= 1
-test: export PYTHONHASHSEED = $(SEED)
-test: export PYTEST_ADDOPTS += --randomly-seed=$(SEED)
+SEEDED = PYTHONHASHSEED=$(SEED) PYTEST_ADDOPTS="$$PYTEST_ADDOPTS --randomly-seed=$(SEED)"
+
 test: $(AWS)
-	@$(MAKE) --no-print-directory --jobs 1 --keep-going check test-core test-smoke
+	@$(MAKE) --no-print-directory --jobs 1 --keep-going check test-core
 
-test-core: $(AWS)
-	@$(SLOW) $(CORE) --ignore=tests/stead/aws
-
-# This target omits --short, so that it covers every release and every tutorial.
-test-smoke: $(AWS)
-	@$(BIN)/pytest -n 3 --dist loadgroup -m slow $(SMOKE)
-
-test-components: $(AWS)
-	@$(SLOW) $(addprefix --ignore=,$(CORE) $(SMOKE) $(SYSTEMS))
-
-test-systems: $(AWS)
-	@$(SLOW) $(SYSTEMS) $(addprefix --ignore=,$(CORE) $(SMOKE) tests/e2e/projects)
-
-test-projects: $(AWS)
-	@$(BIN)/pytest -n 3 --dist worksteal --short tests/e2e/projects
+test-%: $(AWS)
+	@$(SEEDED) $(BIN)/python -m tests.run_suites $*
 
 test-scrambled: $(AWS)
-	@$(BIN)/python -m tests.scramble -n 3 --dist worksteal --short tests/e2e/projects/test_up.py
-
-test-long: $(AWS)
-	@$(BIN)/pytest -n 6 --dist loadgroup --hypothesis-profile=long
+	@$(SEEDED) $(BIN)/python -m tests.scramble -n 3 --dist worksteal tests/e2e/projects/test_up.py
 
 plans: $(READY)
 	@PLANS="$(PLANS)" $(BIN)/pytest -q tests/plans/test_every_plan.py
@@ -126,9 +91,6 @@ test-postgres: $(AWS)
 	@STEAD_TEST_STORAGE=postgres $(BIN)/pytest -m "not slow" tests/depot/server \
 	  --ignore tests/depot/server/storage --ignore tests/depot/server/storage/test_blobs.py --ignore tests/depot/server/storage/test_disk_space.py
 	@$(BIN)/pytest tests/depot/server/storage
-
-depot-faults: $(AWS)
-	@$(BIN)/pytest -n 5 --dist load tests/depot/test_shared_process.py
 
 kill-loops: $(READY)
 	@$(BIN)/python benchmarks/kill_loops.py $(LOOPS)

@@ -65,7 +65,7 @@ def main() -> None:
         sys.exit(0 if options.quick else 1)
     with tempfile.TemporaryDirectory(prefix="stead-set-") as name:
         directory = Path(name)
-        system = options.system or debian.minimal_system(directory, *PACKAGES)
+        system = options.system or debian.minimal_system(*PACKAGES)
         (directory / "lab").mkdir()
         with lab(directory / "lab", system) as network:
             laptop = Laptop(network, options.release.absolute(), directory / "laptop")

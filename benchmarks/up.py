@@ -123,7 +123,7 @@ def main() -> None:
         print(skip_reason, file=sys.stderr)
         sys.exit(0 if args.quick else 1)
     with tempfile.TemporaryDirectory(prefix="stead-up-") as name:
-        system = args.system or debian.minimal_system(Path(name), *PACKAGES)
+        system = args.system or debian.minimal_system(*PACKAGES)
         print(
             "| | First build | Setup and start | Build of a change | Deployment of the change, "
             "including 10 s of health checks |\n" + "|---" * 5 + "|"

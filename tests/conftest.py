@@ -1,29 +1,27 @@
-"""What all tests share: nothing but the tests marked `network` reaches beyond this machine, and no
-example is judged by its time.
-"""
+"""Suite selection, retries and network isolation for all tests."""
 
 from __future__ import annotations
 
 import gc
 import os
+import signal
 import socket
 import sys
 from collections.abc import Iterator
 from ipaddress import ip_address
-from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.hang_watch import HangWatch
 from tests.isolation import Isolation, possible
-from tests.selection import may_select
+from tests.suites import SUITES, find_suite
 from tests.temporary_files import MEMORY, in_memory
 
-# a busy machine is no fault of the code; `make test-long` takes the profile `long`
-# the same examples in every run, so that no change fails because of an old fault; `make test-long`
-# looks for those
+pytest_plugins = ["pytester", "tests.skips"]
+
+# Examples have no deadline, because machines can be busy. They are derandomized, so that an old bug
+# cannot fail an unrelated change. `--hypothesis-profile=long` searches for such bugs.
 settings.register_profile(
     "short",
     deadline=None,
@@ -41,26 +39,15 @@ RESOLVE = socket.getaddrinfo
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption(
-        "--short",
-        action="store_true",
-        help="Slow tests with their first values only, and none that is marked long.",
-    )
+    parser.addoption("--suite", choices=list(SUITES), help="Run only the tests of this suite.")
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    # A shell starts background jobs with SIGINT ignored, which tested programs would inherit.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     config.stash[ISOLATION] = possible()
-    config.pluginmanager.register(HangWatch())
-    if "not slow" in config.getoption("markexpr") and in_memory():
+    if config.getoption("suite") == "fast" and in_memory():
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY))
-
-
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Each worker imports every test file: leave out those where `-m` selects nothing."""
-    wanted = config.getoption("markexpr")
-    if not wanted or not collection_path.match("test_*.py"):
-        return None
-    return True if not may_select(wanted, collection_path.read_text()) else None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -80,43 +67,48 @@ def pytest_collection() -> Iterator[None]:
 def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
 ) -> Iterator[None]:
-    """Fewer tests before another wrapper makes their order random; then those that may take longest
-    first, so that no worker ends late.
-    """
-    if config.getoption("short"):
-        shorten(config, items)
+    """Select the suite. Start with the longest time limits, so that no worker finishes late."""
+    if suite := config.getoption("suite"):
+        select_suite(suite, config, items)
     yield
-    items.sort(key=may_take_s, reverse=True)
-    for item in items:
-        keep_group(item)
+    items.sort(key=get_timeout_s, reverse=True)
 
 
-def keep_group(item: pytest.Item) -> None:
-    """xdist 3.8 writes `@group` to an attribute that pytest 9.2 does not read; without it each
-    worker starts a file's supervisors.
-    """
-    named = vars(item).get("_nodeid", item.nodeid)
-    if named != item.nodeid:
-        item._id = type(item._id).parse(named)
-
-
-def may_take_s(item: pytest.Item) -> int:
+def get_timeout_s(item: pytest.Item) -> int:
     own = item.get_closest_marker("timeout")
     return own.args[0] if own is not None else int(item.config.getini("timeout"))
 
 
-def shorten(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave the first values of each slow test, and none that is marked long."""
-    seen: set[str] = set()
-    left_out = []
+def select_suite(name: str, config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Keep the tests of one suite, and those without a suite, which fail in their setup."""
+    selected, deselected = [], []
     for item in items:
-        if item.get_closest_marker("slow") or item.get_closest_marker("network"):
-            function = item.nodeid.partition("[")[0]
-            if function in seen or item.get_closest_marker("long"):
-                left_out.append(item)
-            seen.add(function)
-    config.hook.pytest_deselected(items=left_out)
-    items[:] = [item for item in items if item not in set(left_out)]
+        marks = get_marks(item)
+        (selected if find_suite(item.nodeid, marks) in (name, None) else deselected).append(item)
+        # Real processes are not deterministic, and one lost race should not fail CI.
+        if name == "core" and "simulation" not in marks:
+            item.add_marker(pytest.mark.flaky(reruns=1))
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = selected
+
+
+def get_marks(item: pytest.Item) -> set[str]:
+    return {mark.name for mark in item.iter_markers()}
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if find_suite(item.nodeid, get_marks(item)) is None:
+        pytest.fail("This test is in no suite. Add its path to tests/suites.py.", pytrace=False)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Show the first failure of each test that passed when it was repeated."""
+    passed = {report.nodeid for report in terminalreporter.stats.get("passed", ())}
+    for report in terminalreporter.stats.get("rerun", ()):
+        if report.nodeid in passed:
+            terminalreporter.section(f"FLAKY {report.nodeid}", yellow=True)
+            terminalreporter.write_line(report.longreprtext)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

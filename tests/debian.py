@@ -9,6 +9,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.build_cache import build_once
+
 
 def run(*command: str | Path, cwd: Path) -> str:
     done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
@@ -40,8 +42,13 @@ def unpacked(folder: Path, name: str) -> Path:
     return folder / name
 
 
-def minimal_system(folder: Path, *more: str) -> Path:
-    """The root directory of a Debian that has the essential packages and these."""
+def minimal_system(*packages: str) -> Path:
+    """Return the root of a Debian with the essential packages and these. Do not modify it."""
+    inputs = [Path("/etc/os-release").read_text(), Path(__file__).read_text(), *sorted(packages)]
+    return build_once("debian", inputs, lambda entry: bootstrap(entry, *packages)) / "root"
+
+
+def bootstrap(folder: Path, *more: str) -> None:
     tool = unpacked(folder, "mmdebstrap") / "usr/bin/mmdebstrap"
     sources = {
         line.rpartition(":")[0]
@@ -61,7 +68,6 @@ def minimal_system(folder: Path, *more: str) -> Path:
         "--quiet",
     ]
     run("perl", tool, *options, release, folder / "root", *sorted(sources), cwd=folder)
-    return folder / "root"
 
 
 def impossible() -> str:

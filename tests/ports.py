@@ -5,11 +5,10 @@ import random
 import socket
 
 BELOW_EPHEMERAL = range(10_000, 32_000)  # the kernel uses ports from 32768 for outgoing connections
-PART, PARTS = map(int, os.environ.get("STEAD_TEST_PART", "1/1").split("/"))  # of `make check`
-WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", f"gw{PART - 1}").removeprefix("gw"))
-WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", PARTS))
+WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
 OURS = list(BELOW_EPHEMERAL[WORKER::WORKERS])  # another worker's tests take none of these
-random.Random().shuffle(OURS)
+random.Random(os.getpid()).shuffle(OURS)  # Concurrent runs must not try the same ports.
 
 
 def free_port() -> int:

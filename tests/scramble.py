@@ -125,12 +125,7 @@ def main():
     with tempfile.TemporaryDirectory() as directory:
         copy = Path(directory, "stead")
         print(f"scrambled {copy_scrambled(copy)} string literals", flush=True)
-        env = {
-            **os.environ,
-            "PYTHONPATH": str(copy),
-            "STEAD_TEST_SCRAMBLED": "1",
-            "STEAD_TEST_RELEASE": f"{directory}/release",
-        }
+        env = {**os.environ, "PYTHONPATH": str(copy), "STEAD_TEST_SCRAMBLED": "1"}
         return subprocess.run(
             [sys.executable, "-m", "pytest", *sys.argv[1:]], cwd=copy, env=env, check=False
         ).returncode

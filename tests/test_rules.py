@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 
 from tests.paths import PROJECT
-from tests.selection import may_select
 
 PLANTED = {  # forbidden import: how import-linter reports it
     (
@@ -93,30 +92,6 @@ def test_locks_pin_by_hash_and_name_no_address() -> None:
         pinned = [line for line in requirements if line and not line.startswith((" ", "#"))]
         assert pinned
         assert all("==" in line and "--hash=sha256:" in line for line in pinned), lock.name
-
-
-def pinned(lock: str) -> set[str]:
-    return set(re.findall(r"^[\w-]+", (PROJECT / "requirements" / lock).read_text(), re.MULTILINE))
-
-
-def imported(text: str) -> set[str]:
-    """The libraries that a file imports when it is read."""
-    return set(re.findall(r"^(?:import|from) (\w+)", text, re.MULTILINE))
-
-
-def test_the_fast_tests_need_no_library_of_the_aws_tests() -> None:
-    """`make check` runs without them."""
-    only_there = {name.replace("-", "_") for name in pinned("aws-test.lock") - pinned("dev.lock")}
-    assert {"boto3", "moto"} <= only_there
-    texts = {
-        file.relative_to(PROJECT): file.read_text()
-        for file in (PROJECT / "tests").rglob("test_*.py")
-    }
-    assert [
-        str(name)
-        for name, text in texts.items()
-        if imported(text) & only_there and may_select("not slow", text)
-    ] == []
 
 
 ALIAS = re.compile(

@@ -32,14 +32,13 @@ from tests.depot.conformance.line import Line
 from tests.depot.conformance.postgres import Database
 from tests.depot.conformance.process import token
 from tests.depot.conformance.running_depot import parts
+from tests.marks import mark_long_after_first
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.asyncio]
 _numbers = count()
 KILLS = RACES = 50  # of one test
 # Twenty seeds give 1,000 kills or races for each scenario.
-PARTS = pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 20))]
-)
+PARTS = pytest.mark.parametrize("seed", mark_long_after_first(range(20)))
 # as if a day had passed since each deletion, so that servers remove the files when they start
 AGE = "UPDATE {}deleted_packages SET deleted_us = 0 WHERE collected = 0"
 

@@ -6,17 +6,15 @@ import re
 import shlex
 import subprocess
 import sys
-import time
-from collections.abc import Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator
 
 import pytest
 
 from tests.paths import PROJECT
+from tests.suites import SUITES
 
 PARTS = (PROJECT / "benchmarks" / "README.md").read_text().split("\n## ")
-AT_ONCE = 3  # most commands wait half of their time
-OTHERS = ("demo", "test-long")  # has a test of its own; is all tests
+OTHERS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites run these targets.
 
 
 def commands(page: str) -> Iterator[str]:
@@ -50,7 +48,7 @@ def argv(command: str) -> list[str]:
         program, *words = shlex.split(recipe.splitlines()[-1])
         words = ["-m", "pytest", *words] if program.endswith("/pytest") else words
     if words[:2] == ["-m", "pytest"]:
-        return [*words, "--collect-only", "--quiet", "--short", "-n0"]
+        return [*words, "--collect-only", "--quiet", "-n0"]
     return [*words, "--quick"]
 
 
@@ -69,44 +67,6 @@ def test_commands_are_found_with_their_options() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_the_commands_about_rings_work() -> None:
-    run_all(part for part in PARTS if part.startswith("Ring"))
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(900)
-def test_all_other_commands_work() -> None:
-    run_all(part for part in PARTS if not part.startswith("Ring"))
-
-
-def run_all(parts: Iterable[str]) -> None:
-    """In one test, since --short keeps only a slow test's first values. The short names of programs
-    stand in each part.
-    """
-    times = {}
-
-    def problem(command: str) -> str:
-        began = time.monotonic()
-        done = subprocess.run(
-            [sys.executable, *argv(command)],
-            cwd=PROJECT,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        times[command] = time.monotonic() - began
-        return (
-            f"{command}: exit code {done.returncode}\n{done.stdout[-1000:]}{done.stderr[-3000:]}"
-            if done.returncode
-            else ""
-        )
-
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        problems = list(
-            filter(
-                None, pool.map(problem, [command for part in parts for command in commands(part)])
-            )
-        )
-    print(*(f"{took_s:5.1f} s  {command}" for command, took_s in times.items()), sep="\n")
-    assert times
-    assert not problems, "\n\n".join(problems)
+@pytest.mark.parametrize("command", sorted({each for part in PARTS for each in commands(part)}))
+def test_a_documented_command_works(command: str) -> None:
+    subprocess.run([sys.executable, *argv(command)], cwd=PROJECT, check=True)

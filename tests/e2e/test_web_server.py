@@ -27,16 +27,17 @@ import builder.runtimes.included
 from benchmarks.changes.clients import RETRIED, LoadGenerator
 from benchmarks.changes.programs import Application
 from hart.installed.tree import InstalledTree
+from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.monitoring.metrics.counters import read_request_counts
 from supervisor.monitoring.metrics.sampler import REQUEST_COUNTERS_DIR
-from tests.builder.workshop import Workshop
 from tests.ports import free_port
+from tests.release_builds import build_proxy
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 APPLICATION = """
 import http.server, signal, sys, threading
@@ -101,21 +102,15 @@ READY = "[ready]\nhttp = 'http://127.0.0.1:{{cfg.port}}/'\ninterval_s = 0.1\n"
 
 
 @pytest.fixture(scope="module")
-def workshop(tmp_path_factory: pytest.TempPathFactory) -> Workshop:
-    return Workshop(tmp_path_factory.mktemp("web"), origin="bench")
-
-
-@pytest.fixture(scope="module")
-def built(workshop: Workshop) -> Path:
-    """The package."""
-    return workshop.build(Path("web-server"), environ=dict(os.environ)).path
+def proxy() -> Path:
+    return build_proxy()
 
 
 @pytest.fixture
-def root(workshop: Workshop, built: Path, tmp_path: Path) -> Root:
+def root(proxy: Path, tmp_path: Path) -> Root:
     """A root with the web server and two applications."""
     found = Root(tmp_path / "root")
-    InstalledTree(found).install(built, workshop.keys.public)
+    InstalledTree(found).install(proxy / "web-server.hart", KeyCache(proxy / "keys").public)
     for name in ("shop", "blog"):
         lay_application(found, name)
     return found
@@ -191,7 +186,7 @@ def served(root: Root, more: str = "") -> Iterator[tuple[Supervised, int, int]]:
             group="web-server.default",
             body=f"http-port = {port}\nhttps-port = {secure}\n{more}".encode(),
         )
-        for name in ("bench/web-server", "t/shop", "t/blog"):
+        for name in ("stead/web-server", "t/shop", "t/blog"):
             host.load(name, warm_up_s=0)
         for name in ("shop", "blog"):
             host.ask(

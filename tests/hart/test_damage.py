@@ -24,7 +24,7 @@ from steadlib.errors import SteadError
 from steadlib.limits import MIB
 from tests.hart.building import KEY, ident, metadata, trust, write_tree
 
-LONG = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(1800)]
+LONG = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(1400)]
 FILES: dict[str, bytes | str] = {
     "bin/run": b"#!/bin/sh\n",
     "lib/link": "../bin/run",

@@ -4,6 +4,7 @@ detection of every deliberate bug.
 
 import pytest
 
+from tests.marks import mark_long_after_first
 from tests.sim.change_planted import BUGS, found, planted
 from tests.sim.change_seeds import run_seed
 
@@ -23,7 +24,7 @@ def test_rollouts_are_safe_and_complete(first: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(FAST, CI, 5))
+@pytest.mark.parametrize("first", mark_long_after_first(range(FAST, CI, 5)))
 def test_rollouts_are_safe_with_many_seeds(first: int) -> None:
     """`make change-seeds` runs thousands of seeds."""
     for seed in range(first, min(first + 5, CI)):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.marks import mark_long_after_first
 from tests.sim.lease_planted import BUGS, found
 from tests.sim.lease_seeds import run_seed
 
@@ -15,7 +16,7 @@ def test_there_is_one_holder_and_tokens_increase() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(1000, 1080, 4))
+@pytest.mark.parametrize("first", mark_long_after_first(range(1000, 1080, 4)))
 def test_there_is_one_holder_with_many_seeds(first: int) -> None:
     """The same with other seeds."""
     for seed in range(first, first + 4):

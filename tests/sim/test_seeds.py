@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from tests.marks import mark_long_after_first
 from tests.paths import PROJECT
 from tests.sim.faults import Faults, drawn
 from tests.sim.seeds import Failed, altered, main, run_seed
@@ -26,7 +27,7 @@ def test_rings_are_safe_under_random_faults(first: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(SLOW.start, SLOW.stop, 10))
+@pytest.mark.parametrize("first", mark_long_after_first(range(SLOW.start, SLOW.stop, 10)))
 def test_rings_are_safe_with_many_seeds(first: int) -> None:
     """The same with more seeds; tests/sim/seeds.py runs tens of thousands."""
     for seed in range(first, first + 10):

@@ -102,8 +102,7 @@ class PostgresServer:
         made = subprocess.run(
             command, user=self._user, cwd=directory, capture_output=True, text=True, check=False
         )
-        if made.returncode:
-            pytest.skip(f"initdb fails: {made.stderr.strip().splitlines()[0]}")
+        assert made.returncode == 0, made.stderr
 
     def start(self) -> None:
         settings = [part for setting in SETTINGS for part in ("-c", setting)]

@@ -13,7 +13,7 @@ from tests.e2e.story import until
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 QUICK = 'healthy-for = "1s"\n'
 ADD_USER = "from django.contrib.auth.models import User; User.objects.create_user({!r})"
 

@@ -10,7 +10,7 @@ from tests.isolation import entered
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 CERTIFICATES = (
     "cat /hab/svc/web-server/data/certificates/*/fullchain.pem; stead certificate root web-server"
 )

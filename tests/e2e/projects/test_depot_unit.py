@@ -13,7 +13,7 @@ import pytest
 from supervisor.cli.systemd_unit import render_unit
 from tests.stead.project.lab import Lab
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 DATA = "--data /var/lib/stead-depot"
 ENVIRONMENT = (
     "export PATH=/hab/bin:$PATH SSL_CERT_FILE=/etc/ssl/depot.crt "

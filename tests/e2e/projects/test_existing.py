@@ -6,21 +6,19 @@ from __future__ import annotations
 
 import io
 import json
-import subprocess
 import tarfile
 from pathlib import Path
 
 import pytest
 
 from hart.root import Root
-from tests import forked
+from tests import forked, release_builds
 from tests.e2e.projects.test_up import DOMAIN, QUICK, deployed, pages
-from tests.paths import PROJECT
 from tests.stead.project.lab import ROUTER, Lab
 from tests.stead.project.laptop import Laptop, naming
 from tests.supervisor.real_supervisor import lay_package
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 AS_THE_MANUAL = """
 tar -xzf - -C / && /hab/bin/stead pkg binlink stead/stead
 useradd --system --user-group hab
@@ -38,15 +36,8 @@ def services(lab: Lab, host: str) -> dict[str, dict]:
 
 
 @pytest.fixture
-def earlier_release(tmp_path: Path) -> Path:
-    """Of another commit, with another program."""
-    clone, git = tmp_path / "earlier", "git -c user.name=t -c user.email=t@example.org"
-    script = f"""git clone --quiet {PROJECT} {clone}; cd {clone}; echo '# earlier' >> supervisor/daemon.py
-        GIT_COMMITTER_DATE=2026-01-01T00:00:00Z {git} commit --quiet --all --message=earlier
-        plans/stead/release {forked.STEAD} dist"""  # noqa: E501
-    done = subprocess.run(["sh", "-ec", script], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    return clone / "dist"
+def earlier_release() -> Path:
+    return release_builds.build_backdated("2026-01-01T00:00:00Z")
 
 
 def test_stead_and_the_web_server_are_upgraded_while_the_application_serves(

@@ -12,7 +12,7 @@ from tests.e2e.story import until
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 FAULTS = (
     'die "TLS is not enabled\\n" unless $ENV{TLS};\n'
     'die "the schema is missing\\n" unless $ENV{SCHEMA};\n'

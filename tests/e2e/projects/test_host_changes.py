@@ -8,7 +8,7 @@ from tests.e2e.projects.test_up import DOMAIN, QUICK, SECRET, deployed
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 DATA = "/hab/svc/greeter/data"
 
 

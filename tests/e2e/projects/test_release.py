@@ -18,7 +18,7 @@ from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import APPLICATIONS
 from tests.supervisor.clouds.aws.front import serving
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 
 def install(source: str | Path, script: Path, prefix: Path) -> subprocess.CompletedProcess[str]:
@@ -66,9 +66,11 @@ def create_debian_laptop(directory: Path, shared: Path) -> list[str]:
 
     It sees the directory `shared`, and reaches the package index as this machine does.
     """
-    root = debian.minimal_system(
-        directory, "python3-pip", "python3-venv", "git", "openssh-client", "ca-certificates"
+    system = debian.minimal_system(
+        "python3-pip", "python3-venv", "git", "openssh-client", "ca-certificates"
     )
+    root = directory / "root"
+    subprocess.run(["cp", "-a", system, root], check=True)
     command = [
         "bwrap",
         "--cap-add",

@@ -14,7 +14,7 @@ from tests.e2e.story import until
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(3000)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 DATA = "/hab/svc/greeter/data/uploads"
 POSTGRESQL = (
     "stead svc exec --plain greeter-postgresql env -C data/pgdata PGHOST=/proc/self/cwd "

@@ -15,7 +15,7 @@ from tests.scramble import unscramble
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 DOMAIN, QUICK = "greeter.test", 'healthy-for = "1s"\n'
 SECRET = "hunter2-of-the-project"
 

@@ -1,7 +1,5 @@
 """A project that release ef783e63 has deployed keeps running after an upgrade, and its backups
 restore.
-
-STEAD_TEST_OLD_RELEASE names a directory that keeps the old release between runs.
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ from tests.released.stored import extract
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 OLD = "ef783e63"
 DOMAIN = "greeter.test"
 

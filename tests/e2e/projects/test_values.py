@@ -16,7 +16,7 @@ from tests import forked
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 FRAGMENTS = [
     "\n",
     "\r\n",

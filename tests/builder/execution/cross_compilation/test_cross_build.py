@@ -117,6 +117,7 @@ def test_plan_sh_gets_the_same_variables(workshop: Workshop) -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(
     not host.has_compiler(OTHER, None) or shutil.which("cmake") is None,
     reason="needs a cross compiler and CMake",

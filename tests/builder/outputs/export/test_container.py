@@ -1,6 +1,4 @@
-"""A package becomes an image that runs: with a stand-in for Stead in seconds, with Stead itself in
-`make test-long`.
-"""
+"""An exported image runs. tests/plans/test_stead.py tests this with Stead instead of a stub."""
 
 from __future__ import annotations
 

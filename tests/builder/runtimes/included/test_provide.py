@@ -6,11 +6,9 @@ import os
 import shutil
 import ssl
 import subprocess
-from collections.abc import Iterator
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -21,7 +19,6 @@ from steadlib.errors import ConflictError, NotFoundError, PlanError, Unavailable
 from tests import debian
 from tests.builder.workshop import Workshop
 from tests.supervisor.clouds.aws.front import serving
-from tests.temporary_files import MEMORY, in_memory
 
 PLAN = """
     [package]
@@ -155,12 +152,11 @@ def test_an_application_in_a_folder_with_the_name_of_a_runtime_gets_another(tmp_
 
 
 @pytest.fixture(scope="module")
-def minimal() -> Iterator[Path]:
+def minimal() -> Path:
     """The root directory of a Debian without interpreters."""
     if why := debian.impossible():
         pytest.skip(why)
-    with TemporaryDirectory(dir=MEMORY if in_memory() else None) as name:
-        yield debian.minimal_system(Path(name), "libstdc++6")
+    return debian.minimal_system("libstdc++6")
 
 
 @pytest.mark.network

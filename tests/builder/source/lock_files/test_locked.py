@@ -16,9 +16,10 @@ NAMES = [name.replace("*", "") for kind in KINDS for name in kind.files]
 MAY_BE_EMPTY = ("requirements.txt", "go.sum", "go.work.sum")
 
 
-@pytest.mark.parametrize("name", NAMES)
 @pytest.mark.parametrize(
-    ("content", "cause"), [(b"\xff\xfea\0\n\0", "UTF-16"), (b"\n", "is empty")]
+    ("name", "content", "cause"),
+    [(name, b"\xff\xfea\0\n\0", "UTF-16") for name in NAMES]
+    + [(name, b"\n", "is empty") for name in NAMES if name not in MAY_BE_EMPTY],
 )
 def test_a_lock_file_that_cannot_be_read_is_an_error(
     name: str, content: bytes, cause: str, tmp_path: Path
@@ -26,8 +27,6 @@ def test_a_lock_file_that_cannot_be_read_is_an_error(
     """Never an application without packages. What a failed download or a full disk leaves is
     empty.
     """
-    if cause == "is empty" and name in MAY_BE_EMPTY:
-        pytest.skip("an application can do without packages")
     (tmp_path / name).write_bytes(content)
     around = FetchContext(plan_dir=tmp_path, cache=tmp_path / "cache", environ={})
     with pytest.raises(FormatError, match=cause) as caught:

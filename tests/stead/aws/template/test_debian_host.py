@@ -1,21 +1,16 @@
-"""The template's user data runs under real cloud-init and systemd, during an instance refresh.
-
-STEAD_TEST_EC2 names a directory that keeps the system and the archive between runs.
-"""
+"""The template's user data runs under real cloud-init and systemd, during an instance refresh."""
 
 from __future__ import annotations
 
 import hashlib
 import json
 import os
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
 import boto3
@@ -23,11 +18,10 @@ import pytest
 
 from hart.keys.cache import KeyCache
 from hart.root import Root
-from tests import debian, forked
+from tests import debian, forked, release_builds
 from tests.e2e.balancer import Traffic
 from tests.e2e.story import until
 from tests.isolation import loopback_only
-from tests.paths import PROJECT
 from tests.stead.aws.template.debian_host import AMAZON_LINUX, PACKAGES, DebianHost
 from tests.stead.project.lab import impossible
 from tests.supervisor.clouds.aws.front import Front, moto, serving
@@ -40,7 +34,6 @@ from tests.supervisor.clouds.aws.target_groups import (
     create_group,
 )
 from tests.supervisor.real_depot import KEY, depot
-from tests.temporary_files import MEMORY, in_memory
 
 pytestmark = [
     # for Debian's packages and those of the archive; the trial itself has no way out
@@ -86,20 +79,9 @@ class Made:
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Made]:
-    """A system's root directory, and the archive as `make release` writes it. Both are many files:
-    in memory if there is room.
-    """
-    with TemporaryDirectory(dir=MEMORY if in_memory() else None) as name:
-        folder = Path(os.environ.get("STEAD_TEST_EC2") or name)
-        folder.mkdir(exist_ok=True)
-        if not (folder / "root").exists():
-            debian.minimal_system(folder, *PACKAGES)
-        if not (folder / "dist/by-digest").exists():
-            command = [PROJECT / "plans/stead/release", forked.STEAD, folder / "dist"]
-            subprocess.run(command, env={**os.environ, "TMPDIR": name, "WITH": ""}, check=True)
-        (archive,) = (folder / "dist/by-digest").iterdir()
-        yield Made(folder / "root", archive)
+def made() -> Made:
+    (archive,) = (release_builds.build_current() / "by-digest").iterdir()
+    return Made(debian.minimal_system(*PACKAGES), archive)
 
 
 class OtherHost(BaseHTTPRequestHandler):

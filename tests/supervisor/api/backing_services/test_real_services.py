@@ -20,7 +20,7 @@ from tests.plans.another_user import another_user
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import STEAD, supervised
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 APPLICATIONS = {"chat": ("node", "npm"), "notes": ("python3",), "orders": ("php",)}
 
 

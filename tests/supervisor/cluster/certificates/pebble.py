@@ -14,11 +14,10 @@ import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from functools import cache
 from pathlib import Path
-from tempfile import gettempdir
 
 from supervisor.cluster.certificates.pem import new_key
+from tests.build_cache import build_once
 from tests.ports import free_port
 from tests.supervisor.cluster.certificates.pairs import certificate_for
 
@@ -28,16 +27,15 @@ DEADLINE_S = 120.0
 BINDING = {"kid": "kid-1", "key": "c2VjcmV0IG9mIHRoZSB0ZXN0cywgbG9uZyBlbm91Z2ggZm9yIEhTMjU2"}
 
 
-@cache
 def programs() -> Path:
-    """The folder with both programs."""
-    folder = Path(gettempdir()) / f"pebble-{VERSION}-{os.getuid()}"
-    if not all((folder / each).exists() for each in PROGRAMS):
-        wanted = [f"github.com/letsencrypt/pebble/v2/cmd/{each}@{VERSION}" for each in PROGRAMS]
-        subprocess.run(
-            ["go", "install", *wanted], check=True, env={**os.environ, "GOBIN": str(folder)}
-        )
-    return folder
+    """Return the directory with both programs."""
+    modules = [f"github.com/letsencrypt/pebble/v2/cmd/{name}@{VERSION}" for name in PROGRAMS]
+
+    def build(entry: Path) -> None:
+        environment = os.environ | {"GOBIN": str(entry)}
+        subprocess.run(["go", "install", *modules], check=True, env=environment)
+
+    return build_once("pebble", modules, build)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

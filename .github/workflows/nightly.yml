@@ -1,0 +1,49 @@
+# Run every test suite each night, with a new seed. Each suite gets its own machine.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "41 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: |
+          python3 - >>"$GITHUB_OUTPUT" <<'END'
+          import json
+          from tests.suites import SUITES
+          print(f"suites={json.dumps(list(SUITES))}")
+          END
+
+  suite:
+    needs: list
+    runs-on: ubuntu-24.04
+    # Test hosts are built from Debian's packages, and need namespaces, cgroups and overlay mounts.
+    # An overlay's layers cannot be on the container's own overlay, so they are kept in volumes.
+    container:
+      image: golang:bookworm
+      options: --privileged --init --cgroupns=host --shm-size=2g --volume /tmp --volume /cache
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(needs.list.outputs.suites) }}
+    env:
+      XDG_CACHE_HOME: /cache
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The compatibility tests run earlier releases from the history.
+          persist-credentials: false
+      - run: git config --system --add safe.directory '*'
+      - run: .ci/install
+      - run: make test-${{ matrix.suite }} SEED=${{ github.run_number }}

@@ -1,0 +1,63 @@
+"""A cache of expensive test builds, shared by all suites, workers and checkouts of one user.
+
+An entry is named by the hash of its inputs, and is renamed into place when it is complete. Tests
+must not modify an entry.
+"""
+
+import fcntl
+import hashlib
+import json
+import os
+import subprocess
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from supervisor.base import clock
+
+ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "stead-tests")
+UNUSED_S_MAX = 3 * 24 * 3600  # Each edit of the source leaves an obsolete release behind.
+PARTIAL = "partial-"
+
+
+def build_once(kind: str, inputs: Sequence[str], build: Callable[[Path], object]) -> Path:
+    """Return the directory that `build` filled for these inputs, calling it if there is none.
+
+    Only one build of each kind runs at a time.
+    """
+    entries = ROOT / kind
+    entry = entries / hashlib.sha256(json.dumps(list(inputs)).encode()).hexdigest()[:24]
+    if not entry.exists():
+        entries.mkdir(parents=True, exist_ok=True)
+        with (ROOT / f"{kind}.lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not entry.exists():
+                prune(entries)
+                partial = Path(tempfile.mkdtemp(prefix=PARTIAL, dir=entries))
+                build(partial)
+                os.sync()
+                partial.rename(entry)
+    os.utime(entry)
+    return entry
+
+
+def prune(entries: Path) -> None:
+    """Delete unused entries and the remains of interrupted builds."""
+    for entry in list(entries.iterdir()):
+        if clock.wall() - entry.stat().st_mtime > UNUSED_S_MAX:
+            entry.rename(entries / f"{PARTIAL}{entry.name}")
+    # An interrupted build of a Debian system may have left /dev or /proc mounted.
+    subprocess.run(["rm", "-rf", "--one-file-system", *entries.glob(f"{PARTIAL}*")], check=False)
+
+
+def hash_files(root: Path, *names: str) -> str:
+    """Hash the names, executable bits and contents of the named files and directory trees."""
+    digest = hashlib.sha256()
+    for name in names:
+        assert (root / name).exists(), name
+        for path in (root / name, *sorted((root / name).rglob("*"))):
+            if path.is_file() and "__pycache__" not in path.parts:
+                content = path.read_bytes()
+                header = (str(path.relative_to(root)), path.stat().st_mode & 0o100, len(content))
+                digest.update(repr(header).encode() + content)
+    return digest.hexdigest()

@@ -1,0 +1,80 @@
+"""The division of the tests into suites. CONTRIBUTING.md says when to run which.
+
+Unmarked tests form the suite `fast`. Any other test belongs to the suite with the most specific
+path that contains it, among the long suites if it is marked `long`.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+SLOW_MARKS = frozenset({"slow", "long", "network", "simulation"})
+
+
+@dataclass(frozen=True, slots=True)
+class Suite:
+    """Tests that one pytest run finishes within 15 minutes on two cores.
+
+    `paths` holds directories, files and test functions below tests/. `dist` is xdist's scheduler:
+    `loadfile` lets the tests of a file share its fixtures, and `load` runs them in parallel.
+    """
+
+    paths: tuple[str, ...]
+    workers: int = 4
+    dist: str = "loadfile"
+    is_long: bool = False
+
+
+def name_files(directory: str, *names: str) -> tuple[str, ...]:
+    return tuple(f"{directory}test_{name}.py" for name in names)
+
+
+def project_suite(*names: str) -> Suite:
+    return Suite(name_files("e2e/projects/", *names), dist="load")
+
+
+SUITES = {
+    # `make test` runs the first two.
+    "fast": Suite(("",), workers=3),
+    "core": Suite(
+        (
+            *("sim", "hart", "steadlib", "stead", "released", "e2e/test_tutorials.py"),
+            *name_files("", "forked", "macos", "packaging", "performance_page", "rules", "suites"),
+            "supervisor/api/restore/test_commands.py",
+            "supervisor/cluster/rollout/test_preparation.py",
+        ),
+        dist="load",
+    ),
+    "builder": Suite(("builder",)),
+    "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3),
+    "depot": Suite(("depot",)),
+    "supervisor": Suite(("supervisor",)),
+    "fleet": Suite(("e2e",)),
+    "examples": Suite(name_files("e2e/", "demo", "story", "ec2_example"), workers=2),
+    "benchmarks": Suite(("e2e/test_benchmarks.py",), dist="load"),
+    "proxy": Suite(("e2e/test_web_server.py", "supervisor/cluster/certificates"), workers=3),
+    "aws": Suite(("stead/aws", "supervisor/clouds")),
+    "up": Suite(("e2e/projects",), dist="load"),
+    "upgrade": project_suite("upgrade", "release", "existing"),
+    "backup": project_suite("backup", "restore"),
+    "cutover": Suite(
+        ("e2e/projects/test_restore.py::test_the_site_survives_an_interruption_after_each_step",),
+        dist="load",
+    ),
+    "long": Suite(("sim", "hart"), workers=2, dist="load", is_long=True),
+    "depot-faults": Suite(("depot/test_shared_process.py",), dist="load", is_long=True),
+}
+
+
+def find_suite(test_id: str, marks: Collection[str]) -> str | None:
+    """Return the name of a test's suite, or None if it has none."""
+    if SLOW_MARKS.isdisjoint(marks):
+        return "fast"
+    function = test_id.removeprefix("tests/").partition("[")[0]
+    candidates = [
+        (len(path), name)
+        for name, suite in SUITES.items()
+        for path in suite.paths
+        if suite.is_long == ("long" in marks)
+        and (function == path or function.startswith((f"{path}/", f"{path}::")))
+    ]
+    return max(candidates)[1] if candidates else None

@@ -1,0 +1,62 @@
+"""The build cache reuses only complete builds of the same inputs."""
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests import build_cache
+from tests.build_cache import build_once, hash_files
+
+
+@pytest.fixture(autouse=True)
+def _empty_cache(tmp_path, monkeypatch):
+    monkeypatch.setattr(build_cache, "ROOT", tmp_path / "cache")
+    monkeypatch.setattr(os, "sync", lambda: None)
+
+
+def write_result(entry):
+    (entry / "result").touch()
+
+
+def test_concurrent_callers_build_each_input_once():
+    builds = []
+    with ThreadPoolExecutor(8) as pool:
+        entries = set(pool.map(lambda name: build_once("kind", [name], builds.append), "ab" * 8))
+    assert (len(builds), len(entries)) == (2, 2)
+
+
+def test_an_interrupted_build_is_discarded():
+    def interrupt(entry):
+        (entry / "half").touch()
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        build_once("kind", ["a"], interrupt)
+    entry = build_once("kind", ["a"], write_result)
+    assert list(entry.parent.glob("*/*")) == [entry / "result"]
+
+
+def test_a_new_build_removes_only_unused_entries():
+    for name in ("unused", "used"):
+        os.utime(build_once("kind", [name], write_result), (0, 0))
+    used, new = (build_once("kind", [name], write_result) for name in ("used", "new"))
+    assert set(new.parent.iterdir()) == {used, new}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda file: file.write_text("b"),
+        lambda file: file.chmod(0o755),
+        lambda file: file.rename(file.with_name("other")),
+        lambda file: file.unlink(),
+    ],
+)
+def test_a_changed_source_changes_the_hash(tmp_path, change):
+    file = tmp_path / "source/package/file"
+    file.parent.mkdir(parents=True)
+    file.write_text("a")
+    before = hash_files(tmp_path, "source")
+    change(file)
+    assert hash_files(tmp_path, "source") != before
