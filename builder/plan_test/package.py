@@ -29,7 +29,7 @@ def get_test_artifact(
     path, relocatable = build_or_reuse(location, options, reporter)
     if relocatable:
         return path
-    reporter.note("the package is not relocatable; rebuilding it for the temporary root")
+    reporter.note("the package is not relocatable, so the temporary root needs its own build")
     metadata = read_artifact(path).metadata
     temporary.link_packages((*metadata.tdeps, *metadata.build_deps, *metadata.build_tdeps))
     temporary.share_sources()

@@ -92,10 +92,11 @@ def becomes_a_healthy_service(
     run("plan_init", "--host-runtime")
     assert json.loads(run("plan_check", "--json"))["findings"] == []
     built = json.loads(run("build", "--json"))
-    InstalledTree(root).install(Path(built["artifact"]), keys.public)
+    package = InstalledTree(root).install(Path(built["artifact"]), keys.public)
+    service = package.ident.name  # An application that is named after its runtime gets a suffix.
     with apart or nullcontext(), supervised(root, "--own-user") as host:
-        host.load(f"acme/{name}", wait_s=60)
-        host.until(f"{name} is healthy", lambda: host.row(name)["health"] == "healthy")
+        host.load(f"acme/{service}", wait_s=60)
+        host.until(f"{name} is healthy", lambda: host.row(service)["health"] == "healthy")
         if published is not None:
             assert [
                 status(name, file)
@@ -108,7 +109,8 @@ def becomes_a_healthy_service(
         # its data begins with what the application has, and the package stays as it is
         if name == "php":
             assert (
-                json.loads((root.service(name) / "data/data/visits.json").read_text())["count"] > 7
+                json.loads((root.service(service) / "data/data/visits.json").read_text())["count"]
+                > 7
             )
 
 

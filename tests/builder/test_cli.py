@@ -266,8 +266,8 @@ def test_compression_is_a_choice_and_part_of_what_is_compared(
             "20260101000000",
         ).stdout
     )
-    monkeypatch.setenv("HAB_HART_COMPRESSION_LEVEL", "0")
-    quick = json.loads(
+    monkeypatch.setenv("HAB_HART_COMPRESSION_LEVEL", "6")
+    smaller = json.loads(
         run(
             "build",
             "hello",
@@ -279,5 +279,5 @@ def test_compression_is_a_choice_and_part_of_what_is_compared(
             "20260101000001",
         ).stdout
     )
-    assert quick["built"]
-    assert quick["artifact_size"] > usual["artifact_size"]
+    assert smaller["built"]
+    assert smaller["artifact_size"] < 0.95 * usual["artifact_size"]
