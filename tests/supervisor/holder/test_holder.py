@@ -490,7 +490,9 @@ async def test_a_start_that_is_answered_too_late_is_found_by_the_next_connection
     process runs, and it is held.
     """
     holder = stand.launch()
-    client = await stand.client()
+    await (await stand.client()).close()
+    # The first request on a connection starts its reply timer, so use a new connection.
+    client = await HolderClient.connect(stand.socket)
     monkeypatch.setattr(connection, "HOLDER_REPLY_S", 0.05)
     holder.send_signal(signal.SIGSTOP)
     try:

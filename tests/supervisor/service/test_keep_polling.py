@@ -46,6 +46,10 @@ async def test_each_service_is_polled_once_a_period_and_less_often_without_an_an
         if now > end:
             raise asyncio.CancelledError
 
+    async def wait_without_change(count: int, timeout_s: float) -> int:
+        await sleep(timeout_s)
+        return count
+
     def begin(service: Any, poll: ChannelPoll) -> None:
         begun[service.name] += 1
         first.setdefault(service.name, now)
@@ -58,6 +62,7 @@ async def test_each_service_is_polled_once_a_period_and_less_often_without_an_an
 
     monkeypatch.setattr(channel_updates.clock, "now", lambda: now)
     monkeypatch.setattr(channel_updates.asyncio, "sleep", sleep)
+    monkeypatch.setattr(host.sync.services_notified, "wait_for_change_since", wait_without_change)
     with pytest.raises(asyncio.CancelledError):
         await keep_polling(host, lambda: services, begin)
     assert 16 <= begun["answered"] <= 25
