@@ -17,6 +17,7 @@ from tests.depot.bad_requests import CLOSED, CUT_OFF, ORIGINS, SLOW, UPLOAD, WEB
 from tests.depot.conformance.artifacts import KEY, artifact
 from tests.depot.conformance.process import Served, served, token
 from tests.depot.conformance.running_depot import parts
+from tests.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 ANSWER_S = 60.0  # for a loaded machine
@@ -72,9 +73,9 @@ async def test_bad_requests_are_refused_while_others_are_answered(tmp_path: Path
             await asyncio.sleep(0.01)
         assert {name: await each for name, each in asked.items()} == expected
         assert set(ordinary) == {200}
-        async with asyncio.timeout(ANSWER_S):
-            while list((data / "tmp").iterdir()):  # noqa: ASYNC110  the file system tells nobody
-                await asyncio.sleep(0.01)
+        await until_async(
+            "the temporary files are removed", lambda: not list((data / "tmp").iterdir())
+        )
         assert '"request.bug"' not in depot.log.read_text()
 
 

@@ -7,7 +7,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
 import zlib
@@ -38,11 +37,11 @@ from steadlib.errors import (
     UnavailableError,
 )
 from tests.depot.simulator import RELEASE, TARGET, ident, key_of, make_package, trusting
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
-DEADLINE_S = 60.0
 
 
 @dataclass
@@ -91,17 +90,17 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealDepot]:
 
 def wait_for_url(child: subprocess.Popen[bytes], log: Path) -> str:
     """Where it says that it listens, once it answers there."""
-    deadline = time.monotonic() + DEADLINE_S
-    while time.monotonic() < deadline:
+
+    def find_url() -> str | None:
         assert child.poll() is None, log.read_text()
         urls = [word for word in log.read_text().split() if word.startswith("http://")]
-        try:
-            if urls and urllib.request.urlopen(f"{urls[0]}/v1/status", timeout=5).status == 200:
-                return urls[0]
-        except urllib.error.URLError:
-            pass
-        time.sleep(0.05)
-    raise AssertionError(log.read_text())
+        if urls and urllib.request.urlopen(f"{urls[0]}/v1/status", timeout=5).status == 200:
+            return urls[0]
+        return None
+
+    return until(
+        "the depot responds", find_url, retry_on=(urllib.error.URLError,), details=log.read_text
+    )
 
 
 class Publication:

@@ -23,9 +23,9 @@ from steadlib.limits import COPY_CHUNK_SIZE
 from tests import forked
 from tests.depot.simulator import TARGET, Simulator, ident, key_of, make_package, trusting
 from tests.stored import StoredXz
+from tests.waiting import DEADLINE_S, until
 
 APP, LIB = ident("acme/app"), ident("acme/lib")
-DEADLINE_S = 60.0
 SEED = 20261123
 MEMORY_MAX = 120_000_000  # bytes of resident memory, whatever the package's size
 MEASURED = """
@@ -170,10 +170,12 @@ def test_an_install_that_is_killed_leaves_whole_packages_only(
 
     def kill_when(root: Path, stage: Callable[[], bool]) -> None:
         child = start(root)
-        deadline = time.monotonic() + DEADLINE_S
-        while not stage() and child.poll() is None:
-            assert time.monotonic() < deadline
-            time.sleep(0.002)
+        until(
+            "the installation reaches the stage or exits",
+            lambda: stage() or child.poll() is not None,
+            retry_on=(),
+            interval_s=0.002,
+        )
         time.sleep(chance.choice((0.0, chance.uniform(0.0, 0.6))))
         child.kill()
         child.wait()

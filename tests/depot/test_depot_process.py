@@ -11,7 +11,7 @@ import resource
 import signal
 import socket
 import subprocess
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import aiohttp
@@ -27,6 +27,7 @@ from tests.depot.conformance.client import Client, session
 from tests.depot.conformance.process import START_S, served, stead, token
 from tests.depot.conformance.running_depot import parts
 from tests.disks import fill, small_disk
+from tests.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.asyncio]
 
@@ -78,7 +79,9 @@ async def test_a_server_collects_old_orphans_from_its_start(tmp_path: Path) -> N
         path.write_bytes(b"orphan")
     os.utime(old, (0, 0))
     with served(data) as server:
-        await _until(lambda: '"files.removed"' in server.log.read_text())
+        await until_async(
+            "the files are removed", lambda: '"files.removed"' in server.log.read_text()
+        )
     assert not old.exists()
     assert young.exists()
 
@@ -129,11 +132,13 @@ async def test_a_start_on_a_full_disk_waits_for_room(tmp_path: Path, *, freed: b
             command = stead("depot", "serve", "--data", str(disk / "depot"), "--port", "0")
             process = await asyncio.to_thread(subprocess.Popen, command, stderr=stderr)
         try:
-            await _until(lambda: '"start.waits"' in log.read_text())
+            await until_async("the second server waits", lambda: '"start.waits"' in log.read_text())
             assert "no space left on the device" in log.read_text()
             if freed:
                 (disk / "hog").unlink()
-                await _until(lambda: "listening on http://" in log.read_text())
+                await until_async(
+                    "the second server listens", lambda: "listening on http://" in log.read_text()
+                )
             process.terminate()
             assert await asyncio.to_thread(process.wait, 60) == 0
         finally:
@@ -225,9 +230,13 @@ async def test_a_stop_waits_for_an_upload_under_way(tmp_path: Path) -> None:
 
             async def pieces() -> AsyncIterator[bytes]:
                 yield made.data[:1000]
-                await _until(lambda: bool(list((data / "tmp").iterdir())))
+                await until_async(
+                    "the upload has started", lambda: bool(list((data / "tmp").iterdir()))
+                )
                 server.process.send_signal(signal.SIGTERM)
-                await _until(lambda: "stopping" in server.log.read_text())
+                await until_async(
+                    "the server is stopping", lambda: "stopping" in server.log.read_text()
+                )
                 yield made.data[1000:]
 
             assert await client.upload(made, data=pieces()) == 201
@@ -235,9 +244,3 @@ async def test_a_stop_waits_for_an_upload_under_way(tmp_path: Path) -> None:
     store = await asyncio.to_thread(open_store, data)
     assert (await check_store(store)).packages == 1
     await store.close()
-
-
-async def _until(fact: Callable[[], bool]) -> None:
-    async with asyncio.timeout(START_S):
-        while not fact():  # noqa: ASYNC110  another process tells through files
-            await asyncio.sleep(0.01)

@@ -27,11 +27,12 @@ from depot.server.verify import check_store
 from tests.depot.conformance.artifacts import Artifact, artifact, ident
 from tests.depot.conformance.client import Client, session
 from tests.depot.conformance.forks import ServerForks, server_forks
-from tests.depot.conformance.ledger import Ledger, until
+from tests.depot.conformance.ledger import Ledger
 from tests.depot.conformance.line import Line
 from tests.depot.conformance.postgres import Database
 from tests.depot.conformance.process import token
 from tests.depot.conformance.running_depot import parts
+from tests.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.asyncio]
 _numbers = count()
@@ -335,7 +336,7 @@ async def test_servers_go_on_after_database_and_object_store_were_away(
         with postgres.away():
             await ledger.refused()
             late = asyncio.ensure_future(asyncio.to_thread(forks.start, third))
-            await until(lambda: '"start.waits"' in log_of(third))
+            await until_async("the third server waits", lambda: '"start.waits"' in log_of(third))
         async with clients(secret, (await late).url) as (newest,):
             assert await newest.promote(made) == 200
         await ledger.more(8)

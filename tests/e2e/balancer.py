@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Self
 
 from steadlib.server.listening import stop_listening
+from tests.waiting import until
 
 FOLLOW_S = 0.05
 SAMPLE_S = 0.05
@@ -78,10 +79,12 @@ class Traffic:
 
     def __enter__(self) -> Self:
         self._thread.start()
-        deadline = time.monotonic() + 30
-        while len(self.backends) < self.members:
-            assert time.monotonic() < deadline, f"only {self.backends} serve"
-            time.sleep(0.05)
+        until(
+            "all members serve",
+            lambda: len(self.backends) >= self.members,
+            retry_on=(),
+            details=lambda: self.backends,
+        )
         return self
 
     def __exit__(self, *_: object) -> None:

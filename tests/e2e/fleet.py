@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -15,9 +14,9 @@ from steadlib.errors import SteadError
 from tests.e2e.web import give_port, lay_web
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import Supervised, supervised
+from tests.waiting import DEADLINE_S, until
 
 GROUP = "web.default"
-READY_S = 60.0
 
 
 class Fleet:
@@ -51,19 +50,11 @@ class Fleet:
         )
         return found
 
-    def until(self, what: str, true: Callable[[], object], *, within_s: float = READY_S) -> None:
-        deadline = time.monotonic() + within_s
-        while True:
-            try:
-                if true():
-                    return
-            except SteadError:
-                pass
-            assert time.monotonic() < deadline, f"not in {within_s:g} s: {what}; {self.told()}"
-            time.sleep(0.05)
+    def until(self, what: str, true: Callable[[], object], *, within_s: float = DEADLINE_S) -> None:
+        until(what, true, within_s=within_s, retry_on=(SteadError,), details=self.told)
 
     def until_over(
-        self, host: Supervised | None = None, *, within_s: float = READY_S
+        self, host: Supervised | None = None, *, within_s: float = DEADLINE_S
     ) -> dict[str, Any]:
         """The status when the change is over, as this host sees it: the one that was asked to begin
         it knows of it at once.

@@ -8,12 +8,13 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+
+from tests.waiting import DEADLINE_S, until
 
 PROGRAMS = ("hab", "hab-sup", "hab-launch")
 needs_habitat = [
@@ -26,7 +27,6 @@ needs_habitat = [
         shutil.which("bwrap") is None, reason="bwrap makes the namespaces, and is not on PATH"
     ),
 ]
-DEADLINE_S = 60.0
 SHELL = "any/shell/1/20260101000000"  # Habitat wants a package for the interpreter of hooks
 
 
@@ -91,10 +91,7 @@ class HabitatHost:
         return self.log.read_text("utf-8", "replace")[-6000:] if self.log.exists() else ""
 
     def until(self, what: str, true: Callable[[], object]) -> None:
-        deadline = time.monotonic() + DEADLINE_S
-        while not true():
-            assert time.monotonic() < deadline, f"not in {DEADLINE_S:g} s: {what}\n{self.tail()}"
-            time.sleep(0.1)
+        until(what, true, retry_on=(), interval_s=0.1, details=self.tail)
 
     def lay(self, ident: str, files: Mapping[str, str]) -> None:
         """Install a package as both supervisors find it."""

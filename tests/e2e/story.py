@@ -10,10 +10,8 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 import urllib.parse
 import urllib.request
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -21,9 +19,9 @@ from typing import Any
 
 from tests.paths import PROJECT
 from tests.ports import free_port
+from tests.waiting import until
 
 STEAD = str(Path(sys.executable).with_name("stead"))
-DEADLINE_S = 60.0
 
 
 @dataclass
@@ -56,21 +54,6 @@ def stead(
         timeout=timeout,
     )
     return Done(done.returncode, done.stdout, done.stderr)
-
-
-def until(what: str, check: Callable[[], object], *, within_s: float = DEADLINE_S) -> None:
-    """Wait for an event with a deadline; what cannot be reached yet is not true yet."""
-    deadline = time.monotonic() + within_s
-    last: object = "false"
-    while time.monotonic() < deadline:
-        try:
-            last = check()
-            if last:
-                return
-        except (OSError, ValueError, KeyError, AssertionError) as error:
-            last = error
-        time.sleep(0.05)
-    raise AssertionError(f"not within {within_s:g} s: {what}; last: {last!r}")
 
 
 def ask(url: str, form: dict[str, str] | None = None, *, token: str = "") -> dict[str, Any]:

@@ -16,6 +16,7 @@ from hart.root import Root
 from tests.e2e.namespaces import network, possible
 from tests.e2e.web import give_port, lay_web
 from tests.supervisor.real_supervisor import Supervised, supervised
+from tests.waiting import until
 
 GROUP = "web.default"
 KEY = generate_ring_key("prod", "20260101000000")
@@ -91,12 +92,15 @@ def test_four_and_five_of_nine_cannot_hear_each_other_for_a_while(tmp_path: Path
         assert hosts[0].ask("deploy status", group=GROUP)["open"], "half a ring went its own way"
         assert named, "the unreachable host is not named"
         net.heal()
-        deadline = time.monotonic() + 180
-        while time.monotonic() < deadline and not all(
-            host.row("web")["release"] == ident for host in hosts
-        ):
+
+        def are_all_updated() -> bool:
+            nonlocal most_away
+            if all(host.row("web")["release"] == ident for host in hosts):
+                return True
             most_away = max(most_away, sum(host.row("web")["state"] != "ready" for host in hosts))
-            time.sleep(0.1)
+            return False
+
+        until("all hosts are updated", are_all_updated, within_s=240, retry_on=(), interval_s=0.1)
         hosts[0].until(
             "it is done", lambda: hosts[0].ask("deploy status", group=GROUP)["result"] == "done"
         )

@@ -8,7 +8,6 @@ import json
 import re
 import shutil
 import subprocess
-import time
 import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -23,9 +22,10 @@ from tests.paths import PROJECT
 from tests.ports import free_port
 from tests.steadlib.server.certificates import self_signed
 from tests.supervisor.real_depot import depot
-from tests.supervisor.real_supervisor import DEADLINE_S, Supervised, lay_package, supervised
+from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 from tests.supervisor.test_ring_cli import OWN_PORTS, WEB, journal, status
 from tests.test_docs import commands_exist
+from tests.waiting import DEADLINE_S, until
 
 EXAMPLE = PROJECT / "examples" / "monitoring"
 RULES, DASHBOARD = EXAMPLE / "rules.yml", EXAMPLE / "dashboard.json"
@@ -71,12 +71,9 @@ class Prometheus:
                 pytest.fail(f"{query}: {error.read().decode()}")
 
     def until(self, what: str, true: Callable[[], object]) -> None:
-        deadline = time.monotonic() + DEADLINE_S
-        while not true():
-            assert time.monotonic() < deadline, (
-                f"not in {DEADLINE_S:g} s: {what}\n{self._log.read_text()[-3000:]}"
-            )
-            time.sleep(0.1)
+        until(
+            what, true, retry_on=(), interval_s=0.1, details=lambda: self._log.read_text()[-3000:]
+        )
 
     def scrapes(self) -> list[int]:
         """Of each target that answers."""

@@ -9,7 +9,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -19,6 +18,7 @@ import pytest
 from tests.builder.outputs.export.containers import Container, impossible
 from tests.builder.outputs.export.exports import WEB
 from tests.ports import free_port
+from tests.waiting import until
 
 PROJECT = Path(__file__).parents[2]
 FIRST, SECOND = "20260102030405", "20260102030406"
@@ -129,13 +129,15 @@ def test_an_exported_image_runs_its_service_and_stops_it(host: Host, tmp_path: P
     container = Container(tmp_path / "web.tar", tmp_path / "run")
     unshare = container.start({"HAB_WEB": '{"port": 8085}'}, tmp_path / "output")
     try:
-        until = time.monotonic() + 60
-        while (
-            b"ready: readiness probe passed: 127.0.0.1:8085"
-            not in (tmp_path / "output").read_bytes()
-        ):
-            assert time.monotonic() < until, (tmp_path / "output").read_text()
-            time.sleep(0.1)
+        until(
+            "the service is ready",
+            lambda: (
+                b"ready: readiness probe passed: 127.0.0.1:8085"
+                in (tmp_path / "output").read_bytes()
+            ),
+            retry_on=(),
+            details=(tmp_path / "output").read_text,
+        )
         first = container.first_process(unshare)
         healthy = container.run(first, *container.config["Healthcheck"]["Test"][1:])
         assert healthy.returncode == 0, healthy.stderr

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from hart.root import Root
 from hart.target import host_target
 from tests import forked
 from tests.supervisor.real_supervisor import lay_package
+from tests.waiting import until
 
 KEY = generate_signing_pair("t", "20260101000000", seed=bytes(32))
 
@@ -123,9 +123,14 @@ def _serve(directory: Path, listen: str) -> tuple[forked.Forked, str]:
             _clean(),
             out.fileno(),
         )
-    while not (found := re.search(r"http://127\.0\.0\.1:[1-9][0-9]*", log.read_text())):
-        assert process.poll() is None, f"the depot ended: {log.read_text()}"
-        time.sleep(0.01)
+
+    def find_url() -> re.Match[str] | None:
+        assert process.poll() is None, f"the depot has exited: {log.read_text()}"
+        return re.search(r"http://127\.0\.0\.1:[1-9][0-9]*", log.read_text())
+
+    found = until(
+        "the depot listens", find_url, retry_on=(), interval_s=0.01, details=log.read_text
+    )
     return process, found.group()
 
 

@@ -9,7 +9,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -22,8 +21,7 @@ from supervisor.base.control import client
 from supervisor.model.settings import Settings
 from tests import forked
 from tests.supervisor.operator import Operator
-
-DEADLINE_S = 60.0
+from tests.waiting import until
 
 # A service that notes its starts and signals, and does what its configuration says.
 SERVICE = r"""
@@ -133,22 +131,26 @@ class Supervised(Operator):
         )
 
     def until(self, what: str, true: Callable[[], object]) -> None:
-        """Wait for it, with a deadline; so is a supervisor that is just being started again, and a
-        file that is not there yet.
+        """Wait for a condition, and fail immediately if the holder exits first.
+
+        A restarting supervisor and a missing file count as a false result.
         """
-        deadline = time.monotonic() + DEADLINE_S
-        while True:
+        not_ready = (client.UnavailableError, FileNotFoundError)
+
+        def check() -> object:
             try:
-                if true():
-                    return
-                last = ""
-            except (client.UnavailableError, FileNotFoundError) as error:
-                last = str(error)
-            assert self.process.poll() is None, f"the holder ended with {self.process.returncode}"
-            assert time.monotonic() < deadline, (
-                f"not in {DEADLINE_S:g} s: {what} {last}\n{self.log()}"
-            )
-            time.sleep(0.02)
+                result = true()
+            except not_ready:
+                assert_running()
+                raise
+            if not result:
+                assert_running()
+            return result
+
+        def assert_running() -> None:
+            assert self.process.poll() is None, f"the holder exited with {self.process.returncode}"
+
+        until(what, check, retry_on=not_ready, interval_s=0.02, details=self.log)
 
     def kill_supervisor(self, pid: int | None = None) -> None:
         """kill -9, and wait for the next one."""

@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -14,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import DEADLINE_S, Supervised, lay_package
+from tests.supervisor.real_supervisor import Supervised, lay_package
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 
@@ -119,12 +119,12 @@ def contained(root: Root) -> Iterator[Container]:
 
 
 def wait_gone(pids: list[int]) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while left := [pid for pid in pids if state(pid)]:
-        assert time.monotonic() < deadline, [
-            Path(f"/proc/{pid}/cmdline").read_bytes() for pid in left
-        ]
-        time.sleep(0.02)
+    until(
+        "all processes have exited",
+        lambda: not any(state(pid) for pid in pids),
+        retry_on=(),
+        details=lambda: [Path(f"/proc/{pid}/cmdline").read_bytes() for pid in pids if state(pid)],
+    )
 
 
 @pytest.fixture

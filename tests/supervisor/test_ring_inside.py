@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -31,9 +31,9 @@ from supervisor.model.settings import RingSettings, Settings, format_listen_addr
 from supervisor.ring import member
 from supervisor.ring.disk_queue import Backlog
 from supervisor.ring.member import Ring
+from tests.waiting import DEADLINE_S, until_async
 
 KEY = b"k" * 32
-DEADLINE_S = 20.0
 
 
 class Inside:
@@ -102,13 +102,6 @@ async def group() -> AsyncIterator[asyncio.TaskGroup]:
             raise found.exceptions[0] from None
 
 
-async def until(true: Callable[[], object]) -> None:
-    """A disk tells nobody when it changes, so it is looked at again and again."""
-    async with asyncio.timeout(DEADLINE_S):
-        while not true():  # noqa: ASYNC110  no event is there to wait for
-            await asyncio.sleep(0.01)
-
-
 @pytest.fixture(autouse=True)
 def _looks_often(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("CHECK_INTERVAL_S", "SAVE_MIN_INTERVAL_S", "RING_ISOLATION_WARNING_S"):
@@ -125,13 +118,15 @@ async def test_who_was_met_is_on_disk_soon_and_outlives_a_crash_and_a_start_with
     async with group() as tasks:
         a = await Inside(tmp_path / "a", tasks).start()
         b = await Inside(tmp_path / "b", tasks, a.address).start()
-        await until(lambda: b.saved == [a.public] and a.saved == [b.public])
+        await until_async(
+            "both peers are saved", lambda: b.saved == [a.public] and a.saved == [b.public]
+        )
         assert not b.ring.is_alone
         await a.crash()
         await b.crash()
         again = await Inside(tmp_path / "b", tasks).start()
         assert again.ring.had_peers
-        await until(lambda: again.ring.is_alone)
+        await until_async("the member is alone", lambda: again.ring.is_alone)
         assert (
             "or this host missed a ring key rotation; next: compare stead ring key list"
             in again.said[-1]
@@ -151,15 +146,15 @@ async def test_who_said_goodbye_is_not_waited_for_and_who_is_dead_is_still_asked
     async with group() as tasks:
         a = await Inside(tmp_path / "a", tasks).start()
         b = await Inside(tmp_path / "b", tasks, a.address).start()
-        await until(lambda: b.saved == [a.public])
+        await until_async("the peer is saved", lambda: b.saved == [a.public])
         held = b.ring.node.members.get(a.ring.identity.key.id)
         assert held is not None
         await a.ring.close()
-        await until(lambda: b.saved == [])
+        await until_async("the peer is forgotten", lambda: b.saved == [])
         assert held.health is MemberHealth.DEPARTED
         b.ring.node.members.set_health(held, MemberHealth.DEAD, 0, 0.0)
         b.ring._on_effect(MemberChanged(held.id, MemberHealth.DEAD, "a test says so"))
-        await until(lambda: b.saved == [a.public])
+        await until_async("the peer is saved", lambda: b.saved == [a.public])
         await b.ring.close()
 
 
@@ -222,7 +217,10 @@ async def test_a_document_whose_command_is_cancelled_on_a_slow_disk_is_in_force_
         await asyncio.wait([command])
         assert a.ring.records.get(key) is None
         disk.may_write.set()
-        await until(lambda: any("its command was cancelled" in said for said in a.said))
+        await until_async(
+            "the cancellation is logged",
+            lambda: any("its command was cancelled" in said for said in a.said),
+        )
         assert [record.body for record in a.store.load().documents] == [b"new"]
         assert a.ring.records.get(key) == a.store.load().documents[0]
         await a.ring.close()
@@ -237,14 +235,16 @@ async def test_a_departure_whose_command_is_cancelled_is_completed(
     async with group() as tasks:
         a = await Inside(tmp_path / "a", tasks).start()
         b = await Inside(tmp_path / "b", tasks, a.address).start()
-        await until(lambda: b.saved == [a.public] and a.saved == [b.public])
+        await until_async(
+            "both peers are saved", lambda: b.saved == [a.public] and a.saved == [b.public]
+        )
         disk = SlowDisk(a, monkeypatch)
         command = asyncio.ensure_future(a.ring.depart())
         assert await asyncio.to_thread(disk.asked.wait, DEADLINE_S)
         command.cancel()
         await asyncio.wait([command])
         disk.may_write.set()
-        await until(lambda: a.ring.driver is None)
+        await until_async("the driver has stopped", lambda: a.ring.driver is None)
         await a.ring.rejoin()
         assert a.ring.driver is not None
         await a.ring.close()
@@ -261,7 +261,9 @@ async def test_who_has_left_can_still_propose_and_dismiss(tmp_path: Path) -> Non
     async with group() as tasks:
         a = await Inside(tmp_path / "a", tasks).start()
         b = await Inside(tmp_path / "b", tasks, a.address).start()
-        await until(lambda: b.saved == [a.public] and a.saved == [b.public])
+        await until_async(
+            "both peers are saved", lambda: b.saved == [a.public] and a.saved == [b.public]
+        )
         await a.ring.depart()
         await a.ring.put("group/web.default/config", b"x", expect=0)
         await a.ring.remove_member(b.ring.identity.key.id, "a test says so")
@@ -305,7 +307,7 @@ async def test_an_identity_that_is_another_s_is_given_up_when_the_disk_takes_it(
             a.ring._on_effect(IdentityLost("a test says so"))
             assert not a.ended
             assert "no space left" in a.ring.last_disk_error
-        await until(lambda: a.ended)
+        await until_async("the member has stopped", lambda: a.ended)
         await a.ring.close()
 
 

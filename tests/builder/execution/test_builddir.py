@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -16,6 +15,7 @@ from builder.execution.builddir import TRASH_DIR
 from hart.ident import Ident
 from steadlib.errors import ConflictError
 from tests.builder.workshop import RELEASE, Workshop
+from tests.waiting import until
 
 TINY = """
     [package]
@@ -103,11 +103,12 @@ def test_steps_of_a_killed_build_never_write_into_the_next_one(workshop: Worksho
     first = subprocess.Popen(
         [sys.executable, "-c", "\n".join(lines), str(workshop.base), str(folder)]
     )
-    deadline = time.monotonic() + 60
-    while not (folder / "pid").exists() or not (folder / "pid").read_text().strip():
+
+    def has_step_started() -> bool:
         assert first.poll() is None
-        assert time.monotonic() < deadline
-        os.sched_yield()
+        return bool((folder / "pid").read_text().strip())
+
+    until("the step has started", has_step_started, retry_on=(FileNotFoundError,))
     first.kill()
     first.wait()
     step = int((folder / "pid").read_text())
@@ -115,12 +116,11 @@ def test_steps_of_a_killed_build_never_write_into_the_next_one(workshop: Worksho
         workshop.build(folder, sandbox=False)
     os.kill(step, signal.SIGKILL)
     (folder / "go").touch()
-    while True:
-        try:
-            built = workshop.build(folder, sandbox=False)
-            break
-        except ConflictError:
-            assert time.monotonic() < deadline
+    built = until(
+        "the build directory is unlocked",
+        lambda: workshop.build(folder, sandbox=False),
+        retry_on=(ConflictError,),
+    )
     package = workshop.install(built)
     assert not (package.path / "old").exists()
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -15,6 +14,7 @@ from builder.execution.process import Log, tail
 from steadlib.errors import BuildError
 from steadlib.linux.child_process import ExitStatus
 from tests import deadlines
+from tests.waiting import until
 
 
 def run(
@@ -38,11 +38,8 @@ def gone(pid: int) -> bool:
         return True
 
 
-def wait_gone(pid: int) -> bool:
-    deadline = time.monotonic() + 60
-    while not gone(pid) and time.monotonic() < deadline:
-        os.sched_yield()
-    return gone(pid)
+def wait_gone(pid: int) -> None:
+    until(f"process {pid} has exited", lambda: gone(pid), retry_on=())
 
 
 def test_a_command_sees_only_what_it_is_given(tmp_path: Path) -> None:
@@ -93,7 +90,7 @@ def test_what_a_command_leaves_running_is_ended_with_it(tmp_path: Path) -> None:
     """
     ended, _ = run(tmp_path, "sleep 300 & echo $! >pid")
     assert ended == ExitStatus(0)
-    assert wait_gone(int((tmp_path / "pid").read_text()))
+    wait_gone(int((tmp_path / "pid").read_text()))
 
 
 @pytest.mark.slow
@@ -106,7 +103,7 @@ def test_a_deadline_ends_a_command_that_ignores_term(
     ended, _ = run(tmp_path, "trap '' TERM; sleep 300 & echo $! >pid; wait; wait")
     monkeypatch.undo()
     assert ended.timed_out
-    assert wait_gone(int((tmp_path / "pid").read_text()))
+    wait_gone(int((tmp_path / "pid").read_text()))
 
 
 @pytest.mark.slow
@@ -127,7 +124,7 @@ def test_an_interrupt_ends_the_group(tmp_path: Path) -> None:
             tick=stop,
         )
     log.close()
-    assert wait_gone(int((tmp_path / "pid").read_text()))
+    wait_gone(int((tmp_path / "pid").read_text()))
 
 
 @pytest.mark.slow

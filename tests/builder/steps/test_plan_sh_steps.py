@@ -14,6 +14,7 @@ from builder.steps.plan_sh_steps import evaluate
 from steadlib.errors import BuildError, NotFoundError, PlanError, SteadError
 from tests.builder.test_build import c_project
 from tests.builder.workshop import HOST, RELEASE, Workshop
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -424,7 +425,6 @@ def test_an_interrupted_build_cleans_up_and_leaves_no_prefix(
     import os
     import signal
     import sys
-    import time
 
     text = SMALL.replace(
         "echo small",
@@ -446,12 +446,14 @@ def test_an_interrupted_build_cleans_up_and_leaves_no_prefix(
     child = subprocess.Popen(
         command, cwd=tmp_path, env=dict(os.environ) | HOST, stderr=subprocess.PIPE
     )
-    deadline = time.monotonic() + 60
-    while (
-        not (folder / "started").exists() and time.monotonic() < deadline and child.poll() is None
-    ):
-        time.sleep(0.02)
-    child.send_signal(signal.SIGTERM)
+    try:
+        until(
+            "the step has started",
+            lambda: (folder / "started").exists() or child.poll() is not None,
+            retry_on=(),
+        )
+    finally:
+        child.send_signal(signal.SIGTERM)
     _, said = child.communicate(timeout=60)
     assert (child.returncode, b"  interrupted\n" in said) == (130, True)
     assert (folder / "started").exists()

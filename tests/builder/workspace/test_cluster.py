@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.builder.workspace.workspace import STEAD, Workspace
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 CLUSTER = """
@@ -48,9 +48,12 @@ def workspace(tmp_path: Path) -> Iterator[Workspace]:
             [STEAD, "depot", "serve", "--port=0"], env=found.env, stdout=out, stderr=out
         ) as depot,
     ):
-        while (address := re.search(r"http://[\w.:]+", log.read_text())) is None:
+
+        def find_address() -> re.Match[str] | None:
             assert depot.poll() is None, log.read_text()
-            time.sleep(0.05)
+            return re.search(r"http://[\w.:]+", log.read_text())
+
+        address = until("the depot listens", find_address, retry_on=(), details=log.read_text)
         found.env |= {
             "STEAD_DEPOT_URL": address[0],
             "STEAD_TOKEN": stead("depot", "token", "create", "--account=me", "--scope=admin"),

@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Any
 from uuid import uuid4
 
 from hart.keys.cache import KeyCache, generate_signing_pair
+from tests.waiting import DEADLINE_S, until
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 LAYERS = {
@@ -105,11 +105,14 @@ class Workspace:
         step = ["sleep", f"60.{uuid4().int}"]
         self.plan(name, needs, install=" ".join(step))
         process = self.start(*options)
-        while not runs(step):
+
+        def has_step_started() -> bool:
             assert process.poll() is None
-            time.sleep(0.05)
+            return runs(step)
+
+        until("the step has started", has_step_started, retry_on=())
         process.kill()
         process.communicate()
-        while runs(step):  # the test's time-out ends this
-            time.sleep(0.05)
+        # If the step outlives the command, it exits by itself after a minute.
+        until("the step has exited", lambda: not runs(step), within_s=60 + DEADLINE_S, retry_on=())
         self.plan(name, needs)

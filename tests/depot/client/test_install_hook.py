@@ -14,8 +14,8 @@ from steadlib.errors import ConfigError, InputError, ServiceError, StorageError
 from steadlib.linux import procfs
 from tests import deadlines
 from tests.depot.simulator import ident, key_of, make_package
-from tests.e2e.story import until
 from tests.temporary_files import let_others_reach
+from tests.waiting import until
 
 APP = ident("acme/app")
 CLEAN = {"PATH": "/usr/bin:/bin"}

@@ -13,7 +13,6 @@ import select
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -26,6 +25,7 @@ from depot import routes
 from steadlib.linux.system_calls import pidfd_open, pidfd_send_signal
 from tests import forked
 from tests.depot.conformance.process import START_S
+from tests.waiting import until
 
 NEEDED = (
     "depot.server.app", "depot.server.admin_socket", "depot.server.mirror.upstream",
@@ -66,10 +66,14 @@ class ServerForks:
         pid = int(self._process.stdout.readline())
         descriptor = pidfd_open(pid)
         self._started.append(ForkedServer("", pid, descriptor))
-        deadline = time.monotonic() + START_S
-        while not (found := re.search(rb"listening on (\S+)\n", log.read_bytes()[before:])):
-            assert time.monotonic() < deadline, log.read_text()
-            assert not select.select([descriptor], [], [], 0.005)[0], log.read_text()
+
+        def find_address() -> re.Match[bytes] | None:
+            assert not select.select([descriptor], [], [], 0)[0], log.read_text()
+            return re.search(rb"listening on (\S+)\n", log.read_bytes()[before:])
+
+        found = until(
+            "the depot listens", find_address, retry_on=(), interval_s=0.005, details=log.read_text
+        )
         return ForkedServer(found[1].decode(), pid, descriptor)
 
     def end(self) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,8 +17,8 @@ from depot.server.store import Store
 from hart.ident import Ident
 from tests.depot.conformance.artifacts import Artifact, artifact, ident
 from tests.depot.conformance.client import Client
-from tests.depot.conformance.process import START_S
 from tests.depot.conformance.running_depot import parts
+from tests.waiting import until_async
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,12 +27,6 @@ class Release:
 
     checksum: str | None
     stable: bool = False
-
-
-async def until(fact: Callable[[], bool]) -> None:
-    async with asyncio.timeout(START_S):
-        while not fact():  # noqa: ASYNC110  other processes and clients that come and go
-            await asyncio.sleep(0.002)
 
 
 class Ledger:
@@ -80,12 +73,14 @@ class Ledger:
     async def more(self, count: int) -> None:
         """Returns after so many further acknowledgements."""
         wanted = self.acknowledged + count
-        await until(lambda: self.acknowledged >= wanted)
+        await until_async(
+            "more changes are acknowledged", lambda: self.acknowledged >= wanted, interval_s=0.002
+        )
 
     async def refused(self) -> None:
         """Returns after a client was asked to try again later."""
         before = self.answers[503]
-        await until(lambda: self.answers[503] > before)
+        await until_async("a request fails with 503", lambda: self.answers[503] > before)
 
     async def _change(
         self, client: Client, made: Artifact, route: routes.Route, after: Release

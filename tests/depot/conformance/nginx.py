@@ -7,7 +7,6 @@ import re
 import shutil
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,8 +16,8 @@ import pytest
 
 from tests.paths import PROJECT
 from tests.ports import free_port
+from tests.waiting import until
 
-START_S = 60.0
 TEMPORARY = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 
 
@@ -62,11 +61,12 @@ def nginx(depot_port: int, data: Path) -> Iterator[str]:
     command = [program, "-p", str(directory), "-c", "conf", "-e", str(directory / "log")]
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        deadline = time.monotonic() + START_S
-        while not _listens(port):
+
+        def is_ready() -> bool:
             assert process.poll() is None, (directory / "log").read_text()
-            assert time.monotonic() < deadline, (directory / "log").read_text()
-            time.sleep(0.02)
+            return _listens(port)
+
+        until("nginx is ready", is_ready, retry_on=(), details=(directory / "log").read_text)
         yield f"http://127.0.0.1:{port}"
     finally:
         process.terminate()

@@ -6,7 +6,6 @@ import os
 import shutil
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -15,7 +14,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-START_S = 60.0
+from tests.waiting import DEADLINE_S, until
+
 PORTS = (
     "master.port",
     "master.port.grpc",
@@ -36,7 +36,7 @@ def object_store() -> Iterator[str]:
     try:
         program = shutil.which("weed")
         with _served(program, directory) if program else _moto() as url:
-            with urlopen(Request(f"{url}/packages", method="PUT"), timeout=START_S):
+            with urlopen(Request(f"{url}/packages", method="PUT"), timeout=DEADLINE_S):
                 pass
             yield url
     finally:
@@ -69,11 +69,17 @@ def _served(program: str, directory: Path) -> Iterator[str]:
         process = subprocess.Popen(command, stdout=log, stderr=log, cwd=directory, env=environ)
     url = f"http://127.0.0.1:{ports['s3.port']}"
     try:
-        deadline = time.monotonic() + START_S
-        while not _answers(f"{url}/status"):
+
+        def is_ready() -> bool:
             assert process.poll() is None, (directory / "log").read_text()
-            assert time.monotonic() < deadline, (directory / "log").read_text()
-            time.sleep(0.05)
+            return _answers(f"{url}/status")
+
+        until(
+            "the object store is ready",
+            is_ready,
+            retry_on=(),
+            details=(directory / "log").read_text,
+        )
         yield url
     finally:
         process.kill()  # its own end takes half a minute

@@ -26,6 +26,7 @@ from depot.server.store import Store, open_store
 from hart.ident import Ident
 from steadlib.server.tls import ReloadingTls, TlsFiles
 from tests.depot.conformance.artifacts import KEY, Artifact
+from tests.waiting import until_async
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,10 +143,12 @@ class RunningDepot:
         """Wait until no upload is under way: a client that went away leaves one behind for a
         moment.
         """
-        async with asyncio.timeout(20):
-            # the file system tells nobody
-            while list((self.store.directory / "tmp").iterdir()):  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+        # The deadline is shorter than the upload timeout, which would also remove the files.
+        await until_async(
+            "no upload is in progress",
+            lambda: not list((self.store.directory / "tmp").iterdir()),
+            within_s=20,
+        )
 
     def blobs(self) -> list[str]:
         return sorted(path.name for path in (self.store.directory / "blobs").glob("*/*"))

@@ -12,6 +12,7 @@ import pytest
 from depot import routes
 from tests.depot.conformance.artifacts import Artifact, artifact, ident
 from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
 
@@ -32,14 +33,8 @@ async def waits(
     asked = asyncio.ensure_future(
         depot.ask(routes.CHANNEL_LATEST, query=query, origin="acme", channel=channel, name=name)
     )
-    await until(lambda: len(depot.store.channel_watch) > before)
+    await until_async("the request is waiting", lambda: len(depot.store.channel_watch) > before)
     return asked
-
-
-async def until(true: Callable[[], bool]) -> None:
-    async with asyncio.timeout(20):
-        while not true():  # noqa: ASYNC110  the watch tells only those who wait
-            await asyncio.sleep(0.005)
 
 
 async def published(
@@ -176,7 +171,12 @@ async def test_beyond_the_limit_a_request_is_answered_at_once(tmp_path: Path) ->
             )
         assert answer.status == 404
         first.cancel()
-        await until(lambda: len(depot.store.channel_watch) == 1)
+        # The deadline is shorter than LONG_S, after which the request would finish anyway.
+        await until_async(
+            "the cancelled request is removed",
+            lambda: len(depot.store.channel_watch) == 1,
+            within_s=20,
+        )
         third = await waits(depot, "")
         assert not second.done()
         second.cancel()
@@ -191,5 +191,7 @@ async def test_a_server_that_stops_answers_all_that_wait(tmp_path: Path) -> None
             path = routes.CHANNEL_LATEST.path(origin="acme", channel="stable", name="web")
             url = f"{depot.url}{depot.prefix}{path}?wait={LONG_S}"
             asked = [asyncio.ensure_future(patient.get(url)) for _ in range(20)]
-            await until(lambda: len(depot.store.channel_watch) == len(asked))
+            await until_async(
+                "all requests are waiting", lambda: len(depot.store.channel_watch) == len(asked)
+            )
         assert {(await each).status for each in asked} == {404}

@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Any
 
 from tests import debian
-from tests.e2e.story import until
 from tests.isolation import entered, loopback_only
 from tests.scramble import unscramble
 from tests.supervisor.clouds.aws.front import serving
 from tests.supervisor.cluster.certificates.pebble import Pebble, pebble, programs
+from tests.waiting import until
 
 # the last two are in the smallest system of debootstrap
 PACKAGES = ("systemd", "openssh-server", "sudo", "apt", "tzdata")

@@ -10,6 +10,7 @@ import pytest
 
 from steadlib.cli import console, live_line
 from steadlib.cli.live_line import ERASE, LiveLine, show_still_running
+from tests.waiting import until
 
 
 class Terminal(io.StringIO):
@@ -26,11 +27,14 @@ def on_terminal(monkeypatch: pytest.MonkeyPatch) -> Terminal:
     return stream
 
 
-def until(stream: io.StringIO, text: str) -> None:
-    deadline = time.monotonic() + 20
-    while text not in stream.getvalue():
-        assert time.monotonic() < deadline, stream.getvalue()
-        time.sleep(0.01)
+def until_shown(stream: io.StringIO, text: str) -> None:
+    until(
+        f"{text!r} is shown",
+        lambda: text in stream.getvalue(),
+        retry_on=(),
+        interval_s=0.01,
+        details=stream.getvalue,
+    )
 
 
 def test_a_message_removes_the_line_first(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -38,7 +42,7 @@ def test_a_message_removes_the_line_first(monkeypatch: pytest.MonkeyPatch) -> No
     terminal = on_terminal(monkeypatch)
     line = LiveLine(lambda elapsed_s: f"build {elapsed_s} s")
     line.start()
-    until(terminal, "build 0 s")
+    until_shown(terminal, "build 0 s")
     console.say("fetched")
     line.stop()
     console.say("built")
@@ -54,7 +58,7 @@ def test_a_program_that_takes_long_is_shown_with_its_time(monkeypatch: pytest.Mo
     assert "npm" not in terminal.getvalue()
     monkeypatch.setattr(live_line, "QUIET_PERIOD_S", 0)
     with show_still_running("mvn"), show_still_running("java"):
-        until(terminal, "mvn is still running (0 s)")
+        until_shown(terminal, "mvn is still running (0 s)")
     assert "java" not in terminal.getvalue()
     assert terminal.getvalue().endswith(ERASE)
 
@@ -64,7 +68,7 @@ def test_programs_that_take_long_together_are_shown(monkeypatch: pytest.MonkeyPa
     terminal = on_terminal(monkeypatch)
     monkeypatch.setattr(console, "last_message_s", time.monotonic() - live_line.QUIET_PERIOD_S)
     with show_still_running("apt-get"):
-        until(terminal, "apt-get is still running (0 s)")
+        until_shown(terminal, "apt-get is still running (0 s)")
 
 
 def test_a_log_has_the_line_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,5 +76,5 @@ def test_a_log_has_the_line_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stderr", stream := io.StringIO())
     monkeypatch.setattr(live_line, "QUIET_PERIOD_S", 0)
     with show_still_running("mvn"):
-        until(stream, "mvn is still running\n")
+        until_shown(stream, "mvn is still running\n")
     assert stream.getvalue() == "  mvn is still running\n"

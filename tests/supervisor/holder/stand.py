@@ -4,13 +4,11 @@ carries its token and is removed.
 
 from __future__ import annotations
 
-import asyncio
 import os
 import secrets
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -20,8 +18,8 @@ from steadlib.linux import procfs
 from supervisor.holder import cgroup
 from supervisor.holder.client.connection import HolderClient
 from supervisor.holder.protocol import StartRequest
+from tests.waiting import DEADLINE_S, until_async
 
-DEADLINE_S = 20.0
 WITHOUT_GROUPS = """
 import sys
 from supervisor.holder import cgroup, main, orphans
@@ -83,8 +81,8 @@ class Stand:
     async def client(self) -> HolderClient:
         """Connected to the present holder, and not to one before it."""
         assert self.holder is not None
-        until = time.monotonic() + DEADLINE_S
-        while True:
+
+        async def connect() -> HolderClient | None:
             client = None
             try:
                 client = await HolderClient.connect(self.socket)
@@ -92,11 +90,12 @@ class Stand:
                 if (await client.hello()).pid == self.holder.pid:
                     return client
             except SteadError:
-                if time.monotonic() > until or self.holder.poll() is not None:
-                    raise AssertionError(f"no holder: {self.said()}") from None
+                assert self.holder.poll() is None, f"the holder has exited: {self.said()}"
             if client is not None:
                 await client.close()
-            await asyncio.sleep(0.01)
+            return None
+
+        return await until_async("the holder responds", connect, details=self.said)
 
     def request(self, *argv: str, **others: object) -> StartRequest:
         values = {
@@ -140,15 +139,19 @@ class Stand:
         if self.holder is not None:
             self.kill_holder()
         mark = f"STAND={self.token}".encode()
-        until = time.monotonic() + DEADLINE_S
-        while left := procfs.find_live_processes(
-            lambda found: mark in procfs.read_proc_file(f"/proc/{found.pid}/environ")
-        ):
-            assert time.monotonic() < until, left
-            for pid in left:
+
+        def kill_remaining() -> list[int]:
+            pids = procfs.find_live_processes(
+                lambda found: mark in procfs.read_proc_file(f"/proc/{found.pid}/environ")
+            )
+            for pid in pids:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-            await asyncio.sleep(0.01)
+            return pids
+
+        await until_async(
+            "all processes have exited", lambda: not kill_remaining(), details=kill_remaining
+        )
         remove_groups(self.state)
 
 
@@ -168,10 +171,4 @@ async def eventually(reached: Callable[[], bool], what: str) -> None:
     """Wait for a fact with a deadline. A file may not be there yet: a log is created with its first
     line.
     """
-    until = time.monotonic() + DEADLINE_S
-    while True:
-        with suppress(FileNotFoundError):
-            if reached():
-                return
-        assert time.monotonic() < until, what
-        await asyncio.sleep(0.01)
+    await until_async(what, reached, retry_on=(FileNotFoundError,))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,7 @@ import pytest
 from steadlib.limits import MIB
 from supervisor.holder import cgroup
 from supervisor.holder.cgroup import ControlGroup, Site
+from tests.waiting import until
 
 V1_MOUNTS = """\
 31 23 0:28 / /sys/fs/cgroup rw,relatime - tmpfs tmpfs rw,mode=755
@@ -160,9 +160,7 @@ def test_a_frozen_group_is_killed_too(tmp_path: Path) -> None:
             assert not group.contains(os.getpid())
             group.kill()
             assert child.wait(10) == -signal.SIGKILL
-            until = time.monotonic() + 60
-            while group.pids() and time.monotonic() < until:
-                time.sleep(0.01)
+            until("the cgroup is empty", lambda group=group: not group.pids(), retry_on=())
         finally:
             child.kill()
             child.wait()

@@ -27,8 +27,9 @@ from supervisor.holder.client.connection import (
     StopRequested,
 )
 from supervisor.holder.protocol import HeldProcess, to_dict
-from tests.supervisor.holder.stand import DEADLINE_S, Stand, eventually
+from tests.supervisor.holder.stand import Stand, eventually
 from tests.temporary_files import let_others_reach
+from tests.waiting import DEADLINE_S, until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 T = TypeVar("T")
@@ -634,11 +635,15 @@ async def test_the_holder_tells_why_there_is_no_supervisor(stand: Stand) -> None
     stand.launch(("/bin/sh", "-c", "exit 3"))
     client = await stand.client()
     told: dict[str, object] = {}
-    for _ in range(int(DEADLINE_S / 0.01)):
+
+    async def has_failed_three_times() -> bool:
+        nonlocal told
         told = (await client._request("hello"))["supervisor"]
-        if told["failures"] == 3 and told["pid"] is None:
-            break
-        await asyncio.sleep(0.01)
+        return told["failures"] == 3 and told["pid"] is None
+
+    await until_async(
+        "the supervisor has failed three times", has_failed_three_times, details=lambda: told
+    )
     assert (told["failures"], told["pid"], told["attached"], told["ended"]) == (
         3,
         None,

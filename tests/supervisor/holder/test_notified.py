@@ -24,7 +24,8 @@ from supervisor.holder.client.connection import (
     SaidReady,
     SaidStatus,
 )
-from tests.supervisor.holder.stand import DEADLINE_S, Stand, eventually
+from tests.supervisor.holder.stand import Stand, eventually
+from tests.waiting import DEADLINE_S, until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
@@ -157,14 +158,12 @@ async def test_what_is_said_while_no_holder_lives_is_not_lost(stand: Stand, kind
     stand.launch()
     client = await stand.client()
     told = Told(client)
-    ready = False
-    for _ in range(int(DEADLINE_S / 0.01)):
-        (now,) = await client.list()
-        ready = now.ready
-        if ready:
-            break
-        await asyncio.sleep(0.01)
-    assert ready, f"lost: {stand.said()}"
+
+    async def find_ready_process():
+        (process,) = await client.list()
+        return process if process.ready else None
+
+    now = await until_async("the process is ready", find_ready_process, details=stand.said)
     assert (now.pid, now.running, now.adopted) == (held.pid, True, True)
     assert procfs.read_stat(held.pid)
     await eventually(lambda: left(stand) == needed(stand, kind), f"{left(stand)} are still there")

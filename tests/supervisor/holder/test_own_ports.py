@@ -10,7 +10,6 @@ import shutil
 import socket
 import subprocess
 import sys
-import time
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -21,6 +20,7 @@ from supervisor.holder.client import holder_sockets
 from supervisor.holder.protocol import StartRequest
 from supervisor.service.run import reuseport_filter
 from tests.supervisor.holder.stand import Stand, eventually
+from tests.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
@@ -93,10 +93,20 @@ async def answer(port: int, source: str = "") -> str:
 
 
 async def until_answered(port: int, word: str, source: str = "") -> None:
-    until = time.monotonic() + 120
-    while (found := await answer(port, source)) != word:
-        assert time.monotonic() < until, found
-        await asyncio.sleep(0.05)
+    response = None
+
+    async def has_expected_response() -> bool:
+        nonlocal response
+        response = await answer(port, source)
+        return response == word
+
+    await until_async(
+        f"port {port} responds with {word!r}",
+        has_expected_response,
+        within_s=120,
+        interval_s=0.05,
+        details=lambda: response,
+    )
 
 
 def free_port() -> int:

@@ -30,6 +30,7 @@ from supervisor.holder.upgrade import (
 )
 from tests.paths import PROJECT
 from tests.supervisor.holder.stand import Stand, eventually
+from tests.waiting import until_async
 
 ROOT = PROJECT
 
@@ -115,12 +116,15 @@ async def next_image(stand: Stand, client: HolderClient, program: str) -> Holder
     turn = (await client.hello()).upgrade_count
     await client.upgrade_holder(program)
     await client.close()
-    while True:
-        client = await stand.client()
-        if (await client.hello()).upgrade_count == turn + 1:
-            return client
-        await client.close()
-        await asyncio.sleep(0.01)
+
+    async def connect() -> HolderClient | None:
+        new_client = await stand.client()
+        if (await new_client.hello()).upgrade_count == turn + 1:
+            return new_client
+        await new_client.close()
+        return None
+
+    return await until_async("the holder is upgraded", connect, details=stand.said)
 
 
 def text_of(log: str) -> str:
@@ -164,11 +168,7 @@ async def test_services_and_every_line_of_theirs_survive_upgrades_and_the_way_ba
                 for held in await client.list()  # noqa: B023
             )
 
-        for _ in range(500):
-            if await ended():
-                break
-            await asyncio.sleep(0.02)
-        assert await ended(), await client.list()
+        await until_async("the exit code is reported", ended, details=stand.said)
         assert "last words" in text_of(log)
         await client.forget(f"short{number}", short.start_id)
     (held,) = await client.list()

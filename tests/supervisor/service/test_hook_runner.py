@@ -14,6 +14,7 @@ from supervisor.service.logs.reader import has_timestamp, strip_timestamp
 from supervisor.service.run import hook_runner
 from supervisor.service.run.hook_runner import HOOK_LOG_MAX, HOOK_OUTPUT_MAX
 from tests import deadlines
+from tests.waiting import until_async
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
@@ -27,12 +28,6 @@ def is_running(pid: int) -> bool:
 
 def open_files() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
-
-
-async def until(true: Callable[[], bool]) -> None:
-    async with asyncio.timeout(20):
-        while not true():  # noqa: ASYNC110  what is waited for is another process
-            await asyncio.sleep(0.01)
 
 
 async def run(
@@ -78,13 +73,13 @@ async def test_the_whole_group_is_killed_at_the_deadline(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hook = asyncio.ensure_future(run("sleep 1000 & echo $! > child; wait", tmp_path, timeout_s=50))
-    await until(deadlines.written(tmp_path / "child"))
+    await until_async("the child has started", deadlines.written(tmp_path / "child"))
     with monkeypatch.context() as patch:
         deadlines.pass_when(patch, lambda: True)
         outcome = await hook
     assert (outcome.code, outcome.reason) == (None, "timed out after 50 s and was killed")
     child = int((tmp_path / "child").read_text())
-    await until(lambda: not is_running(child))
+    await until_async("the child has exited", lambda: not is_running(child))
 
 
 async def test_a_flood_on_both_streams_is_capped_and_cannot_block(tmp_path: Path) -> None:
@@ -113,8 +108,10 @@ async def test_what_a_hook_leaves_is_not_waited_for_and_can_go_on_writing(
     )
     assert outcome.code == code
     (tmp_path / "go").touch()
-    await until((tmp_path / "done").exists)
-    await until(lambda: b"last" in (tmp_path / "init.log").read_bytes())
+    await until_async("the child has finished", (tmp_path / "done").exists)
+    await until_async(
+        "the last line is logged", lambda: b"last" in (tmp_path / "init.log").read_bytes()
+    )
 
 
 async def test_only_so_many_outputs_stay_open(
@@ -126,9 +123,11 @@ async def test_only_so_many_outputs_stay_open(
         await run("(until test -e go; do sleep 0.02; done; echo >>ended) & exit 0", tmp_path)
     assert open_files() <= before + 2
     (tmp_path / "go").touch()
-    await until(lambda: open_files() <= before)
+    await until_async("the descriptors are closed", lambda: open_files() <= before)
     ended = tmp_path / "ended"  # without their directory they would wait for ever
-    await until(lambda: ended.exists() and ended.stat().st_size == 3)
+    await until_async(
+        "all children have finished", lambda: ended.exists() and ended.stat().st_size == 3
+    )
 
 
 async def test_a_program_reads_more_than_a_pipe_holds(tmp_path: Path) -> None:
@@ -164,8 +163,9 @@ async def test_a_signal_and_a_missing_interpreter_are_reasons(tmp_path: Path) ->
 
 async def test_called_off_it_is_killed_and_gone(tmp_path: Path) -> None:
     task = asyncio.ensure_future(run("echo $$ > pid; sleep 1000", tmp_path))
-    await until(
-        lambda: (tmp_path / "pid").exists() and (tmp_path / "pid").read_text().strip() != ""
+    await until_async(
+        "the hook has started",
+        lambda: (tmp_path / "pid").exists() and (tmp_path / "pid").read_text().strip() != "",
     )
     task.cancel()
     with pytest.raises(asyncio.CancelledError):

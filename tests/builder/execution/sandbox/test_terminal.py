@@ -6,13 +6,13 @@ import os
 import select
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 
 from steadlib.errors import BuildError
 from tests.builder.workshop import HOST, Workshop
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -67,11 +67,13 @@ class Typist:
 
     def wait_for(self, text: str) -> str:
         """What was shown until then."""
-        deadline = time.monotonic() + 60
-        while text not in self.shown:
-            assert time.monotonic() < deadline, self.shown
-            if select.select([self.fd], [], [], 0.5)[0]:
+
+        def is_shown() -> bool:
+            if text not in self.shown and select.select([self.fd], [], [], 0.5)[0]:
                 self.shown += os.read(self.fd, 65536).decode("utf-8", "replace")
+            return text in self.shown
+
+        until(f"{text!r} is shown", is_shown, retry_on=(), interval_s=0, details=lambda: self.shown)
         before, _, self.shown = self.shown.partition(text)
         return before
 

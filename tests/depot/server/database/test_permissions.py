@@ -14,6 +14,7 @@ from depot.server.accounts_and_login import membership
 from depot.server.database.sqlite_writer import SqliteWriter
 from tests.depot.conformance.artifacts import Artifact, artifact
 from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.waiting import until_async
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 LINUX = {"target": "x86_64-linux"}
@@ -34,10 +35,9 @@ async def test_an_upload_of_a_member_who_is_removed_meanwhile_is_refused(tmp_pat
 
         async def body() -> AsyncIterator[bytes]:
             yield made.data[:100]
-            async with asyncio.timeout(20):
-                # the upload has begun then
-                while not list((depot.store.directory / "tmp").iterdir()):  # noqa: ASYNC110
-                    await asyncio.sleep(0.01)
+            await until_async(
+                "the upload has started", lambda: list((depot.store.directory / "tmp").iterdir())
+            )
             await remove(depot, "bob")
             yield made.data[100:]
 

@@ -20,6 +20,7 @@ from tests.depot.conformance.artifacts import artifact
 from tests.depot.conformance.postgres import Database
 from tests.depot.conformance.running_depot import running_depot
 from tests.depot.server.database.test_catalog import LINUX, Story, new, open_postgres
+from tests.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 COUNT = 300
@@ -27,10 +28,14 @@ COUNT = 300
 
 async def connected(catalog: PostgresCatalog) -> Pipeline:
     """The connection, which the first look-up opens."""
-    async with asyncio.timeout(30):
-        while catalog._pipeline is None or catalog._pipeline.closed:
-            await catalog.read_inline(lambda reader: reader.get_audit_head())
-            await asyncio.sleep(0.01)
+
+    async def is_connected() -> bool:
+        if catalog._pipeline is not None and not catalog._pipeline.closed:
+            return True
+        await catalog.read_inline(lambda reader: reader.get_audit_head())
+        return False
+
+    await until_async("the pipeline is connected", is_connected)
     return catalog._pipeline
 
 

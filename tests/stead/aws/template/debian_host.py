@@ -12,8 +12,8 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.e2e.story import until
 from tests.stead.project.lab import BOOT, control_groups
+from tests.waiting import until
 
 PACKAGES = ("systemd", "cloud-init", "curl", "nftables", "passwd")
 # cloud-init reads the user data from the disk, and leaves disks and the network alone.

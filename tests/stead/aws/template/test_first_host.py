@@ -18,13 +18,13 @@ import yaml
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from tests import forked
-from tests.e2e.story import until
 from tests.paths import PROJECT
 from tests.ports import free_port
 from tests.stead.aws.test_bootstrap import SYSTEMCTL
 from tests.supervisor.clouds.aws.front import Front, MetadataService
 from tests.supervisor.clouds.aws.scaling.stack_group import render_user_data
 from tests.supervisor.real_depot import KEY, depot
+from tests.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

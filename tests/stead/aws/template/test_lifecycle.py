@@ -9,7 +9,6 @@ import os
 import re
 import subprocess
 import sys
-import time
 from base64 import b64decode
 from contextlib import suppress
 from dataclasses import replace
@@ -24,16 +23,20 @@ from supervisor.clouds.aws.permissions import load_permissions
 from tests.paths import PROJECT
 from tests.stead.aws.template.fleets import RELEASED_FLEET, RELEASED_STACK
 from tests.stead.aws.template.test_cloudformation import delete_routes, for_moto
+from tests.waiting import DEADLINE_S, until
 
 ACCOUNT = os.environ.get("STEAD_TEST_AWS_ACCOUNT", "")
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200 if ACCOUNT else 600)]
 
 
 def wait_until(condition):
-    deadline = time.monotonic() + (1800 if ACCOUNT else 10)
-    while not condition():
-        assert time.monotonic() < deadline, "the stack did not reach the expected state"
-        time.sleep(5)
+    until(
+        "the stack reaches the expected state",
+        condition,
+        within_s=1800 if ACCOUNT else DEADLINE_S,
+        retry_on=(),
+        interval_s=5 if ACCOUNT else 0.1,
+    )
 
 
 class Deployment:

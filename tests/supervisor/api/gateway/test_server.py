@@ -31,6 +31,7 @@ from supervisor.model.template_rendering.secrets import list_secret_texts
 from tests import deadlines
 from tests.steadlib.server.certificates import needs_openssl, self_signed
 from tests.supervisor.fake_host import FakeHost, become_ready, check, fake_host
+from tests.waiting import until_async
 
 LOOPBACK = ("127.0.0.1", 0)
 WEB = "t/web/1.0/20260101000000"
@@ -549,11 +550,7 @@ async def test_a_client_that_does_not_read_is_cut_off_and_holds_up_nobody(
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         connection.sendall(b"GET /v1/ring HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert (await get(made, "/"))[0] == 200
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + 60
-        while made._connections:
-            assert loop.time() < deadline
-            await asyncio.sleep(0.02)
+        await until_async("the connection is closed", lambda: not made._connections)
         connection.close()
 
 
@@ -589,11 +586,7 @@ async def test_a_port_that_was_asked_for_is_an_error_for_people_and_waited_for_b
             made = Gateway(found.host, taken, fixed=True)
             await made.start()
             assert "address already in use" in made.last_error
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + 60
-        while made.last_error:
-            assert loop.time() < deadline
-            await asyncio.sleep(0.02)
+        await until_async("the gateway listens", lambda: not made.last_error)
         assert (await get(made, "/"))[0] == 200
         assert made.address == taken
         assert found.journal.path.read_text().count("retrying every") == 1

@@ -18,6 +18,7 @@ from supervisor.base.control.client import ProgressCallback
 from tests.supervisor.api.gateway.test_control import operator
 from tests.supervisor.api.gateway.test_server import get, raw, served
 from tests.supervisor.fake_host import FakeHost
+from tests.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
 DEADLINE_S = 20.0
@@ -87,8 +88,7 @@ async def test_a_client_that_does_not_read_loses_its_connection(
             silent.sendall(sent(found))
             async with asyncio.timeout(DEADLINE_S):
                 await ended.wait()
-                while made._connections:  # noqa: ASYNC110  aiohttp has no event for it
-                    await asyncio.sleep(0.02)
+                await until_async("the connection is closed", lambda: not made._connections)
 
 
 async def test_a_request_that_does_not_arrive_is_no_bug(

@@ -21,6 +21,7 @@ from supervisor.base.control import server
 from supervisor.base.control.client import encode_frame, error_from_wire, send_raw
 from supervisor.base.control.server import ControlServer
 from supervisor.holder.main import acquire_lock
+from tests.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
 
@@ -124,11 +125,8 @@ async def test_a_client_that_does_not_read_is_cut_off(
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
             client.connect(str(path))
             client.sendall(encode_frame({"command": "flood"}))
-            async with asyncio.timeout(60):
-                for served_now in (True, False):  # first it is, then not any more
-                    # there is no event to wait for
-                    while (len(asyncio.all_tasks()) > 1) is not served_now:  # noqa: ASYNC110
-                        await asyncio.sleep(0.01)
+            await until_async("the request is being served", lambda: len(asyncio.all_tasks()) > 1)
+            await until_async("the handler has finished", lambda: len(asyncio.all_tasks()) == 1)
 
 
 HOSTILE = {

@@ -8,7 +8,6 @@ import shutil
 import socket
 import subprocess
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -31,6 +30,7 @@ from supervisor.cli.why import why
 from supervisor.holder.main import acquire_lock
 from tests.ports import free_port
 from tests.supervisor.test_cli import STEAD, stead
+from tests.waiting import until
 
 LOST = {
     "pid": None,
@@ -290,8 +290,7 @@ def test_a_running_supervisor_of_habitat_is_named(tmp_path: Path) -> None:
     lost = error(root)
     with subprocess.Popen([program, "60"]) as process:
         # the system shows its name a moment after its start
-        while not is_habitat(str(process.pid)):
-            time.sleep(0.01)
+        until("the process has its name", lambda: is_habitat(str(process.pid)), retry_on=())
         (root.sup / "LOCK").write_text(str(process.pid))
         found = add_diagnosis(lost, root, is_root_explicit=True)
         process.kill()

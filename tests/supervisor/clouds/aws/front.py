@@ -20,6 +20,7 @@ from urllib.parse import parse_qs, urlencode
 
 from stead.aws.template.fleet import LAUNCH_HOOK
 from tests.ports import free_port
+from tests.waiting import until
 
 Answer = tuple[int, dict[str, str], bytes]
 ACCOUNT = "123456789012"  # moto's
@@ -292,15 +293,13 @@ def moto() -> Iterator[int]:
         stderr=subprocess.DEVNULL,
     )
     try:
-        for _ in range(600):
-            try:
-                forward(port, "GET", "/moto-api/", {}, b"")
-                break
-            except OSError:
-                assert process.poll() is None, "moto has ended"
-                time.sleep(0.1)
-        else:
-            raise AssertionError("moto does not answer")
+
+        def is_ready() -> bool:
+            assert process.poll() is None, "moto has exited"
+            forward(port, "GET", "/moto-api/", {}, b"")
+            return True
+
+        until("moto responds", is_ready, retry_on=(OSError,))
         yield port
     finally:
         process.kill()  # on a busy machine its own end takes longer than any test should wait

@@ -27,6 +27,7 @@ from supervisor.gossip.discovery.names import CachingResolver
 from supervisor.gossip.discovery.source import ErrorReporter, parse_peer, summarize_errors
 from supervisor.gossip.discovery.watchfile import PeerFileSource, parse_lines
 from supervisor.gossip.messages import Address
+from tests.waiting import until_async
 
 WAIT_S = 20.0
 HERE, THERE = ("192.0.2.1", 9638), ("192.0.2.2", 9638)
@@ -147,9 +148,7 @@ async def test_a_resolver_that_hangs_for_ever_has_one_thread_for_each_name_and_o
         assert len(troubles) == len(many)
     assert asking() == resolver.MAX_THREADS
     gate.set()
-    async with asyncio.timeout(WAIT_S):
-        while asking():  # noqa: ASYNC110  threads tell nobody when they have ended
-            await asyncio.sleep(0.01)
+    await until_async("the resolver threads have exited", lambda: not asking())
     monkeypatch.setattr(names, "DISCOVERY_NAME_S", WAIT_S)
     assert await found.resolve_all([("db", 1)]) == ({(HERE[0], 1)}, [])
 
@@ -250,17 +249,14 @@ async def test_a_source_that_breaks_is_said_and_costs_only_itself(error: Excepti
         assert await tried.get() == [HERE]
         broken.queue.put_nowait(error)
         broken.queue.put_nowait(error)
-        # nobody tells when a source has begun again
-        while not broken.queue.empty():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+        await until_async("the source has restarted", broken.queue.empty)
         assert follow.get_error(broken)
         assert not follow.get_error(well)
         well.queue.put_nowait(frozenset({THERE}))
         while THERE not in await tried.get():
             pass
         broken.queue.put_nowait(frozenset({HERE}))
-        while follow.get_error(broken):  # noqa: ASYNC110  as above
-            await asyncio.sleep(0.01)
+        await until_async("the error is cleared", lambda: not follow.get_error(broken))
     task.cancel()
     await asyncio.wait([task])
     assert task.cancelled()

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import random
 import socket
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
@@ -33,6 +33,7 @@ from supervisor.gossip.presets import LOCAL
 from supervisor.gossip.records.records import Records
 from supervisor.gossip.wire.codec import Codec
 from supervisor.gossip.wire.sockets import Sockets, open_sockets
+from tests.waiting import until_async
 
 WAIT_S = 60.0
 
@@ -96,13 +97,6 @@ async def ring(count: int, **options: Any) -> AsyncIterator[list[Member]]:
             await each.driver.close()
 
 
-async def until(true: Callable[[], bool]) -> None:
-    """Look again and again, with a deadline."""
-    async with asyncio.timeout(WAIT_S):
-        while not true():  # noqa: ASYNC110  what a test asks for is no event of a driver
-            await asyncio.sleep(0.01)
-
-
 @pytest.mark.asyncio
 @pytest.mark.parametrize("key", [b"k" * 32, None])
 async def test_members_that_know_one_address_find_all_and_share_what_they_say(
@@ -110,12 +104,17 @@ async def test_members_that_know_one_address_find_all_and_share_what_they_say(
 ) -> None:
     """A ring with a key, and one without on loopback: one view, one record everywhere."""
     async with ring(4, key=key) as members:
-        await until(lambda: all(len(each.living()) == 4 for each in members))
+        await until_async(
+            "the ring has formed", lambda: all(len(each.living()) == 4 for each in members)
+        )
         record = members[1].node.draft(
             "group/web.default/config", b"port = 1", expect=None, now=clock.now()
         )
         members[1].driver.execute_effects(members[1].node.adopt(record, clock.now()))
-        await until(lambda: all(each.node.records.get(record.key) == record for each in members))
+        await until_async(
+            "the record has spread",
+            lambda: all(each.node.records.get(record.key) == record for each in members),
+        )
 
 
 @pytest.mark.asyncio
@@ -123,12 +122,17 @@ async def test_a_document_larger_than_a_datagram_goes_over_a_stream() -> None:
     """A file of the largest size is everywhere, whole."""
     body = random.Random(1).randbytes(128 * 1024)
     async with ring(3) as members:
-        await until(lambda: all(len(each.living()) == 3 for each in members))
+        await until_async(
+            "the ring has formed", lambda: all(len(each.living()) == 3 for each in members)
+        )
         record = members[2].node.draft(
             "group/web.default/file/logo", body, expect=None, now=clock.now()
         )
         members[2].driver.execute_effects(members[2].node.adopt(record, clock.now()))
-        await until(lambda: all(each.node.records.get(record.key) == record for each in members))
+        await until_async(
+            "the record has spread",
+            lambda: all(each.node.records.get(record.key) == record for each in members),
+        )
 
 
 @pytest.mark.slow
@@ -137,7 +141,9 @@ async def test_a_member_that_falls_silent_is_held_dead_by_all_and_one_that_says_
     None
 ):
     async with ring(4) as members:
-        await until(lambda: all(len(each.living()) == 4 for each in members))
+        await until_async(
+            "the ring has formed", lambda: all(len(each.living()) == 4 for each in members)
+        )
         left, lost, *others = members
         left.driver.execute_effects(left.node.depart(clock.now()))
         await left.driver.close()
@@ -147,8 +153,14 @@ async def test_a_member_that_falls_silent_is_held_dead_by_all_and_one_that_says_
             found = each.node.members.get(of.node.members.me.id)
             return found.health if found is not None else None
 
-        await until(lambda: all(health(each, lost) is MemberHealth.DEAD for each in others))
-        await until(lambda: all(health(each, left) is MemberHealth.DEPARTED for each in others))
+        await until_async(
+            "the lost member is dead",
+            lambda: all(health(each, lost) is MemberHealth.DEAD for each in others),
+        )
+        await until_async(
+            "the other member has departed",
+            lambda: all(health(each, left) is MemberHealth.DEPARTED for each in others),
+        )
         assert any(
             isinstance(effect, MemberChanged)
             and effect.health is MemberHealth.DEAD
@@ -160,12 +172,17 @@ async def test_a_member_that_falls_silent_is_held_dead_by_all_and_one_that_says_
 @pytest.mark.asyncio
 async def test_a_host_without_the_key_learns_and_changes_nothing() -> None:
     async with ring(2) as members:
-        await until(lambda: all(len(each.living()) == 2 for each in members))
+        await until_async(
+            "the ring has formed", lambda: all(len(each.living()) == 2 for each in members)
+        )
         stranger = await member(9, key=b"x" * 32)
         stranger.driver.execute_effects(
             stranger.node.join([each.driver.address for each in members], clock.now())
         )
-        await until(lambda: all(each.node.counters.get("refused key", 0) > 0 for each in members))
+        await until_async(
+            "the key is refused",
+            lambda: all(each.node.counters.get("refused key", 0) > 0 for each in members),
+        )
         assert len(stranger.living()) == 1
         assert all(len(each.living()) == 2 for each in members)
         await stranger.driver.close()
@@ -177,7 +194,9 @@ async def test_rubbish_on_either_socket_costs_only_itself() -> None:
     goes on.
     """
     async with ring(2) as members:
-        await until(lambda: all(len(each.living()) == 2 for each in members))
+        await until_async(
+            "the ring has formed", lambda: all(len(each.living()) == 2 for each in members)
+        )
         target = members[0]
         chance = random.Random(7)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
@@ -194,8 +213,11 @@ async def test_rubbish_on_either_socket_costs_only_itself() -> None:
             writer.write(data)
             writer.close()
             await writer.wait_closed()
-        await until(lambda: target.driver.drops["frame too long"] >= 1)
-        await until(
+        await until_async(
+            "the long frame is dropped", lambda: target.driver.drops["frame too long"] >= 1
+        )
+        await until_async(
+            "the invalid messages are counted",
             lambda: (
                 sum(
                     count
@@ -203,7 +225,7 @@ async def test_rubbish_on_either_socket_costs_only_itself() -> None:
                     if reason.startswith("refused")
                 )
                 >= 8
-            )
+            ),
         )
         assert all(len(each.living()) == 2 for each in members)
 
@@ -220,13 +242,18 @@ async def test_members_of_both_families_are_one_ring() -> None:
         each.driver.execute_effects(
             each.node.join([("127.0.0.1", members[0].driver.address[1])], clock.now())
         )
-    await until(lambda: all(len(each.living()) == 3 for each in (members[0], members[2])))
+    await until_async(
+        "the ring has formed",
+        lambda: all(len(each.living()) == 3 for each in (members[0], members[2])),
+    )
     body = bytes(100 * 1024)
     record = members[2].node.draft(
         "group/web.default/file/logo", body, expect=None, now=clock.now()
     )
     members[2].driver.execute_effects(members[2].node.adopt(record, clock.now()))
-    await until(lambda: members[0].node.records.get(record.key) == record)
+    await until_async(
+        "the record has spread", lambda: members[0].node.records.get(record.key) == record
+    )
     for each in members:
         await each.driver.close()
 
@@ -245,9 +272,11 @@ async def test_a_ring_without_a_key_hears_nobody_from_elsewhere() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
         udp.bind((own, 0))
         udp.sendto(b"x" * 60, target.driver.address)
-    await until(lambda: target.driver.drops["plain text from elsewhere"] == 1)
+    await until_async(
+        "the datagram is dropped", lambda: target.driver.drops["plain text from elsewhere"] == 1
+    )
     _, writer = await asyncio.open_connection(*target.driver.address, local_addr=(own, 0))
-    await until(lambda: target.driver.drops["stream refused"] == 1)
+    await until_async("the stream is refused", lambda: target.driver.drops["stream refused"] == 1)
     writer.transport.abort()
     assert target.node.counters["received"] == 0
     await target.driver.close()
@@ -283,11 +312,12 @@ async def test_callers_who_say_nothing_hold_their_places_only_for_a_moment(
         other = await member(2)
         stack.push_async_callback(other.driver.close)
         other.driver.execute_effects(other.node.join([target.driver.address], clock.now()))
-        await until(
+        await until_async(
+            "the other member has joined",
             lambda: (
                 len(target.living()) == len(other.living()) == 2
                 and target.node.counters["streams answer"] > RING_STREAMS_MAX
-            )
+            ),
         )
 
 
@@ -327,9 +357,9 @@ async def test_a_stream_that_is_closed_before_it_is_open_is_never_opened() -> No
             caller.driver.execute_effects(
                 [OpenStream(91, full.getsockname()), OpenStream(92, full.getsockname())]
             )
-            await until(lambda: len(asyncio.all_tasks()) >= 3)
+            await until_async("the tasks have started", lambda: len(asyncio.all_tasks()) >= 3)
             caller.driver.execute_effects([CloseStream(91), CloseStream(92)])
-            await until(lambda: len(asyncio.all_tasks()) == 1)
+            await until_async("the tasks have finished", lambda: len(asyncio.all_tasks()) == 1)
     assert not caller.driver.drops
     await caller.driver.close()
 
@@ -375,7 +405,7 @@ async def test_a_visitor_takes_over_its_stream_and_no_place_of_a_member() -> Non
             reader, writer = await asyncio.open_connection(*target.driver.address)
             writer.write(LENGTH_PREFIX.pack(5) + b"hello")
             opened.append((reader, writer))
-            await until(lambda: not target.driver._streams)
+            await until_async("all streams are closed", lambda: not target.driver._streams)
         async with asyncio.timeout(WAIT_S):
             for reader, writer in opened:
                 writer.write(b"abc")
@@ -441,7 +471,10 @@ async def test_a_bug_in_one_tick_is_told_and_the_next_tick_comes(
 
     monkeypatch.setattr(Node, "tick", tick)
     async with ring(2) as members:
-        await until(lambda: all(each.node.counters["probes"] > 0 for each in members))
+        await until_async(
+            "every member has probed",
+            lambda: all(each.node.counters["probes"] > 0 for each in members),
+        )
     assert [type(each["exception"]) for each in told] == [ZeroDivisionError]
 
 
@@ -450,7 +483,9 @@ async def test_a_bug_in_one_tick_is_told_and_the_next_tick_comes(
 async def test_a_newcomer_gets_all_that_a_ring_may_hold() -> None:
     """Thirty megabytes of documents, a frame a turn."""
     async with ring(2) as members:
-        await until(lambda: all(len(each.living()) == 2 for each in members))
+        await until_async(
+            "the ring has formed", lambda: all(len(each.living()) == 2 for each in members)
+        )
         chance = random.Random(5)
         for number in range(240):
             old = members[0]
@@ -465,7 +500,10 @@ async def test_a_newcomer_gets_all_that_a_ring_may_hold() -> None:
         newcomer.driver.execute_effects(
             newcomer.node.join([members[0].driver.address], clock.now())
         )
-        await until(lambda: newcomer.node.records.digest == members[0].node.records.digest)
+        await until_async(
+            "the newcomer has all records",
+            lambda: newcomer.node.records.digest == members[0].node.records.digest,
+        )
         assert not newcomer.driver.drops
         await newcomer.driver.close()
 

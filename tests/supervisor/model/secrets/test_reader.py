@@ -14,6 +14,7 @@ from hart.config.secret_reference import SecretReference
 from steadlib.errors import DeniedError
 from supervisor.model.secrets.reader import Secrets
 from tests.sim import virtual_loop
+from tests.waiting import until_async
 
 PASSWORD, USER = (
     SecretReference("aws-sm", "db", "password"),
@@ -50,11 +51,6 @@ class Bench:
             changed=self.changed.append,
         )
 
-    async def until(self, true: Callable[[], object]) -> None:
-        async with asyncio.timeout(60):
-            while not true():  # noqa: ASYNC110  any state, not one event
-                await asyncio.sleep(0.005)
-
 
 def run(work: Callable[[Bench], Awaitable[None]], period_s: float = 0.02) -> None:
     async def main() -> None:
@@ -81,9 +77,11 @@ def test_a_changed_value_is_told_to_those_that_use_it_and_the_former_is_hidden_t
     async def work(bench: Bench) -> None:
         bench.secrets.set_references("web", {PASSWORD})
         bench.secrets.set_references("other", ())
-        await bench.until(lambda: bench.secrets.values.values)
+        await until_async("the secret is read", lambda: bench.secrets.values.values)
         bench.vault.text = '{"password": "second"}'
-        await bench.until(lambda: bench.secrets.values.values == {PASSWORD: "second"})
+        await until_async(
+            "the new value is read", lambda: bench.secrets.values.values == {PASSWORD: "second"}
+        )
         assert set(bench.changed) == {"web"}
         assert bench.secrets.texts_to_redact == {"first", "second"}
         assert bench.said == ["aws-sm:db: has changed"]
@@ -94,9 +92,9 @@ def test_a_changed_value_is_told_to_those_that_use_it_and_the_former_is_hidden_t
 def test_a_secret_that_cannot_be_read_keeps_its_value_and_the_reason_is_told_once() -> None:
     async def work(bench: Bench) -> None:
         bench.secrets.set_references("web", {PASSWORD})
-        await bench.until(lambda: bench.secrets.values.values)
+        await until_async("the secret is read", lambda: bench.secrets.values.values)
         before, bench.vault.text, reads = bench.vault.text, None, bench.vault.reads
-        await bench.until(lambda: bench.vault.reads > reads + 3)
+        await until_async("the secret is read again", lambda: bench.vault.reads > reads + 3)
         assert bench.secrets.values.values == {PASSWORD: "first"}
         assert bench.said == [
             (
@@ -105,7 +103,7 @@ def test_a_secret_that_cannot_be_read_keeps_its_value_and_the_reason_is_told_onc
             ),
         ]
         bench.vault.text = before
-        await bench.until(lambda: len(bench.said) == 2)
+        await until_async("two messages are logged", lambda: len(bench.said) == 2)
         assert bench.said[1] == "aws-sm:db: is readable again"
 
     run(work)
@@ -127,7 +125,7 @@ def test_what_no_service_uses_is_forgotten(used: bool) -> None:
         await bench.secrets.read([PASSWORD])
         if not used:
             bench.secrets.set_references("web", ())
-            await bench.until(lambda: not bench.secrets.values.values)
+            await until_async("the values are dropped", lambda: not bench.secrets.values.values)
             assert bench.secrets.texts_to_redact == frozenset()
         reads = bench.vault.reads
         await asyncio.sleep(0.1)
@@ -142,10 +140,15 @@ def test_many_secrets_that_are_read_together_notify_their_service_once() -> None
 
     async def work(bench: Bench) -> None:
         bench.secrets.set_references("web", references)
-        await bench.until(lambda: len(bench.secrets.values.values) == len(references))
+        await until_async(
+            "all secrets are read", lambda: len(bench.secrets.values.values) == len(references)
+        )
         assert bench.changed == ["web"]
         bench.vault.text = "another value"
-        await bench.until(lambda: set(bench.secrets.values.values.values()) == {"another value"})
+        await until_async(
+            "all new values are read",
+            lambda: set(bench.secrets.values.values.values()) == {"another value"},
+        )
         assert bench.changed == ["web", "web"]
 
     run(work)

@@ -1,6 +1,5 @@
 """The record of a service, and a disk that refuses it."""
 
-import asyncio
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, cast
@@ -13,6 +12,7 @@ from supervisor.base.journal.writer import Journal
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.model.storage.record import ChannelHead, RunRecord, ServiceRecord, read_record
 from supervisor.model.storage.record_store import RecordStore
+from tests.waiting import until_async
 
 TWO = Ident.parse_full("me/web/2.0.0/20260101000000")
 
@@ -62,9 +62,7 @@ async def test_what_a_crash_changes_is_written_with_the_next_change_or_in_a_mome
     records.save(start_id="a")
     assert written == [ServiceRecord(restarts=1, run=RunRecord(serving=True, start_id="a"))]
     records.save_later(restarts=2)
-    async with asyncio.timeout(60):
-        while len(written) == 1:  # noqa: ASYNC110  the store tells nobody
-            await asyncio.sleep(0.01)
+    await until_async("the record is written", lambda: len(written) != 1)
     records.flush()
     assert written[1:] == [ServiceRecord(restarts=2, run=RunRecord(serving=True, start_id="a"))]
 

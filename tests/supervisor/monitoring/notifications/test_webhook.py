@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import hmac
 import json
@@ -28,6 +27,7 @@ from supervisor.monitoring.notifications.message import (
 )
 from supervisor.monitoring.notifications.webhook import CommandHook, Webhook, send_each
 from tests.steadlib.http.forward_proxy import forward_proxy
+from tests.waiting import until_async
 
 DETAIL = {
     "group": "web.default",
@@ -204,10 +204,7 @@ async def test_a_program_can_leave_its_mail_to_a_mailer_in_the_background(tmp_pa
         accepted, _ = await send_each(CommandHook(str(hook), ring="prod"), [event])
         assert accepted == [event][: event is EVENTS[0]]
         go.touch()
-        async with asyncio.timeout(20):
-            # what is waited for is another process
-            while not (tmp_path / "sent").exists():  # noqa: ASYNC110
-                await asyncio.sleep(0.02)
+        await until_async("the hook has run", (tmp_path / "sent").exists)
         assert (tmp_path / "sent").read_bytes() == build_body(event, "prod")
         go.unlink()
         (tmp_path / "sent").unlink()

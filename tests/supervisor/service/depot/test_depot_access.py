@@ -19,6 +19,7 @@ from steadlib.errors import DeniedError, ServiceError
 from supervisor.service.depot.depot_access import Depots
 from tests.depot.conformance.running_depot import running_depot
 from tests.supervisor.real_supervisor import lay_package
+from tests.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
 
@@ -146,8 +147,7 @@ async def test_an_install_hook_that_a_cancelled_start_has_left_running_is_not_ru
     package = asked.tree.find(ident)
     assert package is not None
     first = asyncio.ensure_future(asked.run_install_hooks(package))
-    while not runs.exists():  # noqa: ASYNC110  a hook has no event for us
-        await asyncio.sleep(0.01)
+    await until_async("the hook has started", runs.exists)
     first.cancel()
     await asyncio.wait([first])
     second = asyncio.ensure_future(asked.run_install_hooks(package))

@@ -22,6 +22,7 @@ from supervisor.clouds.aws.balancers.dns_record import (
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
 from tests.supervisor.clouds.aws.front import forward, json_answer
+from tests.waiting import until_async
 
 pytestmark = pytest.mark.slow
 
@@ -50,10 +51,12 @@ def run(work):
 
 async def until_used(entry, drain_s=9.0):
     registrar, answers = Registrar(entry, drain_s), []
-    while not answers or not answers[-1].ok:
-        assert len(answers) < 200, answers[-1]
+
+    async def register() -> bool:
         answers.append(await registrar.register())
-        await asyncio.sleep(0.01)
+        return answers[-1].ok
+
+    await until_async("the service is registered", register, details=lambda: answers[-1])
     return [answer.reason for answer in answers]
 
 

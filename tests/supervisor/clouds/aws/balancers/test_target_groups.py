@@ -12,6 +12,7 @@ from supervisor.service.balancers.registrar import Registrar
 from tests.supervisor.clouds.aws.front import query_error
 from tests.supervisor.clouds.aws.target_groups import TargetGroups as Simulated
 from tests.supervisor.clouds.aws.target_groups import create_group
+from tests.waiting import until_async
 
 pytestmark = pytest.mark.slow
 
@@ -54,10 +55,15 @@ def run(work):
 
 
 async def healthy(registrar):
-    answers = [await registrar.register()]
-    while not answers[-1].ok:
-        await asyncio.sleep(0.05)
+    answers = []
+
+    async def register() -> bool:
         answers.append(await registrar.register())
+        return answers[-1].ok
+
+    await until_async(
+        "the service is registered", register, interval_s=0.05, details=lambda: answers[-1]
+    )
     return [answer.reason for answer in answers]
 
 
