@@ -27,6 +27,7 @@ from hart.metafiles import Metadata, render
 from hart.target import host_target
 from steadlib.limits import COPY_CHUNK_SIZE
 from tests.stored import pack_stored
+from tests.waiting import DEADLINE_S
 
 TARGET = str(host_target())
 RELEASE = "20260101000000"
@@ -215,14 +216,14 @@ class Simulator:
 
         self._thread = threading.Thread(target=lambda: asyncio.run(life()))
         self._thread.start()
-        assert ready.wait(10)
+        assert ready.wait(DEADLINE_S)
         return self
 
     def __exit__(self, *_: object) -> None:
         assert self._loop is not None
         assert self._thread is not None
         self._loop.call_soon_threadsafe(self._ending.set)
-        self._thread.join(10)
+        self._thread.join(DEADLINE_S)
         assert not self._thread.is_alive()
 
     # --- answers

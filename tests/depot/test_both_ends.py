@@ -189,7 +189,7 @@ async def test_a_release_in_both_formats_is_uploaded_in_one_go(publication: Publ
             f"{publication.real.url}/v1/depot/channels/{publication.origin}/stable/pkgs/app/"
             f"latest?target={TARGET}"
         )
-        response = await asyncio.to_thread(urllib.request.urlopen, old, timeout=5)
+        response = await asyncio.to_thread(urllib.request.urlopen, old, timeout=DEADLINE_S)
         with response:
             assert json.load(response)["checksum"] == checksum(tar)
         await install.install(

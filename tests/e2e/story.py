@@ -19,7 +19,7 @@ from typing import Any
 
 from tests.paths import PROJECT
 from tests.ports import free_port
-from tests.waiting import until
+from tests.waiting import DEADLINE_S, until
 
 STEAD = str(Path(sys.executable).with_name("stead"))
 
@@ -61,7 +61,7 @@ def ask(url: str, form: dict[str, str] | None = None, *, token: str = "") -> dic
     request = urllib.request.Request(
         url, data, headers={"Authorization": f"Bearer {token}"} if token else {}
     )
-    with urllib.request.urlopen(request, timeout=5) as answer:
+    with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
         page: dict[str, Any] = json.load(answer)
         return page
 

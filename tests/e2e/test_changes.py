@@ -15,6 +15,7 @@ import pytest
 from steadlib.errors import ConflictError, InputError, ServiceError
 from tests.e2e.balancer import Traffic
 from tests.e2e.fleet import GROUP, Fleet, fleet, kill_supervisor
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
 
@@ -205,7 +206,7 @@ def test_whoever_is_killed_the_change_ends_and_nothing_is_lost(tmp_path: Path, v
             if victim == "the whole member in its turn":
                 service = host.row("web")["pid"]
                 os.kill(host.ask("sup status")["holder_pid"], signal.SIGKILL)
-                host.process.wait(timeout=10)
+                host.process.wait(timeout=DEADLINE_S)
                 # it may just be between two processes
                 with suppress(ProcessLookupError, TypeError):
                     os.kill(service, signal.SIGKILL)

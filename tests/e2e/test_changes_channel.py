@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
@@ -20,6 +19,7 @@ from steadlib.errors import NotFoundError
 from tests.ports import free_port
 from tests.supervisor.real_depot import TestDepot, depot
 from tests.supervisor.real_supervisor import Supervised, supervised
+from tests.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -76,6 +76,19 @@ class Ring:
         found: dict[str, Any] = self.hosts[0].ask("deploy status", group=GROUP)
         return found
 
+    def until_held_back(self, ident: str) -> None:
+        """Wait until a host has polled the channel and decided not to roll out this release."""
+        # No field distinguishes these decisions from the temporary hold during a rollback.
+        reasons = (f"{ident} is quarantined", f"still has {ident}")
+        self.hosts[0].until(
+            f"{ident} is held back",
+            lambda: any(
+                reason in str(host.row("web")["update"])
+                for host in self.hosts
+                for reason in reasons
+            ),
+        )
+
     def until_all_run(self, ident: str) -> None:
         def all_run() -> bool:
             rows = [host.row("web") for host in self.hosts]
@@ -110,8 +123,7 @@ def test_the_group_follows_its_channel_there_and_back(tmp_path: Path) -> None:
         made.depot.publish(SECOND)
         made.until_all_run(SECOND)
         made.hosts[1].ask("deploy rollback", group=GROUP, by="ann", wait_s=60)
-        # three times the poller's period: the channel's head is still what a person has taken back
-        time.sleep(3)
+        made.until_held_back(SECOND)
         made.until_all_run(FIRST)
         with pytest.raises(
             NotFoundError, match="not installed on this host and is not in the depot"
@@ -187,7 +199,7 @@ def test_a_host_that_joins_during_a_change_starts_the_last_good_release(tmp_path
         made.hosts[1].ask("deploy lift", group=GROUP, by="ann")
         made.hosts[0].until("it was turned back", lambda: made.status()["result"] == "rolled back")
         made.until_all_run(FIRST)
-        time.sleep(3)  # three times the poller's period: what is in quarantine is not tried again
+        made.until_held_back(SECOND)
         assert made.status()["result"] == "rolled back"
 
 
@@ -229,9 +241,10 @@ def test_a_promotion_is_noticed_at_once_through_a_proxy_and_after_a_restart(tmp_
     """The hosts ask at intervals of 100 s, so only an answer that waits for the channel can tell
     them in time. A proxy ends each request after some seconds.
     """
+    was_cut = threading.Event()
     with (
         depot(tmp_path / "depot") as place,
-        cutting_proxy(place.url, 6.0) as url,
+        cutting_proxy(place.url, 6.0, was_cut) as url,
         ExitStack() as stack,
     ):
         place.publish(FIRST)
@@ -240,7 +253,8 @@ def test_a_promotion_is_noticed_at_once_through_a_proxy_and_after_a_restart(tmp_
         for _ in range(2):
             made.add(url=url)
         made.until_all_run(FIRST)
-        time.sleep(8)  # at least one request was cut
+        was_cut.clear()
+        assert was_cut.wait(DEADLINE_S), "the proxy did not cut any request"
         place.publish(SECOND)
         made.until_all_run(SECOND)
         place.restart()
@@ -249,7 +263,7 @@ def test_a_promotion_is_noticed_at_once_through_a_proxy_and_after_a_restart(tmp_
 
 
 @contextmanager
-def cutting_proxy(url: str, after_s: float) -> Iterator[str]:
+def cutting_proxy(url: str, after_s: float, was_cut: threading.Event) -> Iterator[str]:
     """The URL of a proxy in front of a depot that closes every connection after `after_s`."""
     port = int(url.rsplit(":", 1)[1])
 
@@ -262,12 +276,14 @@ def cutting_proxy(url: str, after_s: float) -> Iterator[str]:
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         ends = [writer]
         with suppress(OSError, TimeoutError):
-            async with asyncio.timeout(after_s):
+            async with asyncio.timeout(after_s) as timeout:
                 answers, requests = await asyncio.open_connection("127.0.0.1", port)
                 ends.append(requests)
                 await asyncio.gather(copy(reader, requests), copy(answers, writer))
         for end in ends:
             end.close()
+        if timeout.expired():
+            was_cut.set()
 
     async def serve(bound: Future[int], stop: asyncio.Event) -> None:
         async with await asyncio.start_server(relay, "127.0.0.1", 0) as server:
@@ -278,7 +294,7 @@ def cutting_proxy(url: str, after_s: float) -> Iterator[str]:
     thread = threading.Thread(target=loop.run_until_complete, args=(serve(bound, stop),))
     thread.start()
     try:
-        yield f"http://127.0.0.1:{bound.result(timeout=10)}"
+        yield f"http://127.0.0.1:{bound.result(timeout=DEADLINE_S)}"
     finally:
         loop.call_soon_threadsafe(stop.set)
         thread.join()

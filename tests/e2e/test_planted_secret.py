@@ -29,6 +29,7 @@ from supervisor.base.control.client import UnavailableError
 from tests import forked
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -157,7 +158,7 @@ class Searched:
                     f"{gateway}{path}", headers={"Authorization": f"Bearer {token}"}
                 )
                 try:
-                    with urllib.request.urlopen(request, timeout=10) as answer:
+                    with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
                         self.see(path, answer.read() + str(answer.headers).encode())
                 except urllib.error.HTTPError as error:
                     with error:

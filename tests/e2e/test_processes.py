@@ -23,6 +23,7 @@ from tests.builder.test_applications import APPLICATIONS
 from tests.e2e.fleet import GROUP, Fleet, fleet
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import Supervised, supervised
+from tests.waiting import DEADLINE_S
 
 # the first build of an interpreter fetches patchelf
 pytestmark = [pytest.mark.slow, pytest.mark.network]
@@ -74,13 +75,13 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
     user.write_text(f"port = {port}\n")
 
     def shown() -> Any:
-        with urlopen(f"http://127.0.0.1:{port}/", timeout=10) as answer:
+        with urlopen(f"http://127.0.0.1:{port}/", timeout=DEADLINE_S) as answer:
             return json.load(answer)
 
     with supervised(root, "--own-user") as host:
         host.load("me/invoices", wait_s=60)
         assert states(host) == ALL
-        urlopen(f"http://127.0.0.1:{port}/", data=b"Ann", timeout=10).close()
+        urlopen(f"http://127.0.0.1:{port}/", data=b"Ann", timeout=DEADLINE_S).close()
         host.until(
             "the worker has sent it",
             lambda: shown() == {"currency": "EUR", "invoices": [["Ann", "in EUR"]]},
@@ -96,7 +97,7 @@ def test_a_procfile_becomes_one_service(root: Root) -> None:
         assert [each["pid"] for each in host.row("invoices")["processes"]] == pids
         host.apply("invoices.default", 1, 'currency = "CHF"')
         host.until("all run", lambda: states(host) == ALL and shown()["currency"] == "CHF")
-        urlopen(f"http://127.0.0.1:{port}/", data=b"Bob", timeout=10).close()
+        urlopen(f"http://127.0.0.1:{port}/", data=b"Bob", timeout=DEADLINE_S).close()
         host.until("the worker has it too", lambda: shown()["invoices"][1:] == [["Bob", "in CHF"]])
         Path("worker.py").write_text("raise SystemExit('no mail server')\n")
         build(root)

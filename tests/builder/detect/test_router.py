@@ -13,6 +13,7 @@ import pytest
 
 from builder.detect.languages import php
 from tests.ports import free_port
+from tests.waiting import DEADLINE_S
 
 FILES = {
     "index.php": "<?php echo 'index';",
@@ -47,7 +48,7 @@ def site(tmp_path: Path) -> Iterator[str]:
 
 def status(address: str) -> int:
     try:
-        with urlopen(address, timeout=10) as answer:
+        with urlopen(address, timeout=DEADLINE_S) as answer:
             return int(answer.status)
     except HTTPError as error:
         with error:

@@ -42,16 +42,13 @@ def test_each_pipe_has_its_own_output_and_limit() -> None:
 
 def test_a_child_that_keeps_the_pipes_does_not_delay_the_end() -> None:
     """It is killed with the group, after everything that was written has been copied."""
-    started = time.monotonic()
-    ended, (stdout, _) = run("sleep 60 & echo done")
+    ended, (stdout, _) = run("(sleep 60; echo survived) & echo done")
     assert (ended, text(stdout)) == (ExitStatus(0), b"done\n")
-    assert time.monotonic() - started < 30
 
 
 def test_the_deadline_ends_the_whole_group() -> None:
     """The shell and what it waits for."""
-    started = time.monotonic()
-    ended, _ = run("sleep 60; sleep 60", deadline=started)
+    ended, (stdout, _) = run("(sleep 60; echo survived); echo survived", deadline=time.monotonic())
     assert ended.timed_out
     assert ended.code < 0
-    assert time.monotonic() - started < 30
+    assert text(stdout) == b""

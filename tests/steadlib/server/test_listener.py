@@ -18,6 +18,7 @@ from steadlib.server.listener import Listener
 from steadlib.server.sockets import create_listening_socket
 from steadlib.server.tls import TlsFiles
 from tests.steadlib.server.certificates import needs_openssl, self_signed
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.asyncio
 
@@ -89,7 +90,7 @@ async def test_a_connection_that_is_accepted_while_the_server_closes_is_closed()
     """Its task is cancelled before the first step, so nothing in that task can close it."""
     async with served(2) as server:
         with socket.create_connection(server.address) as client:
-            client.settimeout(10)
+            client.settimeout(DEADLINE_S)
             server.listener._accept(server.listener._sockets[0])
             assert len(server.listener._handshakes) == 1
             await server.listener.close()

@@ -17,6 +17,7 @@ from supervisor.base.condition import (
     wait_for_event,
 )
 from tests.sim import virtual_loop
+from tests.waiting import DEADLINE_S
 
 
 @pytest.mark.asyncio
@@ -68,7 +69,7 @@ async def test_a_cancellation_that_comes_with_the_event_is_not_lost() -> None:
     await asyncio.sleep(0)
     event.set()
     task.cancel()
-    await asyncio.wait({task}, timeout=10)
+    await asyncio.wait({task}, timeout=DEADLINE_S)
     assert (task.done() and task.cancelled(), rounds) == (True, 1)
 
 

@@ -12,7 +12,7 @@ import pytest
 from steadlib.limits import MIB
 from supervisor.holder import cgroup
 from supervisor.holder.cgroup import ControlGroup, Site
-from tests.waiting import until
+from tests.waiting import DEADLINE_S, until
 
 V1_MOUNTS = """\
 31 23 0:28 / /sys/fs/cgroup rw,relatime - tmpfs tmpfs rw,mode=755
@@ -159,7 +159,7 @@ def test_a_frozen_group_is_killed_too(tmp_path: Path) -> None:
             assert group.contains(child.pid)
             assert not group.contains(os.getpid())
             group.kill()
-            assert child.wait(10) == -signal.SIGKILL
+            assert child.wait(DEADLINE_S) == -signal.SIGKILL
             until("the cgroup is empty", lambda group=group: not group.pids(), retry_on=())
         finally:
             child.kill()

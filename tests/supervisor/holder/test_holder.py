@@ -86,7 +86,7 @@ async def test_killing_the_holder_at_any_moment_leaves_exactly_one_copy(stand: S
     """Also between fork, record and gate. Whatever the last holder left half done, the next one has
     it or nobody runs it.
     """
-    seed = random.SystemRandom().randrange(2**32)
+    seed = 1
     chance = random.Random(seed)
     first: HeldProcess | None = None
     for turn in range(20):

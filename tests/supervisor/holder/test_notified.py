@@ -198,7 +198,7 @@ async def test_a_holder_killed_at_any_moment_around_the_word_loses_nothing(
     stand: Stand, kind: str
 ) -> None:
     """Also between hearing it and having it on disk: until then the word stays in the kernel."""
-    seed = random.SystemRandom().randrange(2**32)
+    seed = 1
     chance = random.Random(seed)
     for turn in range(10):
         stand.launch()

@@ -14,7 +14,7 @@ from supervisor.service.logs.reader import has_timestamp, strip_timestamp
 from supervisor.service.run import hook_runner
 from supervisor.service.run.hook_runner import HOOK_LOG_MAX, HOOK_OUTPUT_MAX
 from tests import deadlines
-from tests.waiting import until_async
+from tests.waiting import DEADLINE_S, until_async
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
@@ -155,7 +155,7 @@ async def test_a_signal_and_a_missing_interpreter_are_reasons(tmp_path: Path) ->
         env={},
         cwd=tmp_path,
         log=None,
-        timeout_s=5,
+        timeout_s=DEADLINE_S,
     )
     assert (outcome.code, outcome.ok) == (None, False)
     assert "cannot be started" in outcome.reason

@@ -22,6 +22,7 @@ from supervisor.service.balancers.load_balancer import (
     await_balancer_result,
 )
 from supervisor.service.run import hook_runner
+from tests.waiting import DEADLINE_S
 
 
 @dataclass
@@ -43,7 +44,7 @@ class Web:
             env={"PATH": os.environ["PATH"]},
             cwd=self.home,
             log=None,
-            timeout_s=10,
+            timeout_s=DEADLINE_S,
         )
 
     def lay(self, name: str, text: str) -> None:

@@ -13,6 +13,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from builder.detect.languages.page_server import SiteHandler
+from tests.waiting import DEADLINE_S
 
 
 @contextmanager
@@ -30,7 +31,7 @@ def serving() -> Iterator[str]:
 
 def answer(address: str, accept: str = "*/*") -> tuple[int, str]:
     try:
-        with urlopen(Request(address, headers={"Accept": accept}), timeout=10) as found:
+        with urlopen(Request(address, headers={"Accept": accept}), timeout=DEADLINE_S) as found:
             return found.status, found.read().decode()
     except HTTPError as error:
         with error:

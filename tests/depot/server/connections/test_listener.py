@@ -13,6 +13,7 @@ from depot.server.connections import listener
 from depot.server.connections.listener import listen
 from steadlib import limits
 from steadlib.errors import UnavailableError
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.asyncio
 
@@ -30,7 +31,7 @@ def closing(sockets: list[socket.socket]) -> Iterator[int]:
 
 def answers(host: str, port: int) -> bool:
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as client:
-        client.settimeout(5)
+        client.settimeout(DEADLINE_S)
         return client.connect_ex((host, port)) == 0
 
 

@@ -5,7 +5,6 @@ SQLite: test_catalog.py.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -18,10 +17,12 @@ from depot.server.database.catalog import ChannelPackage, Package
 from depot.server.database.sqlite_writer import SqliteWriter
 from hart.ident import Ident
 from steadlib.errors import ConflictError, UnavailableError, UsageError
+from steadlib.limits import CHANNEL_WAIT_MAX_S
 from tests.depot.conformance.artifacts import artifact
 from tests.depot.conformance.postgres import Database
 from tests.depot.conformance.running_depot import parts, running_depot
 from tests.depot.server.database.test_catalog import Story, new, open_postgres
+from tests.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
@@ -238,19 +239,22 @@ async def test_a_stored_response_and_a_waiting_client_learn_of_another_server(
         )
         assert (await one.upload(first, token)).status == 201
         path = "/depot/channels/acme/unstable/pkgs/web/latest"
-        async with asyncio.timeout(20):
+        # This timeout expires before the long poll does, so only a notification passes the test.
+        async with asyncio.timeout(CHANNEL_WAIT_MAX_S):
             for _ in range(3):  # from then on stored
                 assert (await other.ask(path)).json["ident"]["version"] == "1.0"
             waiting = asyncio.ensure_future(
                 other.ask(
-                    path, query={"wait": "15", "known": "/".join(parts(first.ident).values())}
+                    path,
+                    query={
+                        "wait": str(CHANNEL_WAIT_MAX_S),
+                        "known": "/".join(parts(first.ident).values()),
+                    },
                 )
             )
-            await asyncio.sleep(0.1)
-            started = time.monotonic()
+            await until_async("the request is waiting", lambda: len(other.store.channel_watch))
             assert (await one.upload(second, token)).status == 201
             assert (await waiting).json["ident"]["version"] == "2.0"
-            assert time.monotonic() - started < 10
             assert (await other.ask(path)).json["ident"]["version"] == "2.0"
 
 

@@ -30,7 +30,7 @@ from supervisor.cli.why import why
 from supervisor.holder.main import acquire_lock
 from tests.ports import free_port
 from tests.supervisor.test_cli import STEAD, stead
-from tests.waiting import until
+from tests.waiting import DEADLINE_S, until
 
 LOST = {
     "pid": None,
@@ -76,7 +76,7 @@ def holder(root: Root, supervisor: dict[str, Any] | None) -> Iterator[None]:
         try:
             yield
         finally:
-            thread.join(10)
+            thread.join(DEADLINE_S)
             os.close(lock)
 
 

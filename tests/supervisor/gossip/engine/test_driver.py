@@ -33,7 +33,7 @@ from supervisor.gossip.presets import LOCAL
 from supervisor.gossip.records.records import Records
 from supervisor.gossip.wire.codec import Codec
 from supervisor.gossip.wire.sockets import Sockets, open_sockets
-from tests.waiting import until_async
+from tests.waiting import DEADLINE_S, until_async
 
 WAIT_S = 60.0
 
@@ -426,7 +426,7 @@ async def test_a_connection_that_was_just_accepted_is_closed_with_the_driver() -
     """asyncio's own server would forget it, and the test would fail for an unclosed socket."""
     target = await member(1)
     with socket.create_connection(target.driver.address) as client:
-        client.settimeout(10)
+        client.settimeout(DEADLINE_S)
         # the loop sees the connection, and accepts it after this step, before the next
         await asyncio.sleep(0)
         await asyncio.get_running_loop().create_task(target.driver.close())

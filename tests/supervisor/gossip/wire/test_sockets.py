@@ -21,6 +21,7 @@ from supervisor.gossip.wire.receive_budget import (
     StreamSlots,
 )
 from supervisor.gossip.wire.sockets import normalize_address, open_sockets
+from tests.waiting import DEADLINE_S
 
 MEMBER, STRANGER = ("192.0.2.1", 9638), ("192.0.2.2", 9638)
 
@@ -56,7 +57,7 @@ def test_a_socket_of_both_families_tells_ipv4_as_ipv4() -> None:
         sockets.udp_socket.setblocking(True)
         _, source = sockets.udp_socket.recvfrom(10)
         assert normalize_address(source) == sender.getsockname()
-        sender.settimeout(5)
+        sender.settimeout(DEADLINE_S)
         sockets.udp_socket.sendto(b"y", sockets.to_socket_address(normalize_address(source)))
         assert sender.recv(10) == b"y"
     sockets.close()
