@@ -248,7 +248,8 @@ def replace_each(kind: str, count: int) -> None:
     body, read = KINDS[kind]
     read(body)
     value = decode(body, thing=kind)
+    generator = random.Random(1)
     for place in places(value):
-        for nasty in random.sample(NASTY, count):
+        for nasty in generator.sample(NASTY, count):
             with suppress(InputError):
                 read(encode(with_other(value, place, nasty)))
