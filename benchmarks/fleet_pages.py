@@ -32,8 +32,8 @@ from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
 from supervisor.api.gateway.pages.context import COOKIE
 from supervisor.monitoring.metrics.core.spans import SAMPLE_S
-from tests.supervisor.api.gateway.test_control import operator
-from tests.supervisor.api.gateway.test_server import served, url
+from tests.supervisor.api.gateway.control_client import operator
+from tests.supervisor.api.gateway.running_gateway import served, url
 from tests.supervisor.fake_host import FakeHost
 from tests.supervisor.monitoring.fleet.many import busy_figures, many_members
 

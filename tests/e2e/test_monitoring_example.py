@@ -23,7 +23,7 @@ from tests.ports import free_port
 from tests.steadlib.server.certificates import self_signed
 from tests.supervisor.real_depot import depot
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.supervisor.test_ring_cli import OWN_PORTS, WEB, journal, status
+from tests.supervisor.ring_helpers import OWN_PORTS, WEB, journal, status
 from tests.test_docs import commands_exist
 from tests.waiting import DEADLINE_S, until
 

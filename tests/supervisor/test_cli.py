@@ -6,7 +6,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,20 +13,10 @@ import pytest
 
 from hart.root import Root
 from steadlib.linux.account import can_switch_user, find_missing_account_error
-from tests import forked
+from tests.supervisor.real_command import STEAD, stead
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 
-STEAD = str(Path(sys.executable).with_name("stead"))
 WEB = "t/web/1.0/20260101000000"
-
-
-def stead(root: Root, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    clean = {
-        name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
-    }
-    return forked.stead(
-        *arguments, env={**clean, "STEAD_ROOT": str(root.path)}, stdin=stdin, timeout_s=90
-    )
 
 
 @pytest.fixture(scope="module")

@@ -17,8 +17,8 @@ from hart.root import Root
 from steadlib.errors import FormatError
 from steadlib.linux import procfs
 from supervisor.service.jobs import job
+from tests.supervisor.real_command import STEAD, stead
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.supervisor.test_cli import STEAD, stead
 
 pytestmark = pytest.mark.slow
 

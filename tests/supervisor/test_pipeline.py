@@ -13,7 +13,7 @@ from hart.root import Root
 from tests import forked
 from tests.supervisor.real_depot import TestDepot, depot
 from tests.supervisor.real_supervisor import supervised
-from tests.supervisor.test_ring_cli import OWN_PORTS, journal
+from tests.supervisor.ring_helpers import OWN_PORTS, journal
 
 pytestmark = pytest.mark.slow
 OLD, NEW = "t/web/1.0.0/20260101000000", "t/web/1.1.0/20260102000000"

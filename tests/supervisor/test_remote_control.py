@@ -19,7 +19,7 @@ from hart.root import Root
 from steadlib.errors import SteadError
 from tests import forked
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.supervisor.test_ring_cli import OWN_PORTS, WEB, journal, status
+from tests.supervisor.ring_helpers import OWN_PORTS, WEB, journal, status
 
 pytestmark = pytest.mark.slow
 

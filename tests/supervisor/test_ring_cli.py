@@ -13,7 +13,6 @@ import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -21,11 +20,10 @@ from hart.root import Root
 from tests import forked
 from tests.ports import free_port
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.supervisor.ring_helpers import OWN_PORTS, WEB, journal, status
 
 pytestmark = pytest.mark.slow
 STEAD = str(Path(sys.executable).with_name("stead"))
-WEB = "t/web/1.0/20260101000000"
-OWN_PORTS = ("--listen-gossip=127.0.0.1:0", "--listen-http=127.0.0.1:0")
 
 
 def stead(host: Supervised, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -34,15 +32,6 @@ def stead(host: Supervised, *arguments: str) -> subprocess.CompletedProcess[str]
     }
     environ = {**clean, "STEAD_ROOT": str(host.root.path)}
     return forked.stead(*arguments, env=environ, timeout_s=90)
-
-
-def status(host: Supervised) -> dict[str, Any]:
-    found: dict[str, Any] = host.ask("ring status")
-    return found
-
-
-def journal(host: Supervised) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in host.settings.journal.read_text().splitlines()]
 
 
 def fetch(host: Supervised, path: str, token: str = "") -> tuple[int, str]:

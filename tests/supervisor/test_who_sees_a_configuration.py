@@ -41,7 +41,7 @@ from tests.supervisor.real_supervisor import (
     lay_package,
     supervised,
 )
-from tests.supervisor.test_ring_cli import OWN_PORTS, journal, status
+from tests.supervisor.ring_helpers import OWN_PORTS, journal, status
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from builder.detect.health import find_health_path
-from tests.builder.detect.test_kinds import application
+from tests.builder.detect.sample_applications import application
 
 ROUTES = {
     "Flask": ("app.py", '@app.route("/healthz")\n', "/healthz"),

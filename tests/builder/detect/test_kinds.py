@@ -8,16 +8,14 @@ from typing import Any
 
 import pytest
 
-from builder.detect.application import Application, TrialResult
+from builder.detect.application import TrialResult
 from builder.detect.kinds import detect, reject_unrecognized
 from builder.detect.plan_text import GeneratedPlan, render_plan
-from builder.plan.plan_toml import read_plan
 from hart.toml import loads
 from steadlib.errors import InputError, PlanError
+from tests.builder.detect.sample_applications import EXPRESS, FASTAPI, application, plan_of
 
-FASTAPI = "from fastapi import FastAPI\napp = FastAPI()\n"
 FLASK = "from flask import Flask\n\napp = Flask(__name__)\n"
-EXPRESS = "const app = require('express')();\napp.listen(process.env.PORT || 3000);\n"
 GO = "package main\n\nfunc main() {\n"
 C = "int main(int argc, char **argv) {\n  listen(fd, 5);\n"
 RUST = "fn main() { let listener = TcpListener::bind"
@@ -25,20 +23,6 @@ JAVA = (
     "package org.acme;\npublic class Main {\n"
     "  public static void main(String[] args) throws Exception {\n"
 )
-
-
-def application(files: dict[str, str]) -> Application:
-    names = tuple(sorted(files, key=lambda name: (name.count("/"), name)))
-    return Application(name="shop", files=names, texts={name: files[name] for name in names})
-
-
-def plan_of(files: dict[str, str], seen: TrialResult | None = None) -> GeneratedPlan:
-    one = application(files)
-    found = detect(one)
-    assert found is not None
-    written = render_plan(one, found, name="shop", origin=None, trial=seen)
-    read_plan(written.files["plan.toml"], thing="plan.toml")
-    return written
 
 
 def defaults(written: GeneratedPlan) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from builder.detect.writes import DataPath, find_written_paths, merge_observed_paths
-from tests.builder.detect.test_kinds import application
+from tests.builder.detect.sample_applications import application
 
 FIRST = DataPath("data", is_directory=True, has_initial_content=True)
 CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alone is a new folder

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.test_cli import STEAD, stead
+from tests.supervisor.real_command import STEAD, stead
 
 NASTY = "grün \x1b[31mred\x1b[0m \x1b]0;owned\x07 \x1b[2J\x9b1A back\rslash\r\n"
 

@@ -15,7 +15,7 @@ from steadlib.errors import ServiceError
 from supervisor.base import clock
 from supervisor.service.run import connections
 from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
-from tests.supervisor.service.zero_downtime.test_overlap import WEB, WEB_2, serving
+from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 
 ASKS = "exec = 'test -e {{pkg.svc_data_path}}/well'\n"

@@ -7,7 +7,7 @@ import pytest
 from builder.detect.configuration.backing_services import detect_required_services
 from builder.plan.plan_toml import read_plan
 from hart.toml import loads
-from tests.builder.detect.test_kinds import EXPRESS, FASTAPI, application, plan_of
+from tests.builder.detect.sample_applications import EXPRESS, FASTAPI, application, plan_of
 
 COMPOSE = """\
 services:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from builder.detect.configuration.fixed_addresses import find_fixed_addresses
-from tests.builder.detect.test_kinds import application
+from tests.builder.detect.sample_applications import application
 
 CASES = {
     "db = Redis(host='redis', db=0)": "Redis at the hard-coded address redis:6379",

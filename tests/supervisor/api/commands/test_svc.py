@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from hart.root import Root
+from tests.supervisor.real_command import STEAD, stead
 from tests.supervisor.real_supervisor import SERVICE_TOML, Supervised, lay_package, supervised
 from tests.supervisor.simulated_supervisor import Simulated, simulated
-from tests.supervisor.test_cli import STEAD, stead
 
 CRASH = "#!/bin/sh\necho no route to the database >&2; exit 3\n"
 

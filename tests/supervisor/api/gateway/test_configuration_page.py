@@ -19,7 +19,7 @@ import pytest
 from hart.root import Root
 from supervisor.api.gateway.pages.context import COOKIE
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.supervisor.test_ring_cli import OWN_PORTS, journal
+from tests.supervisor.ring_helpers import OWN_PORTS, journal
 
 pytestmark = pytest.mark.slow
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
@@ -19,28 +18,14 @@ from steadlib.wire import encode
 from supervisor.api.gateway.access import AccessControl
 from supervisor.api.gateway.control import require_private_connection
 from supervisor.api.gateway.server import Gateway
-from supervisor.base import clock
 from supervisor.base.control.client import encode_frame
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.ring.remote_commands import operators
 from supervisor.ring.remote_commands.client import GatewayAddress, run_on_host
-from supervisor.ring.remote_commands.operators import TOKEN_FORMAT, OperatorToken
-from tests.supervisor.api.gateway.test_server import served, url
-from tests.supervisor.fake_host import FakeHost
+from supervisor.ring.remote_commands.operators import TOKEN_FORMAT
+from tests.supervisor.api.gateway.control_client import operator
+from tests.supervisor.api.gateway.running_gateway import served, url
 from tests.supervisor.real_supervisor import lay_package
-
-
-def operator(found: FakeHost, role: OperatorRole = OperatorRole.VIEW) -> str:
-    """A token that the ring knows."""
-    text = TOKEN_FORMAT.mint(secrets.token_bytes(10), secrets.token_bytes(32))
-    presented = TOKEN_FORMAT.present(text)
-    assert presented is not None
-    made = OperatorToken(
-        name="ann", role=role, digest=presented.digest, expires_at=round(clock.wall() + 600)
-    )
-    found.ring.put(operators.DOCUMENT, operators.encode_tokens({presented.public_id: made}))
-    return text
 
 
 async def ask(made: Gateway, token: str, command: str, **fields: Any) -> Any:

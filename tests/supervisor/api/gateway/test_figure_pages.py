@@ -15,9 +15,9 @@ from supervisor.base import clock
 from supervisor.gossip.membership.members import RingMember
 from supervisor.monitoring.metrics.store import add_sample
 from supervisor.ring.remote_commands import control, permissions
-from tests.supervisor.api.gateway.test_control import operator
+from tests.supervisor.api.gateway.control_client import operator
+from tests.supervisor.api.gateway.running_gateway import served
 from tests.supervisor.api.gateway.test_pages import page
-from tests.supervisor.api.gateway.test_server import served
 from tests.supervisor.fake_host import become_ready
 from tests.supervisor.monitoring.fleet.many import many_members
 

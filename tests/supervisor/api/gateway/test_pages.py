@@ -18,8 +18,8 @@ from supervisor.base.control.messages import OperatorRole
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.service.workers.process import ExtraProcess
-from tests.supervisor.api.gateway.test_control import operator
-from tests.supervisor.api.gateway.test_server import served, url
+from tests.supervisor.api.gateway.control_client import operator
+from tests.supervisor.api.gateway.running_gateway import served, url
 from tests.supervisor.fake_host import become_ready
 from tests.supervisor.monitoring.fleet.many import many_members
 

@@ -6,15 +6,11 @@ import asyncio
 import json
 import socket
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import aiohttp
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from steadlib.errors import UnavailableError, UsageError
 from steadlib.server.tls import TlsFiles
@@ -30,48 +26,20 @@ from supervisor.model.template_rendering.secret_values import list_quoted_forms,
 from supervisor.model.template_rendering.secrets import list_secret_texts
 from tests import deadlines
 from tests.steadlib.server.certificates import needs_openssl, self_signed
-from tests.supervisor.fake_host import FakeHost, become_ready, check, fake_host
+from tests.supervisor.api.gateway.running_gateway import (
+    SECRET,
+    WEB,
+    get,
+    raw,
+    sample,
+    scraped,
+    served,
+    url,
+)
+from tests.supervisor.fake_host import become_ready, check, fake_host
 from tests.waiting import until_async
 
-LOOPBACK = ("127.0.0.1", 0)
-WEB = "t/web/1.0/20260101000000"
-SECRET = "hunter2-the-secret"
 PROBLEM = "application/problem+json"
-
-
-@asynccontextmanager
-async def served(
-    path: Path, token: str = "", tls: TlsFiles | None = None
-) -> AsyncIterator[tuple[FakeHost, Gateway]]:
-    async with fake_host(path) as found:
-        made = Gateway(found.host, LOOPBACK, token, tls)
-        await made.start()
-        try:
-            yield found, made
-        finally:
-            await made.close()
-
-
-def url(made: Gateway, path: str, scheme: str = "http") -> str:
-    return f"{scheme}://127.0.0.1:{made.address[1]}{path}"
-
-
-async def get(made: Gateway, path: str, **options: Any) -> tuple[int, Any]:
-    async with (
-        aiohttp.ClientSession() as session,
-        session.get(url(made, path), **options) as response,
-    ):
-        assert response.headers["Server"] == "stead"
-        return response.status, await response.json(content_type=None)
-
-
-async def raw(made: Gateway, data: bytes) -> bytes:
-    """The whole answer to these bytes, with nothing sent after them."""
-    reader, writer = await asyncio.open_connection(*made.address)
-    writer.write(data)
-    answer = await reader.read()
-    writer.close()
-    return answer
 
 
 # --- who may ask
@@ -465,26 +433,6 @@ async def test_released_metrics_keep_their_names(tmp_path: Path) -> None:
                 if line.startswith("# TYPE")
             }
     assert [name for name in RELEASED_METRICS if name not in families] == []
-
-
-async def scraped(made: Gateway) -> list[Any]:
-    async with aiohttp.ClientSession() as session, session.get(url(made, "/metrics")) as response:
-        assert response.headers["Content-Type"].startswith("text/plain; version=0.0.4")
-        return [
-            found
-            for family in text_string_to_metric_families(await response.text())
-            for found in family.samples
-        ]
-
-
-async def sample(made: Gateway, name: str, **labels: str) -> float:
-    (found,) = [
-        each.value
-        for each in await scraped(made)
-        if each.name == name and labels.items() <= each.labels.items()
-    ]
-    assert isinstance(found, float)
-    return found
 
 
 @pytest.mark.asyncio

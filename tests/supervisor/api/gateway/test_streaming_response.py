@@ -15,8 +15,8 @@ import pytest
 from steadlib.wire import encode
 from supervisor.api.gateway import connection, request_body, streaming_response
 from supervisor.base.control.client import ProgressCallback
-from tests.supervisor.api.gateway.test_control import operator
-from tests.supervisor.api.gateway.test_server import get, raw, served
+from tests.supervisor.api.gateway.control_client import operator
+from tests.supervisor.api.gateway.running_gateway import get, raw, served
 from tests.supervisor.fake_host import FakeHost
 from tests.waiting import until_async
 

@@ -9,7 +9,7 @@ import pytest
 from hart.keys.cache import generate_ring_key
 from hart.root import Root
 from tests.supervisor import simulated_supervisor
-from tests.supervisor.model.secrets.test_secrets_of_services import FILES, WEB, password
+from tests.supervisor.model.secrets.sample_service import FILES, WEB, password
 from tests.supervisor.real_supervisor import lay_package
 
 pytestmark = pytest.mark.slow

@@ -23,7 +23,7 @@ from tests.supervisor.api.snapshot.test_commands import (
     run,
     set_up_web,
 )
-from tests.supervisor.model.secrets.test_secrets_of_services import FILES
+from tests.supervisor.model.secrets.sample_service import FILES
 from tests.supervisor.real_supervisor import lay_package
 
 pytestmark = pytest.mark.slow

@@ -29,7 +29,7 @@ from supervisor.cli.logs import logs
 from supervisor.cli.why import why
 from supervisor.holder.main import acquire_lock
 from tests.ports import free_port
-from tests.supervisor.test_cli import STEAD, stead
+from tests.supervisor.real_command import STEAD, stead
 from tests.waiting import DEADLINE_S, until
 
 LOST = {

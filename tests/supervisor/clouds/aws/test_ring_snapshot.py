@@ -9,7 +9,7 @@ from steadlib.clouds.aws.client import with_aws
 from supervisor.clouds.aws.stored_object import S3Object
 from tests.supervisor.api.snapshot.test_commands import NEWER, read_web
 from tests.supervisor.clouds.aws.instances import Instances
-from tests.supervisor.model.secrets.test_secrets_of_services import FILES, WEB
+from tests.supervisor.model.secrets.sample_service import FILES, WEB
 from tests.supervisor.model.secrets.test_secrets_of_the_ring import stead
 from tests.supervisor.real_supervisor import lay_package
 

@@ -13,7 +13,7 @@ from hart.root import Root
 from steadlib.clouds.aws.client import Aws
 from tests.ports import free_port
 from tests.supervisor.clouds.aws.front import ACCOUNT, Front
-from tests.supervisor.model.secrets.test_secrets_of_services import FILES, WEB, password
+from tests.supervisor.model.secrets.sample_service import FILES, WEB, password
 from tests.supervisor.model.secrets.test_secrets_of_the_ring import member, stead
 from tests.supervisor.real_supervisor import lay_package, supervised
 

@@ -12,7 +12,7 @@ from steadlib.errors import UnavailableError
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.service.depot.depot_access import Depots
 from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.service.zero_downtime.test_overlap import WEB
+from tests.supervisor.service.zero_downtime.sample_service import WEB
 from tests.supervisor.simulated_supervisor import simulated
 
 

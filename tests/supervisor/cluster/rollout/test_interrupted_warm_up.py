@@ -14,7 +14,7 @@ from stead.project.ssh_transport.old_agent import format_options
 from supervisor.base import clock
 from supervisor.service.zero_downtime import memory
 from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.service.zero_downtime.test_overlap import WEB, WEB_2, serving
+from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
 from tests.supervisor.simulated_programs import RUNS, Program, fails
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 

@@ -16,7 +16,7 @@ from supervisor.service.config_files.reconfigure import Reconfiguration
 from supervisor.service.port_conflict import PortConflict
 from tests.supervisor.pair import two_hosts
 from tests.supervisor.real_supervisor import DEFAULT, lay_package
-from tests.supervisor.service.zero_downtime.test_overlap import WEB, WEB_2, serving
+from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
 from tests.supervisor.simulated_programs import Program
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 

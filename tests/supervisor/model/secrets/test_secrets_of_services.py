@@ -5,7 +5,6 @@ other place.
 from __future__ import annotations
 
 import asyncio
-import json
 from pathlib import Path
 
 import pytest
@@ -13,29 +12,9 @@ import pytest
 from hart.root import Root
 from steadlib.errors import ServiceError, SteadError
 from supervisor.service.preparation import Preparation
-from tests.supervisor.real_supervisor import DEFAULT, RECONFIGURE, RUN, config, lay_package
+from tests.supervisor.model.secrets.sample_service import FILES, WEB, mode, password
+from tests.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
 from tests.supervisor.simulated_supervisor import Simulated, simulated
-
-WEB = "t/web/1.0/20260101000000"
-SCHEMA = {
-    "properties": {"password": {"type": "string", "minLength": 4, "maxLength": 40}},
-    "additionalProperties": True,
-}
-FILES = {
-    "config/service.json": config(', "password": {{toJson cfg.password}}'),
-    "config/public.json": '{"word": {{toJson cfg.word}}}',
-    "default.toml": f'password = "none"\n{DEFAULT}',
-    "config.schema.json": json.dumps(SCHEMA),
-}
-
-
-def password(root: Root) -> str:
-    found: str = json.loads((root.service("web") / "config/service.json").read_text())["password"]
-    return found
-
-
-def mode(root: Root, name: str) -> str:
-    return oct((root.service("web") / "config" / name).stat().st_mode & 0o777)
 
 
 def seen(host: Simulated) -> str:

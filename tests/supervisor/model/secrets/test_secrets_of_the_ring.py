@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests import forked
-from tests.supervisor.model.secrets.test_secrets_of_services import FILES, WEB, mode, password
+from tests.supervisor.model.secrets.sample_service import FILES, WEB, mode, password
 from tests.supervisor.pair import two_hosts
 from tests.supervisor.real_supervisor import RUN, Supervised, lay_package
 

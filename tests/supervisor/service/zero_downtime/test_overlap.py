@@ -26,10 +26,10 @@ from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
 from supervisor.service.zero_downtime import memory
 from supervisor.service.zero_downtime.overlap import Overlap
 from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
+from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, WEB_3, serving
 from tests.supervisor.simulated_programs import RUNS, Program, fails
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.supervisor.simulated_supervisor import simulated
 
-WEB, WEB_2, WEB_3 = (f"t/web/1.{number}/2026010{number + 1}000000" for number in range(3))
 OVERLAP = {"service.toml": f"overlap = true\n{SERVICE_TOML}"}
 CHECKED = {
     "service.toml": (
@@ -51,12 +51,6 @@ def well(root: Root) -> Path:
     path.parent.mkdir(parents=True)
     path.touch()
     return path
-
-
-def serving(host: Simulated) -> str:
-    """The release that gets the requests, as other hosts see it; empty: none does."""
-    member = host.member("web")
-    return str(member.pkg) if member is not None and member.serving else ""
 
 
 def test_the_next_release_starts_while_the_earlier_one_serves(root: Root) -> None:
