@@ -20,6 +20,7 @@ from steadlib.errors import NotFoundError
 from tests.ports import free_port
 from tests.supervisor.real_depot import TestDepot, depot
 from tests.supervisor.real_supervisor import Supervised, supervised
+from tests.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -110,8 +111,7 @@ def test_the_group_follows_its_channel_there_and_back(tmp_path: Path) -> None:
         made.depot.publish(SECOND)
         made.until_all_run(SECOND)
         made.hosts[1].ask("deploy rollback", group=GROUP, by="ann", wait_s=60)
-        # three times the poller's period: the channel's head is still what a person has taken back
-        time.sleep(3)
+        time.sleep(3)  # None of the next three polls may retry the rolled-back release.
         made.until_all_run(FIRST)
         with pytest.raises(
             NotFoundError, match="not installed on this host and is not in the depot"
@@ -187,7 +187,7 @@ def test_a_host_that_joins_during_a_change_starts_the_last_good_release(tmp_path
         made.hosts[1].ask("deploy lift", group=GROUP, by="ann")
         made.hosts[0].until("it was turned back", lambda: made.status()["result"] == "rolled back")
         made.until_all_run(FIRST)
-        time.sleep(3)  # three times the poller's period: what is in quarantine is not tried again
+        time.sleep(3)  # None of the next three polls may retry the rolled-back release.
         assert made.status()["result"] == "rolled back"
 
 
@@ -229,9 +229,10 @@ def test_a_promotion_is_noticed_at_once_through_a_proxy_and_after_a_restart(tmp_
     """The hosts ask at intervals of 100 s, so only an answer that waits for the channel can tell
     them in time. A proxy ends each request after some seconds.
     """
+    was_cut = threading.Event()
     with (
         depot(tmp_path / "depot") as place,
-        cutting_proxy(place.url, 6.0) as url,
+        cutting_proxy(place.url, 6.0, was_cut) as url,
         ExitStack() as stack,
     ):
         place.publish(FIRST)
@@ -240,7 +241,8 @@ def test_a_promotion_is_noticed_at_once_through_a_proxy_and_after_a_restart(tmp_
         for _ in range(2):
             made.add(url=url)
         made.until_all_run(FIRST)
-        time.sleep(8)  # at least one request was cut
+        was_cut.clear()
+        assert was_cut.wait(DEADLINE_S), "the proxy did not cut any request"
         place.publish(SECOND)
         made.until_all_run(SECOND)
         place.restart()
@@ -249,7 +251,7 @@ def test_a_promotion_is_noticed_at_once_through_a_proxy_and_after_a_restart(tmp_
 
 
 @contextmanager
-def cutting_proxy(url: str, after_s: float) -> Iterator[str]:
+def cutting_proxy(url: str, after_s: float, was_cut: threading.Event) -> Iterator[str]:
     """The URL of a proxy in front of a depot that closes every connection after `after_s`."""
     port = int(url.rsplit(":", 1)[1])
 
@@ -262,12 +264,14 @@ def cutting_proxy(url: str, after_s: float) -> Iterator[str]:
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         ends = [writer]
         with suppress(OSError, TimeoutError):
-            async with asyncio.timeout(after_s):
+            async with asyncio.timeout(after_s) as timeout:
                 answers, requests = await asyncio.open_connection("127.0.0.1", port)
                 ends.append(requests)
                 await asyncio.gather(copy(reader, requests), copy(answers, writer))
         for end in ends:
             end.close()
+        if timeout.expired():
+            was_cut.set()
 
     async def serve(bound: Future[int], stop: asyncio.Event) -> None:
         async with await asyncio.start_server(relay, "127.0.0.1", 0) as server:
@@ -278,7 +282,7 @@ def cutting_proxy(url: str, after_s: float) -> Iterator[str]:
     thread = threading.Thread(target=loop.run_until_complete, args=(serve(bound, stop),))
     thread.start()
     try:
-        yield f"http://127.0.0.1:{bound.result(timeout=10)}"
+        yield f"http://127.0.0.1:{bound.result(timeout=DEADLINE_S)}"
     finally:
         loop.call_soon_threadsafe(stop.set)
         thread.join()

@@ -6,15 +6,11 @@ import asyncio
 import json
 import socket
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import aiohttp
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from steadlib.errors import UnavailableError, UsageError
 from steadlib.server.tls import TlsFiles
@@ -30,47 +26,20 @@ from supervisor.model.template_rendering.secret_values import list_quoted_forms,
 from supervisor.model.template_rendering.secrets import list_secret_texts
 from tests import deadlines
 from tests.steadlib.server.certificates import needs_openssl, self_signed
-from tests.supervisor.fake_host import FakeHost, become_ready, check, fake_host
+from tests.supervisor.api.gateway.running_gateway import (
+    SECRET,
+    WEB,
+    get,
+    raw,
+    sample,
+    scraped,
+    served,
+    url,
+)
+from tests.supervisor.fake_host import become_ready, check, fake_host
+from tests.waiting import until_async
 
-LOOPBACK = ("127.0.0.1", 0)
-WEB = "t/web/1.0/20260101000000"
-SECRET = "hunter2-the-secret"
 PROBLEM = "application/problem+json"
-
-
-@asynccontextmanager
-async def served(
-    path: Path, token: str = "", tls: TlsFiles | None = None
-) -> AsyncIterator[tuple[FakeHost, Gateway]]:
-    async with fake_host(path) as found:
-        made = Gateway(found.host, LOOPBACK, token, tls)
-        await made.start()
-        try:
-            yield found, made
-        finally:
-            await made.close()
-
-
-def url(made: Gateway, path: str, scheme: str = "http") -> str:
-    return f"{scheme}://127.0.0.1:{made.address[1]}{path}"
-
-
-async def get(made: Gateway, path: str, **options: Any) -> tuple[int, Any]:
-    async with (
-        aiohttp.ClientSession() as session,
-        session.get(url(made, path), **options) as response,
-    ):
-        assert response.headers["Server"] == "stead"
-        return response.status, await response.json(content_type=None)
-
-
-async def raw(made: Gateway, data: bytes) -> bytes:
-    """The whole answer to these bytes, with nothing sent after them."""
-    reader, writer = await asyncio.open_connection(*made.address)
-    writer.write(data)
-    answer = await reader.read()
-    writer.close()
-    return answer
 
 
 # --- who may ask
@@ -466,26 +435,6 @@ async def test_released_metrics_keep_their_names(tmp_path: Path) -> None:
     assert [name for name in RELEASED_METRICS if name not in families] == []
 
 
-async def scraped(made: Gateway) -> list[Any]:
-    async with aiohttp.ClientSession() as session, session.get(url(made, "/metrics")) as response:
-        assert response.headers["Content-Type"].startswith("text/plain; version=0.0.4")
-        return [
-            found
-            for family in text_string_to_metric_families(await response.text())
-            for found in family.samples
-        ]
-
-
-async def sample(made: Gateway, name: str, **labels: str) -> float:
-    (found,) = [
-        each.value
-        for each in await scraped(made)
-        if each.name == name and labels.items() <= each.labels.items()
-    ]
-    assert isinstance(found, float)
-    return found
-
-
 @pytest.mark.asyncio
 async def test_no_client_makes_a_label_of_its_own(tmp_path: Path) -> None:
     """A scanner's paths would be a series each, for ever."""
@@ -549,11 +498,7 @@ async def test_a_client_that_does_not_read_is_cut_off_and_holds_up_nobody(
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         connection.sendall(b"GET /v1/ring HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert (await get(made, "/"))[0] == 200
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + 60
-        while made._connections:
-            assert loop.time() < deadline
-            await asyncio.sleep(0.02)
+        await until_async("the connection is closed", lambda: not made._connections)
         connection.close()
 
 
@@ -589,11 +534,7 @@ async def test_a_port_that_was_asked_for_is_an_error_for_people_and_waited_for_b
             made = Gateway(found.host, taken, fixed=True)
             await made.start()
             assert "address already in use" in made.last_error
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + 60
-        while made.last_error:
-            assert loop.time() < deadline
-            await asyncio.sleep(0.02)
+        await until_async("the gateway listens", lambda: not made.last_error)
         assert (await get(made, "/"))[0] == 200
         assert made.address == taken
         assert found.journal.path.read_text().count("retrying every") == 1
