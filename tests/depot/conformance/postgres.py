@@ -10,7 +10,6 @@ import os
 import shutil
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,6 +18,8 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
+
+from tests.waiting import until
 
 START_S = 60.0
 SETTINGS = ("fsync=off", "full_page_writes=off", "listen_addresses=", "timezone=UTC")
@@ -118,13 +119,14 @@ class PostgresServer:
             self._process = subprocess.Popen(
                 command, user=self._user, cwd=self._directory, stdout=log, stderr=log
             )
-        deadline = time.monotonic() + START_S
-        while subprocess.run(
-            [self._programs / "pg_isready", "-q", "-h", self._directory], check=False
-        ).returncode:
-            assert self._process.poll() is None, (self._directory / "log").read_text()
-            assert time.monotonic() < deadline, (self._directory / "log").read_text()
-            time.sleep(0.02)
+        read_log = (self._directory / "log").read_text
+
+        def is_ready() -> bool:
+            assert self._process.poll() is None, read_log()
+            probe = [self._programs / "pg_isready", "-q", "-h", self._directory]
+            return subprocess.run(probe, check=False).returncode == 0
+
+        until("PostgreSQL is ready", is_ready, within_s=START_S, retry_on=(), details=read_log)
 
     def crash(self) -> None:
         self._process.send_signal(signal.SIGQUIT)

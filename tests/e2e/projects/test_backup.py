@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.projects.test_up import deployed
-from tests.e2e.story import until
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
+from tests.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 QUICK = 'healthy-for = "1s"\n'

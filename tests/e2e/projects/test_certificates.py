@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.e2e.projects.test_up import DOMAIN, QUICK, pages
-from tests.e2e.story import until
 from tests.isolation import entered
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
+from tests.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 CERTIFICATES = (

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.projects.test_up import DOMAIN, QUICK, cut
-from tests.e2e.story import until
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
+from tests.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 DATA = "/hab/svc/greeter/data/uploads"

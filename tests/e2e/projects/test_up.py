@@ -10,10 +10,10 @@ from contextlib import suppress
 
 import pytest
 
-from tests.e2e.story import until
 from tests.scramble import unscramble
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
+from tests.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 DOMAIN, QUICK = "greeter.test", 'healthy-for = "1s"\n'

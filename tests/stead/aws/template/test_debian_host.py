@@ -20,7 +20,6 @@ from hart.keys.cache import KeyCache
 from hart.root import Root
 from tests import debian, forked, release_builds
 from tests.e2e.balancer import Traffic
-from tests.e2e.story import until
 from tests.isolation import loopback_only
 from tests.stead.aws.template.debian_host import AMAZON_LINUX, PACKAGES, DebianHost
 from tests.stead.project.lab import impossible
@@ -34,6 +33,7 @@ from tests.supervisor.clouds.aws.target_groups import (
     create_group,
 )
 from tests.supervisor.real_depot import KEY, depot
+from tests.waiting import until
 
 pytestmark = [
     # for Debian's packages and those of the archive; the trial itself has no way out

@@ -8,7 +8,6 @@ import json
 import os
 import ssl
 import subprocess
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -20,10 +19,10 @@ from supervisor.cluster.certificates.pem import new_key
 from tests.build_cache import build_once
 from tests.ports import free_port
 from tests.supervisor.cluster.certificates.pairs import certificate_for
+from tests.waiting import until
 
 VERSION = "v2.10.3"
 PROGRAMS = ("pebble", "pebble-challtestsrv")
-DEADLINE_S = 120.0
 BINDING = {"kid": "kid-1", "key": "c2VjcmV0IG9mIHRoZSB0ZXN0cywgbG9uZyBlbm91Z2ggZm9yIEhTMjU2"}
 
 
@@ -149,22 +148,15 @@ def pebble(
             management=f"http://127.0.0.1:{control}",
             roots=f"https://127.0.0.1:{management}/roots/0",
         )
-        await_answer(f"{found.management}/")
-        await_answer(f"http://{address}:{api}/")
+        urls = (f"{found.management}/", f"http://{address}:{api}/")
+        until("Pebble responds", lambda: all(map(responds, urls)))
         yield found
 
 
-def await_answer(address: str) -> None:
-    """Any answer will do."""
-    deadline = time.monotonic() + DEADLINE_S
-    while True:
-        try:
-            urllib.request.urlopen(address, timeout=10).close()
-        except urllib.error.HTTPError as error:
-            error.close()
-            return
-        except OSError:
-            assert time.monotonic() < deadline, f"no answer from {address}"
-            time.sleep(0.05)
-        else:
-            return
+def responds(url: str) -> bool:
+    """Return True for any HTTP response, and raise OSError if there is none."""
+    try:
+        urllib.request.urlopen(url, timeout=10).close()
+    except urllib.error.HTTPError as error:
+        error.close()
+    return True
