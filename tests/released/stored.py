@@ -13,9 +13,11 @@ listen on a free port instead of their default one. Each question has
     as          the name of a token in [tokens]; `operator`: the same for the supervisor
     keep        a name, and the keys of a value in the answer: a later question has it as token, or
         as "$NAME" in its body
-    until       the day from which the answer is another one, since something in it expires
     finds       a part of the answer: a table has at least these keys, a list exactly these entries;
         or one of the tables in `matches`
+
+`recorded_at` is a time shortly after the release last wrote to the data. The tests set the clock
+to that time, so tokens, certificates and history never expire.
 """
 
 from __future__ import annotations
@@ -25,16 +27,20 @@ import json
 import re
 import shlex
 import tarfile
+import time
 import tomllib
 import urllib.error
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from datetime import datetime
 from functools import reduce
 from operator import getitem
 from pathlib import Path
 from typing import Any
 
-from supervisor.base import clock
+import pytest
+
 from tests.e2e.story import until
 from tests.ports import free_port
 from tests.released.observe import QuickStory
@@ -87,6 +93,20 @@ def extract(file: Path, directory: Path) -> None:
         archive.extractall(directory)
 
 
+@contextmanager
+def set_clock(start: datetime) -> Iterator[None]:
+    """Run the wall clock from `start` in this process and in the Stead processes forked from it.
+
+    File modification times and executed programs, such as hooks, still use the real clock.
+    """
+    real_time_ns = time.time_ns
+    offset_ns = int(start.timestamp() * 1e9) - real_time_ns()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time_ns", lambda: real_time_ns() + offset_ns)
+        patch.setattr(time, "time", lambda: time.time_ns() / 1e9)
+        yield
+
+
 class StoredData:
     """The data of a release under a folder, with the servers that present code runs on it."""
 
@@ -106,46 +126,41 @@ class StoredData:
 
     def open(self) -> None:
         """Ask everything."""
-        try:
+        with set_clock(self.questions["recorded_at"]), closing(self.story):
             self.ask_all("disk")
-            self.url, self.gateway = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
-            self.story.spawn(
-                "depot",
-                "serve",
-                "--listen",
-                self.url.removeprefix("http://"),
-                env=self.env,
-                log="depot.log",
-            )
-            until(
-                "the depot serves the stored data",
-                lambda: urllib.request.urlopen(f"{self.url}/v1/status", timeout=5).status == 200,
-            )
-            self.env["STEAD_DEPOT_URL"] = self.url
-            self.ask_all("depot")
-            options = (
-                "--listen-gossip",
-                "127.0.0.1:0",
-                "--listen-http",
-                self.gateway.removeprefix("http://"),
-                "--no-mdns",
-                "--own-user",
-            )
-            self.story.spawn(
-                "sup", "run", *options, *self.questions["sup"], env=self.env, log="supervisor.log"
-            )
-            self.story.ok("sup", "status", "--wait", "30", env=self.env)
-            self.ask_all("host")
-            self.story.ok("sup", "term", env=self.env)
-        finally:
-            self.story.close()
+            self.check_depot()
+            self.check_supervisor("host")
+
+    def check_depot(self) -> None:
+        """Start the depot and run its checks. The depot runs until `story` is closed."""
+        address = f"127.0.0.1:{free_port()}"
+        self.url = f"http://{address}"
+        self.story.spawn("depot", "serve", "--listen", address, env=self.env, log="depot.log")
+        until(
+            "the depot serves the stored data",
+            lambda: urllib.request.urlopen(f"{self.url}/v1/status", timeout=5).status == 200,
+        )
+        self.env["STEAD_DEPOT_URL"] = self.url
+        self.ask_all("depot")
+
+    def check_supervisor(self, part: str) -> None:
+        """Start a supervisor, run the checks of one section, and stop the supervisor."""
+        address = f"127.0.0.1:{free_port()}"
+        self.gateway = f"http://{address}"
+        options = (
+            "--listen-gossip=127.0.0.1:0",
+            f"--listen-http={address}",
+            "--no-mdns",
+            "--own-user",
+            *self.questions["sup"],
+        )
+        self.story.spawn("sup", "run", *options, env=self.env, log=f"{part}.log")
+        self.story.ok("sup", "status", "--wait", "30", env=self.env)
+        self.ask_all(part)
+        self.story.ok("sup", "term", env=self.env)
 
     def ask_all(self, part: str) -> None:
         for question in self.questions[part]:
-            if "until" in question and clock.format_timestamp(clock.wall()) >= str(
-                question["until"]
-            ):
-                continue
             if part == "host" and question.get("code", 0) == 0:  # services are just being started
                 until(question["what"], lambda question=question: self.check(question))
             else:
