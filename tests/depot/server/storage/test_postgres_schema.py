@@ -7,30 +7,25 @@ from __future__ import annotations
 import asyncio
 import json
 import sqlite3
-import tarfile
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from depot import routes
 from depot.server.database import schema
 from depot.server.storage import dialect
-from depot.server.storage.interfaces import get_attestation_path
-from depot.server.store import open_store
-from hart.evidence.bundle import BLAKE2B
-from hart.evidence.envelope import Kind, Subject, sign
-from hart.ident import Ident
-from hart.keys.cache import KeyCache
 from steadlib.errors import StorageError, UnavailableError
 from tests import forked
 from tests.depot.conformance.postgres import Database
-from tests.depot.conformance.running_depot import parts, running_depot
+from tests.depot.conformance.running_depot import running_depot
 from tests.depot.server.database.test_catalog import Story, open_postgres
+from tests.released.releases import HERE as RELEASED
+from tests.released.releases import RELEASES
+from tests.released.stored import StoredData, set_clock
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
-RELEASED = Path(__file__).parents[3] / "released"
 ADDED = [*dialect.table_names("".join(schema.ADDED_TABLES.values()))]
 TABLES = {*dialect.table_names(schema.TABLES), *ADDED}
 
@@ -144,43 +139,23 @@ def rows(catalog: Path) -> dict[str, set[tuple[Any, ...]]]:
         return {name: set(connection.execute(f"SELECT * FROM {name}")) for (name,) in names}
 
 
-@pytest.mark.parametrize(
-    "archive",
-    sorted(RELEASED.glob("format-*.tar.xz")),
-    ids=lambda path: path.name.partition(".")[0],
-)
+@pytest.fixture(params=RELEASES)
+def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StoredData]:
+    """Unpack the data of a release, and set the clock to the time of its recording."""
+    data = StoredData(RELEASED / f"stored-{request.param}.toml", tmp_path)
+    with set_clock(data.questions["recorded_at"]):
+        yield data
+
+
 async def test_released_data_moves_to_postgresql_completely(
-    archive: Path, place: str, tmp_path: Path
+    stored: StoredData, place: str, tmp_path: Path
 ) -> None:
-    """Packages, channels, keys, tokens and the audit trail, row by row; with evidence that was
-    added; and it is served.
-    """
-    with tarfile.open(archive) as packed:
-        # Python has it since 3.11.4
-        packed.extraction_filter = getattr(tarfile, "data_filter", None)
-        packed.extractall(tmp_path)
-    old, new = tmp_path / "root/depot", tmp_path / "new"
+    """Every row survives the migration, and the depot still passes the release's stored checks."""
+    old, new = tmp_path / "sqlite-depot", tmp_path / "root/depot"
+    new.rename(old)
     before = rows(old / "depot.sqlite")
     assert len(before["packages"]) >= 2
-    assert len(before["audit"]) >= 11
-
-    store = await asyncio.to_thread(open_store, old)
-    of_stable = await store.read(
-        lambda reader: reader.get_latest_release(
-            Ident.parse("me/hello"), "x86_64-linux", channel="stable"
-        )
-    )
-    assert of_stable is not None
-    key = KeyCache(tmp_path / "root/cache/keys").latest_secret("me")
-    evidence = sign(
-        Kind.SBOM,
-        (Subject(name="hello.hart", digests={BLAKE2B: of_stable.artifact.checksum}),),
-        {"bomFormat": "CycloneDX"},
-        key,
-    )
-    store.blobs.write_document(get_attestation_path(of_stable.artifact.checksum), evidence)
-    await store.write(lambda writer: writer.record_attestations(of_stable, "00"), by="me")
-    await store.close()
+    assert before["audit"]
 
     done = await asyncio.to_thread(
         forked.stead, "depot", "migrate", str(old), str(new), "--catalog", place, "--json"
@@ -193,24 +168,10 @@ async def test_released_data_moves_to_postgresql_completely(
     async with running_depot(new) as depot:
         assert depot.store.catalog.shared
         for name, expected in before.items():
-            found = {
-                tuple(row)
-                for row in await depot.store.read(
-                    lambda reader, name=name: reader.fetch_all(f"SELECT * FROM {name}")
-                )
-            }
-            if name == "audit":
-                assert expected < found
-            elif name != "audit_head":
-                assert expected == found, name
-        assert (
-            depot.store.blobs.read_document(get_attestation_path(of_stable.artifact.checksum))
-            == evidence
-        )
-        token = (tmp_path / "root/ci-token").read_text().strip()
-        assert (await depot.ask(routes.PROFILE, token=token)).json["name"] == "ci"
-        assert (
-            (await depot.ask(routes.DOWNLOAD, **parts(of_stable.ident)))
-            .headers["X-Filename"]
-            .startswith("me-hello-0.1.0")
-        )
+            migrated = await depot.store.read(
+                lambda reader, name=name: reader.fetch_all(f"SELECT * FROM {name}")
+            )
+            assert set(map(tuple, migrated)) == expected, name
+
+    with closing(stored.story):
+        await asyncio.to_thread(stored.check_depot)
