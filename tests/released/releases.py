@@ -17,18 +17,26 @@ HERE = Path(__file__).parent
 RELEASES = sorted(path.stem.partition("-")[2] for path in HERE.glob("surface-*.jsonl"))
 FIRST = "79fb560"  # it reads only Habitat's package format, and knows no alarms
 STEAD = ("-P", "-c", "import stead; stead.main()")  # not the one in the current directory
+# Releases up to ef783e63 have `stead.py` instead of the packages `stead` and `steadlib`.
+SOURCE_PATHS = ("stead.py", "stead", "steadlib", "hart", "depot", "builder", "supervisor")
 
 
 def code_of(release: str, folder: Path) -> Path:
     """The code of a release, in a folder of its own; without the history that has it, the test is
     skipped.
     """
-    parts = ("stead.py", "hart", "depot", "builder", "supervisor")
-    packed = subprocess.run(
-        ["git", "-C", str(PROJECT), "archive", release, *parts], capture_output=True, check=False
+    git = ("git", "-C", str(PROJECT))
+    listing = subprocess.run(
+        [*git, "ls-tree", "--name-only", release, *SOURCE_PATHS],
+        capture_output=True,
+        text=True,
+        check=False,
     )
-    if packed.returncode != 0:
+    if listing.returncode != 0:
         pytest.skip(f"this checkout does not have the history up to {release}")
+    packed = subprocess.run(
+        [*git, "archive", release, *listing.stdout.split()], capture_output=True, check=True
+    )
     code = folder / release
     code.mkdir()
     subprocess.run(["tar", "-x", "-C", str(code)], input=packed.stdout, check=True)

@@ -16,6 +16,9 @@ listen on a free port instead of their default one. Each question has
     finds       a part of the answer: a table has at least these keys, a list exactly these entries;
         or one of the tables in `matches`
 
+If the archive has a ring snapshot, the [[new_host]] checks restore it on a second supervisor, whose
+root contains only the keys. The [[ring]] checks run last on both supervisors.
+
 `recorded_at` is a time shortly after the release last wrote to the data. The tests set the clock
 to that time, so tokens, certificates and history never expire.
 """
@@ -26,6 +29,7 @@ import base64
 import json
 import re
 import shlex
+import shutil
 import tarfile
 import time
 import tomllib
@@ -130,6 +134,11 @@ class StoredData:
             self.ask_all("disk")
             self.check_depot()
             self.check_supervisor("host")
+            if "new_host" in self.questions:
+                new_root = self.home / "new-root"
+                shutil.copytree(self.home / "root/cache/keys", new_root / "cache/keys")
+                self.env["STEAD_ROOT"] = str(new_root)
+                self.check_supervisor("new_host")
 
     def check_depot(self) -> None:
         """Start the depot and run its checks. The depot runs until `story` is closed."""
@@ -157,11 +166,14 @@ class StoredData:
         self.story.spawn("sup", "run", *options, env=self.env, log=f"{part}.log")
         self.story.ok("sup", "status", "--wait", "30", env=self.env)
         self.ask_all(part)
+        if "ring" in self.questions:
+            self.ask_all("ring")
         self.story.ok("sup", "term", env=self.env)
 
     def ask_all(self, part: str) -> None:
         for question in self.questions[part]:
-            if part == "host" and question.get("code", 0) == 0:  # services are just being started
+            # The supervisor may still be starting its services.
+            if part in ("host", "new_host") and question.get("code", 0) == 0:
                 until(question["what"], lambda question=question: self.check(question))
             else:
                 self.check(question)

@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 import json
+import shutil
+import sqlite3
+from contextlib import closing
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
 import pytest
 
+from stead.project.agent.backup_and_restore.restic import Repository
+from stead.project.agent.backup_and_restore.staging import _read_settings
+from stead.project.agent.database_backups.sqlite import restore_copies
+from stead.project.agent.programs import DiskGuard
 from stead.project.configuration.project_file import parse
 from stead.project.steps.backups import read_local_keys
 from steadlib.messages import to_plain
@@ -20,20 +28,65 @@ from tests.released.releases import HERE
 from tests.released.stored import extract, matches
 
 
+@dataclass(frozen=True, kw_only=True)
+class Recording:
+    """The expected values that differ between the recorded projects."""
+
+    certificate_authority: str
+    backup_ids: list[str]
+    metrics_at: str
+    metrics: dict[str, float]
+
+
+RECORDINGS = {
+    "ef783e63": Recording(
+        certificate_authority="https://ca.test:11748/dir",
+        backup_ids=["c34e7870", "74584c0b"],
+        metrics_at="2026-12-26T21:39:00Z",
+        metrics={
+            "processor": 0.002166847,
+            "memory": 8146944,
+            "restarts": 5,
+            "requests": 0.3666972,
+            "errors": 0,
+            "latency": 0.0008049091,
+        },
+    ),
+    "d3c39a4f": Recording(
+        certificate_authority="https://ca.test:16932/dir",
+        backup_ids=["b2f195c4", "5905899d"],
+        metrics_at="2026-12-29T07:54:00Z",
+        metrics={
+            "processor": 0.001500256,
+            "memory": 8355840,
+            "restarts": 4,
+            "requests": 0.1833646,
+            "errors": 0,
+            "latency": 0.00075,
+        },
+    ),
+}
+
+
+@pytest.fixture(scope="module", params=RECORDINGS)
+def release(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
 @pytest.fixture(scope="module")
-def stored(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def stored(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("stored")
-    extract(HERE / "stored-ef783e63.tar.xz", directory)
+    extract(HERE / f"stored-{release}.tar.xz", directory)
     return directory
 
 
-def test_the_project_file_keeps_its_meaning(stored: Path) -> None:
+def test_the_project_file_keeps_its_meaning(release: str, stored: Path) -> None:
     text = (stored / "project/stead.toml").read_text()
     production, staging = parse(text, "production"), parse(text, "staging")
     assert [str(login) for login in production.hosts] == ["deploy@web1.test"]
     assert (production.service, list(production.domains)) == ("greeter", ["greeter.test"])
     assert (production.certificate_authority, production.trusted_ca_file) == (
-        "https://ca.test:11748/dir",
+        RECORDINGS[release].certificate_authority,
         "authority.pem",
     )
     assert [str(login) for login in staging.hosts] == ["deploy@staging.test:2222"]
@@ -59,18 +112,39 @@ def test_the_laptop_finds_its_backup_key(stored: Path, monkeypatch: pytest.Monke
     assert read_local_keys("greeter") == [(stored / "root/projects/greeter/backup.key").read_text()]
 
 
-def test_metrics_have_the_values_that_the_release_showed(stored: Path) -> None:
+def test_metrics_have_the_values_that_the_release_showed(release: str, stored: Path) -> None:
     """`stead figures` shows only the last week, so the test reads the file for a fixed time."""
-    step = HOUR.step_at(datetime.fromisoformat("2026-12-26T21:39:00Z").timestamp())
+    step = HOUR.step_at(datetime.fromisoformat(RECORDINGS[release].metrics_at).timestamp())
     (cell,) = read_cells(
         stored / "root/sup/default/figures.bin", HOUR, range(step, step + 1), "greeter.default"
     )
-    shown = {
-        "processor": 0.002166847,
-        "memory": 8146944,
-        "restarts": 5,
-        "requests": 0.3666972,
-        "errors": 0,
-        "latency": 0.0008049091,
-    }
+    shown = RECORDINGS[release].metrics
     assert {name: METRICS[name].compute_value(cell) for name in shown} == shown
+
+
+@pytest.mark.slow
+def test_the_backups_can_be_read(release: str, stored: Path, tmp_path: Path) -> None:
+    """Loading the PostgreSQL dump needs a host: see tests/e2e/projects/test_upgrade.py."""
+    restic = shutil.which("restic")
+    if restic is None:
+        pytest.skip("restic is not installed")
+    repository = Repository(
+        program=Path(restic),
+        address=str(stored / "backups/greeter"),
+        password=(stored / "root/projects/greeter/backup.key").read_text(),
+        project_dir=tmp_path,
+    )
+    backup_ids = [backup.id for backup in repository.list_snapshots() if backup.is_complete]
+    assert backup_ids == RECORDINGS[release].backup_ids
+
+    root = repository.download(backup_ids[-1], Path("/hab"), tmp_path, DiskGuard(tmp_path))
+    copies = root / "projects/greeter/copies"
+    settings = _read_settings(copies, backup_ids[-1])
+    assert settings.config["env"]["MOOD"] == "cheerful"
+    assert "hunter2" in settings.secrets.values()
+
+    data = root / Path(settings.folders["greeter"]).relative_to("/hab")
+    assert (data / "uploads/a.png").read_text() == "second picture\n"
+    assert restore_copies(copies / "sqlite", data, settings.sqlite) == []
+    with closing(sqlite3.connect(data / "uploads/notes.db")) as notes:
+        assert notes.execute("SELECT * FROM notes").fetchall() == [("kept in SQLite",)]
