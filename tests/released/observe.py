@@ -19,8 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from tests import forked
-from tests.e2e.story import Done, Story, until
+from tests.e2e.story import Done, Story
 from tests.ports import free_port
+from tests.waiting import until
 
 PLAN = Path(__file__).parent / "plan"
 ORIGIN, NAME = "old", "whole"

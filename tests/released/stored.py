@@ -45,9 +45,9 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.story import until
 from tests.ports import free_port
 from tests.released.observe import QuickStory
+from tests.waiting import until
 
 
 def matches(answer: Any, wanted: Any) -> bool:

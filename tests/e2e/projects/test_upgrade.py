@@ -18,6 +18,7 @@ from tests.e2e.projects.test_release import install
 from tests.e2e.projects.test_restore import MARIADB, REDIS, create
 from tests.released.releases import HERE
 from tests.released.stored import extract
+from tests.released.test_stored_project import RECORDINGS
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop
 
@@ -150,11 +151,14 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     assert hosts.get(new_host, DOMAIN) == "one fine"
 
 
-def test_the_newest_stored_backup_restores_on_a_new_host(ann: Laptop, hosts: Lab) -> None:
+@pytest.mark.parametrize("commit", RECORDINGS)
+def test_the_newest_stored_backup_restores_on_a_new_host(
+    ann: Laptop, hosts: Lab, commit: str
+) -> None:
     """The project, the key and the backups are the recorded ones. Only the CA is another one."""
     (host,) = hosts.boot(1)
     hosts.point(DOMAIN, host)
-    extract(HERE / f"stored-{OLD}.tar.xz", ann.home)
+    extract(HERE / f"stored-{commit}.tar.xz", ann.home)
     ann.folder, ann.env["XDG_STATE_HOME"] = ann.home / "project", str(ann.home / "laptop")
     project_file = ann.folder / "stead.toml"
     project_file.write_text(

@@ -7,10 +7,10 @@ from __future__ import annotations
 import asyncio
 import json
 import sqlite3
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
-from uuid import uuid4
 
 import pytest
 
@@ -139,28 +139,19 @@ def rows(catalog: Path) -> dict[str, set[tuple[Any, ...]]]:
         return {name: set(connection.execute(f"SELECT * FROM {name}")) for (name,) in names}
 
 
+@pytest.fixture(params=RELEASES)
+def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StoredData]:
+    """Unpack the data of a release, and set the clock to the time of its recording."""
+    data = StoredData(RELEASED / f"stored-{request.param}.toml", tmp_path)
+    with set_clock(data.questions["recorded_at"]):
+        yield data
+
+
 async def test_released_data_moves_to_postgresql_completely(
-    postgres: Database, tmp_path: Path
+    stored: StoredData, place: str, tmp_path: Path
 ) -> None:
-    """The test loops over the releases, because `--short` would run only the first parameter."""
-    assert RELEASES
-    for release in RELEASES:
-        stored = StoredData(RELEASED / f"stored-{release}.toml", tmp_path / release)
-        schema_name = f"released_{uuid4().hex}"
-        place = postgres.place(schema_name)
-        try:
-            with set_clock(stored.questions["recorded_at"]):
-                await check_migration(stored, place)
-        except AssertionError as error:
-            error.add_note(f"release: {release}")
-            raise
-        finally:
-            postgres.remove(schema_name)
-
-
-async def check_migration(stored: StoredData, place: str) -> None:
-    """Migrate a stored depot, compare every row, and run the release's depot checks."""
-    old, new = stored.home / "sqlite-depot", stored.home / "root/depot"
+    """Every row survives the migration, and the depot still passes the release's stored checks."""
+    old, new = tmp_path / "sqlite-depot", tmp_path / "root/depot"
     new.rename(old)
     before = rows(old / "depot.sqlite")
     assert len(before["packages"]) >= 2
