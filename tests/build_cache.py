@@ -20,11 +20,14 @@ UNUSED_S_MAX = 3 * 24 * 3600  # Each edit of the source leaves an obsolete relea
 PARTIAL = "partial-"
 
 
-def build_once(kind: str, inputs: Sequence[str], build: Callable[[Path], object]) -> Path:
+def build_once(
+    kind: str, describe_inputs: Callable[[], Sequence[str]], build: Callable[[Path], object]
+) -> Path:
     """Return the directory that `build` filled for these inputs, calling it if there is none.
 
     Only one build of each kind runs at a time.
     """
+    inputs = describe_inputs()
     entries = ROOT / kind
     entry = entries / hashlib.sha256(json.dumps(list(inputs)).encode()).hexdigest()[:24]
     if not entry.exists():
@@ -35,6 +38,7 @@ def build_once(kind: str, inputs: Sequence[str], build: Callable[[Path], object]
                 prune(entries)
                 partial = Path(tempfile.mkdtemp(prefix=PARTIAL, dir=entries))
                 build(partial)
+                assert describe_inputs() == inputs, "The inputs changed during the build."
                 os.sync()
                 partial.rename(entry)
     os.utime(entry)

@@ -104,9 +104,10 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Show the first failure of each test that passed when it was repeated."""
-    passed = {report.nodeid for report in terminalreporter.stats.get("passed", ())}
-    for report in terminalreporter.stats.get("rerun", ()):
-        if report.nodeid in passed:
+    stats = terminalreporter.stats
+    failed = {report.nodeid for kind in ("failed", "error") for report in stats.get(kind, ())}
+    for report in stats.get("rerun", ()):
+        if report.nodeid not in failed:
             terminalreporter.section(f"FLAKY {report.nodeid}", yellow=True)
             terminalreporter.write_line(report.longreprtext)
 

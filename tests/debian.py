@@ -45,7 +45,7 @@ def unpacked(folder: Path, name: str) -> Path:
 def minimal_system(*packages: str) -> Path:
     """Return the root of a Debian with the essential packages and these. Do not modify it."""
     inputs = [Path("/etc/os-release").read_text(), Path(__file__).read_text(), *sorted(packages)]
-    return build_once("debian", inputs, lambda entry: bootstrap(entry, *packages)) / "root"
+    return build_once("debian", lambda: inputs, lambda entry: bootstrap(entry, *packages)) / "root"
 
 
 def bootstrap(folder: Path, *more: str) -> None:

@@ -14,7 +14,11 @@ from tests.paths import PROJECT
 from tests.released.releases import build_release
 
 BUILDER_SOURCES = ("steadlib", "hart", "builder")
-SOURCES = (*BUILDER_SOURCES, "stead", "depot", "supervisor", "plans", "requirements")
+SOURCES = (
+    *BUILDER_SOURCES,
+    *("stead", "depot", "supervisor", "plans", "requirements"),
+    *("pyproject.toml", "README.md", "LICENSE"),
+)
 # All builds share downloads and Go's compiler cache. They are of one kind, so they take turns.
 KIND = "releases"
 COMPILER_CACHE = ROOT / "compiler"
@@ -27,9 +31,13 @@ def release_environment() -> dict[str, str]:
     return inherited | {"CACHE": str(COMPILER_CACHE)}
 
 
-def describe_sources() -> list[str]:
-    """The commit is not an input: it only sets the release number, which tests read."""
-    return [hash_files(PROJECT, *SOURCES, "pyproject.toml"), sys.version]
+def describe_inputs(*sources: str) -> list[str]:
+    """Identify the sources and the toolchains.
+
+    The commit is omitted because it only sets the release number, which tests read from the result.
+    """
+    toolchains = subprocess.getoutput("python3 -VV; go version")
+    return [hash_files(PROJECT, *sources), toolchains, sys.version]
 
 
 def run_release_script(checkout: Path, destination: Path) -> None:
@@ -39,7 +47,9 @@ def run_release_script(checkout: Path, destination: Path) -> None:
 
 def build_current() -> Path:
     """Return what `make release` builds from the working tree."""
-    return build_once(KIND, describe_sources(), lambda entry: run_release_script(PROJECT, entry))
+    return build_once(
+        KIND, lambda: describe_inputs(*SOURCES), lambda entry: run_release_script(PROJECT, entry)
+    )
 
 
 def build_backdated(committed_at: str) -> Path:
@@ -47,8 +57,7 @@ def build_backdated(committed_at: str) -> Path:
 
     def build(entry: Path) -> None:
         with TemporaryDirectory() as directory:
-            files = (*SOURCES, "pyproject.toml", "README.md", "LICENSE")
-            subprocess.run(["cp", "-a", *files, directory], cwd=PROJECT, check=True)
+            subprocess.run(["cp", "-a", *SOURCES, directory], cwd=PROJECT, check=True)
             script = f"""echo '# backdated' >> supervisor/daemon.py
                 git init --quiet
                 export GIT_COMMITTER_DATE={committed_at}
@@ -56,7 +65,7 @@ def build_backdated(committed_at: str) -> Path:
             subprocess.run(["sh", "-ec", script], cwd=directory, check=True)
             run_release_script(Path(directory), entry)
 
-    return build_once(KIND, [committed_at, *describe_sources()], build)
+    return build_once(KIND, lambda: [committed_at, *describe_inputs(*SOURCES)], build)
 
 
 def build_released(commit: str) -> Path:
@@ -66,7 +75,7 @@ def build_released(commit: str) -> Path:
         with TemporaryDirectory() as directory:
             build_release(commit, Path(directory), entry, release_environment())
 
-    return build_once(KIND, [commit, sys.version], build)
+    return build_once(KIND, lambda: [commit, *describe_inputs()], build)
 
 
 def build_proxy() -> Path:
@@ -83,4 +92,4 @@ def build_proxy() -> Path:
             shutil.copy(package.path, entry / "web-server.hart")
             shutil.copytree(workshop.keys.path, entry / "keys")
 
-    return build_once(KIND, ["web-server", hash_files(PROJECT, *BUILDER_SOURCES)], build)
+    return build_once(KIND, lambda: ["web-server", *describe_inputs(*BUILDER_SOURCES)], build)

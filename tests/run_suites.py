@@ -4,15 +4,19 @@ Usage: python -m tests.run_suites all | NAME...
 """
 
 import argparse
+import os
 import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from xml.etree import ElementTree as ET
 
 from tests.paths import PROJECT
 from tests.suites import SUITES
 
-HANG_S = 1500  # Ends hangs that pytest-timeout cannot interrupt. It exceeds every test's own limit.
+HANG_S = 1500  # Ends hangs that pytest-timeout cannot interrupt. It exceeds the tests' own limits.
 
 
 def build_command(name: str) -> list[str]:
@@ -27,16 +31,27 @@ def build_command(name: str) -> list[str]:
     ]
 
 
+def run_suite(name: str) -> tuple[bool, str]:
+    """Return whether a suite passed, and its summary. It fails if it skips all of its tests."""
+    # Suites never use a real AWS account: a test that is killed would leave its resources there.
+    env = os.environ | {"STEAD_TEST_AWS_ACCOUNT": ""}
+    started_at = time.monotonic()
+    with TemporaryDirectory() as directory:
+        report = Path(directory, "report.xml")
+        command = [*build_command(name), f"--junit-xml={report}"]
+        code = subprocess.run(command, cwd=PROJECT, env=env, check=False).returncode
+        counts = ET.parse(report).getroot()[0].attrib if report.exists() else {}
+    total, skipped = (int(counts.get(key, 0)) for key in ("tests", "skipped"))
+    minutes = (time.monotonic() - started_at) / 60
+    return code == 0 and total > skipped, f"{minutes:5.1f} min {total:6} tests {skipped:4} skipped"
+
+
 def run_suites(names: Sequence[str]) -> int:
     """Return the exit code, which is 1 if any suite failed."""
-    results = []
-    for name in names:
-        started_at = time.monotonic()
-        code = subprocess.run(build_command(name), cwd=PROJECT, check=False).returncode
-        results.append((name, code, time.monotonic() - started_at))
-    for name, code, duration_s in results:
-        print(f"{name:14} {'FAILED' if code else 'passed'} {duration_s / 60:5.1f} min")
-    return int(any(code for _, code, _ in results))
+    results = {name: run_suite(name) for name in names}
+    for name, (has_passed, summary) in results.items():
+        print(f"{name:14} {'passed' if has_passed else 'FAILED'} {summary}")
+    return 0 if all(has_passed for has_passed, _ in results.values()) else 1
 
 
 if __name__ == "__main__":

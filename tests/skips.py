@@ -9,6 +9,8 @@ import pytest
 ALLOWED = {
     # No package registry distributes Habitat.
     "tests/hart/template/test_habitat.py": "Habitat's own program is not on PATH",
+    # One test needs the cross compiler to be absent.
+    "tests/builder/execution/cross_compilation/test_cross_build.py": "this host has the compiler",
 }
 
 

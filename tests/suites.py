@@ -39,8 +39,8 @@ SUITES = {
         (
             *("sim", "hart", "steadlib", "stead", "released", "e2e/test_tutorials.py"),
             *name_files("", "forked", "macos", "packaging", "performance_page", "rules", "suites"),
-            "supervisor/api/restore/test_commands.py",
-            "supervisor/cluster/rollout/test_preparation.py",
+            *name_files("supervisor/api/restore/", "commands"),
+            *name_files("supervisor/cluster/rollout/", "preparation"),
         ),
         dist="load",
     ),
@@ -61,7 +61,7 @@ SUITES = {
         dist="load",
     ),
     "long": Suite(("sim", "hart"), workers=2, dist="load", is_long=True),
-    "depot-faults": Suite(("depot/test_shared_process.py",), dist="load", is_long=True),
+    "depot-faults": Suite(name_files("depot/", "shared_process"), dist="load", is_long=True),
 }
 
 

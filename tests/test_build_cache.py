@@ -22,7 +22,9 @@ def write_result(entry):
 def test_concurrent_callers_build_each_input_once():
     builds = []
     with ThreadPoolExecutor(8) as pool:
-        entries = set(pool.map(lambda name: build_once("kind", [name], builds.append), "ab" * 8))
+        entries = set(
+            pool.map(lambda name: build_once("kind", lambda: [name], builds.append), "ab" * 8)
+        )
     assert (len(builds), len(entries)) == (2, 2)
 
 
@@ -32,15 +34,24 @@ def test_an_interrupted_build_is_discarded():
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        build_once("kind", ["a"], interrupt)
-    entry = build_once("kind", ["a"], write_result)
+        build_once("kind", lambda: ["a"], interrupt)
+    entry = build_once("kind", lambda: ["a"], write_result)
     assert list(entry.parent.glob("*/*")) == [entry / "result"]
 
 
+def test_a_build_whose_inputs_changed_is_discarded():
+    with pytest.raises(AssertionError):
+        build_once("kind", iter([["a"], ["edited"]]).__next__, write_result)
+    assert not list(build_once("kind", lambda: ["a"], lambda entry: None).iterdir())
+
+
 def test_a_new_build_removes_only_unused_entries():
+    def build(name):
+        return build_once("kind", lambda: [name], write_result)
+
     for name in ("unused", "used"):
-        os.utime(build_once("kind", [name], write_result), (0, 0))
-    used, new = (build_once("kind", [name], write_result) for name in ("used", "new"))
+        os.utime(build(name), (0, 0))
+    used, new = build("used"), build("new")
     assert set(new.parent.iterdir()) == {used, new}
 
 

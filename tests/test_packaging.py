@@ -52,7 +52,6 @@ def test_the_wheel_has_exactly_the_expected_names(tmp_path: Path) -> None:
 
 
 def test_the_makefile_names_tests_that_exist() -> None:
-    """A folder that has moved would be left out of `make test` without a word."""
     named = re.findall(r"tests/[\w/.]+", (PROJECT / "Makefile").read_text())
     assert named
     assert [path for path in named if not (PROJECT / path).exists()] == []

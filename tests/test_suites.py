@@ -1,6 +1,7 @@
 """No test is omitted, skipped or repeated without notice."""
 
 import re
+import sys
 
 import pytest
 
@@ -11,19 +12,19 @@ from tests.suites import SUITES, find_suite
 
 
 @pytest.mark.parametrize(
-    ("test_id", "marks", "suite"),
+    ("directory", "marks", "suite"),
     [
-        ("tests/new/test_a.py::test_a", ["asyncio"], "fast"),
-        ("tests/stead/test_a.py::test_a[1]", ["slow"], "core"),
-        ("tests/stead/aws/test_a.py::test_a", ["network"], "aws"),
-        ("tests/e2e/test_tutorials.py::test_a", ["slow"], "core"),
-        ("tests/hart/test_a.py::test_a", ["slow", "long"], "long"),
-        ("tests/builder/test_a.py::test_a", ["slow", "long"], None),
-        ("tests/builder_two/test_a.py::test_a", ["slow"], None),
+        ("new", ["asyncio"], "fast"),
+        ("stead", ["slow"], "core"),
+        ("stead/aws", ["network"], "aws"),
+        ("e2e", ["slow"], "fleet"),
+        ("hart", ["slow", "long"], "long"),
+        ("builder", ["slow", "long"], None),
+        ("builder_two", ["slow"], None),
     ],
 )
-def test_the_most_specific_path_decides(test_id, marks, suite):
-    assert find_suite(test_id, marks) == suite
+def test_the_most_specific_path_decides(directory, marks, suite):
+    assert find_suite(f"tests/{directory}/test_a.py::test_a[1]", marks) == suite
 
 
 def test_each_path_exists_and_belongs_to_one_suite():
@@ -40,11 +41,18 @@ def test_the_contributing_guide_lists_every_suite():
     assert sorted(listed) == sorted(SUITES)
 
 
-def test_a_failed_suite_fails_the_run_but_does_not_stop_it(monkeypatch, capsys):
-    monkeypatch.setattr(run_suites, "build_command", lambda name: [name])
-    assert run_suites.run_suites(["false", "true"]) == 1
-    summary = [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
-    assert summary == [["false", "FAILED"], ["true", "passed"]]
+@pytest.mark.slow
+def test_a_failed_suite_fails_the_run_but_does_not_stop_it(pytester, monkeypatch, capsys):
+    bodies = {"fails": "assert False", "skips": "pytest.skip()", "passes": "pass"}
+
+    def build_command(name):
+        file = pytester.makepyfile(**{name: f"import pytest\ndef test(): {bodies[name]}"})
+        return [sys.executable, "-m", "pytest", "--disable-plugin-autoload", file]
+
+    monkeypatch.setattr(run_suites, "build_command", build_command)
+    assert run_suites.run_suites(list(bodies)) == 1
+    summary = dict(line.split()[:2] for line in capsys.readouterr().out.splitlines())
+    assert summary == {"fails": "FAILED", "skips": "FAILED", "passes": "passed"}
 
 
 @pytest.fixture
@@ -64,7 +72,7 @@ def run_file(pytester):
 
 @pytest.mark.slow
 def test_a_test_without_a_suite_fails_the_fast_suite(run_file):
-    result = run_file("tests/new/test_a.py", "@pytest.mark.slow\ndef test(): pass", "--suite=fast")
+    result = run_file("tests/test_docs.py", "@pytest.mark.slow\ndef test(): pass", "--suite=fast")
     result.assert_outcomes(passed=1, errors=1)
 
 
@@ -93,6 +101,6 @@ def fail(times, *marks):
 @pytest.mark.parametrize("case", [fail(1), fail(2), fail(1, pytest.mark.simulation)])
 def test(case): assert next(case)
 """
-    result = run_file("tests/sim/test_a.py", source, "--suite=core", "-n1")
+    result = run_file("tests/sim/test_seeds.py", source, "--suite=core", "-n1")
     result.assert_outcomes(passed=1, failed=2)
     assert re.findall(r"FLAKY \S+\[(\w+)\]", result.stdout.str()) == ["case0"]

@@ -39,6 +39,7 @@ jobs:
         suite: ${{ fromJSON(needs.list.outputs.suites) }}
     env:
       XDG_CACHE_HOME: /cache
+      PYTEST_ADDOPTS: --hypothesis-profile=long --hypothesis-seed=${{ github.run_number }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -46,4 +47,7 @@ jobs:
           persist-credentials: false
       - run: git config --system --add safe.directory '*'
       - run: .ci/install
+      - run: apt-get install -y -qq autoconf automake cmake default-jdk-headless maven ruby
+      # Ubuntu's kernel otherwise denies the build sandbox to unprivileged users.
+      - run: sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make test-${{ matrix.suite }} SEED=${{ github.run_number }}

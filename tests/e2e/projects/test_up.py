@@ -246,7 +246,7 @@ def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back
     ann.git("checkout", before, "--", "habitat")
     ann.commit("server.pl", '"three"', '"four"')
     ann.stead("up")
-    ann.stead("rollback", code=6)  # The previous release needs the removed service.
+    assert "depends on different services" in ann.stead("rollback", code=6)
     assert pages(hosts, both) == {"four fine"}
 
     ann.commit("stead.toml", new="instances = { nonesuch = 2 }\n")

@@ -23,7 +23,6 @@ from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-OLD = "ef783e63"
 DOMAIN = "greeter.test"
 
 

@@ -166,6 +166,8 @@ def minimal() -> Path:
 @pytest.mark.parametrize("runtime", TELLS)
 def test_a_runtime_works_on_a_minimal_host(runtime: str, minimal: Path, tmp_path: Path) -> None:
     """With all libraries that its modules load."""
+    if runtime == "java" and shutil.which("jlink") is None:
+        pytest.skip("needs a JDK")
     program, option, code, says = TELLS[runtime]
     workshop = Workshop(tmp_path)
     package = application(workshop, "shop", runtime, program)

@@ -34,7 +34,7 @@ def programs() -> Path:
         environment = os.environ | {"GOBIN": str(entry)}
         subprocess.run(["go", "install", *modules], check=True, env=environment)
 
-    return build_once("pebble", modules, build)
+    return build_once("pebble", lambda: modules, build)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
