@@ -32,7 +32,7 @@ stead.main(sys.argv[2:])
 PACKED = """
 import pathlib, random, sys
 from hart.artifact import sign_payload
-from hart import archive
+from hart.archive.pack import pack
 from tests.hart.building import KEY, ident, metadata, write_tree
 home, size = pathlib.Path(sys.argv[1]), int(sys.argv[2])
 tree, large = home / "tree", ident("large")
@@ -43,7 +43,7 @@ with (tree / "blob").open("wb") as blob:
     for _ in range(size // 1_000_000):
         blob.write(chance.randbytes(1_000_000))
 with (home / "payload").open("wb") as out:
-    archive.pack(tree, large, out, mtime=1_700_000_000, level=0)
+    pack(tree, large, out, mtime=1_700_000_000, level=0)
 sign_payload(home / "payload", home / "large.hart", KEY)
 (home / "key.pub").write_text(KEY.public.text())
 """
