@@ -10,6 +10,7 @@ See proc(5) for the fields of /proc/PID/stat.
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -20,6 +21,8 @@ START_ID_VARIABLE = "STEAD_START_ID"
 # Since Linux 6.9, this flag signals the group of the pidfd's process, even after its PID has been
 # freed.
 PIDFD_SIGNAL_PROCESS_GROUP = 4
+# How long to wait for an exec or an exit to finish. It is short because callers block meanwhile.
+EXEC_WAIT_S = 0.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,9 +151,31 @@ def has_start_id(pid: int, start_id: str) -> bool:
 def read_environment(pid: int) -> bytes:
     """Return the initial environment of a process.
 
-    The result is empty for a kernel thread, or if permission is denied.
+    The result is empty for a kernel thread, or if permission is denied. The kernel also reports an
+    empty environment during an exec or an exit, so this function waits briefly for those to finish.
     """
-    return read_proc_file(f"/proc/{pid}/environ")
+    path = f"/proc/{pid}/environ"
+    deadline = time.monotonic() + EXEC_WAIT_S
+    previous_address = 0
+    while not (environment := read_proc_file(path)) and time.monotonic() < deadline:
+        address = _read_code_address(pid)
+        if address is None or address == previous_address != 0:
+            break  # No exec explains the empty result.
+        previous_address = address
+        if not address:
+            time.sleep(0.001)
+    return environment
+
+
+def _read_code_address(pid: int) -> int | None:
+    """Return `startcode` (field 26), or None for a kernel thread or a process that has exited.
+
+    It is 0 while the process has no program loaded, and 1 if permission is denied.
+    """
+    line = read_proc_file(f"/proc/{pid}/stat")
+    if not line or (status := parse_stat(line)).is_dead or not status.session:
+        return None
+    return int(line.rpartition(b")")[2].split()[23])
 
 
 def parse_start_ids(environment: bytes) -> list[str]:

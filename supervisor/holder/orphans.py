@@ -79,19 +79,29 @@ class Orphans:
 
         Also return True if the kernel does not support listing a process's children.
         """
-        return not self._can_list_children or any(
-            pid not in self.own_child_pids and procfs.is_alive(pid)
-            for pid in procfs.list_own_children()
-        )
+        if not self._can_list_children:
+            return True
+        unexpected = set(procfs.list_own_children()) - self.own_child_pids
+        if not unexpected:
+            return False
+        if any(map(procfs.is_alive, unexpected)):
+            return True
+        # A child that has exited since it was listed has passed its own children to the holder.
+        return bool(set(procfs.list_own_children()) - self.own_child_pids - unexpected)
 
     def _scan(self, now: float) -> None:
         self._scanned_at = now
         if now >= self._cache_expires_at:
             self._cache_expires_at = now + SEEN_S
             self._indexed_pids, self._pids_by_key = set(), {}
-        for pid in procfs.iter_pids():
-            if pid not in self._indexed_pids and self._index_process(pid):
-                self._indexed_pids.add(pid)
+        # A listed process can fork and exit before it is read, so list again until nothing is new.
+        visited = set(self._indexed_pids)
+        for _ in range(SCAN_ATTEMPTS):
+            new_pids = set(procfs.iter_pids()) - visited
+            if not new_pids:
+                break
+            visited |= new_pids
+            self._indexed_pids.update(filter(self._index_process, new_pids))
 
     def _index_process(self, pid: int) -> bool:
         """Add a process to the index.

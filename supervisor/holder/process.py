@@ -151,14 +151,18 @@ class ChildProcess:
             if len(live_pids) == len(pids) or not tries_left:
                 return live_pids
         # The instance has no cgroup, so search /proc.
-        candidates = self.orphan_finder.find_candidates(
-            self.record.process_info.start_id, self.pid, self.exited_at, is_own_child=self.is_child
-        )
-        leftovers: list[int] = []
-        for pid in candidates:
-            process = procfs.read_stat(pid)
-            if process and not process.is_dead and self._belongs_to_instance(process):
-                leftovers.append(pid)
+        start_id = self.record.process_info.start_id
+        for _ in range(SCAN_ATTEMPTS):
+            candidates = self.orphan_finder.find_candidates(
+                start_id, self.pid, self.exited_at, is_own_child=self.is_child
+            )
+            leftovers = [
+                process.pid
+                for process in map(procfs.read_stat, candidates)
+                if process and not process.is_dead and self._belongs_to_instance(process)
+            ]
+            if all(map(procfs.is_alive, candidates)):
+                break
         return leftovers
 
     def kill_all(self) -> list[int]:

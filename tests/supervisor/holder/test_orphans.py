@@ -178,3 +178,17 @@ async def test_adopted_services_share_the_looks_as_well(stand: Stand) -> None:
     assert sorted(stand.sleepers()) == sorted(each.pid for each in again)
     found = reads(stand)
     assert len(found) <= 2 * len(set(found)), "again only those that were in the middle of an exec"
+
+
+async def test_a_daemon_is_found_at_every_stage_of_its_start_without_cgroups(stand: Stand) -> None:
+    """The search of /proc races with the daemon's forks, exits and execs."""
+    stand.launch(grouped=False)
+    client = await stand.client()
+    causes = []
+    for turn in range(150):
+        script = f"{'setsid --fork ' * (1 + turn % 3)}/bin/sleep {stand.number}"
+        await client.start("daemon", stand.shell(script))
+        (event,) = (await ends(client, 1)).values()
+        causes.append(event.cause_code)
+        await client.forget(event.service, event.start_id)
+    assert (causes.count("background"), stand.sleepers()) == (len(causes), [])
