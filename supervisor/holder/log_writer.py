@@ -73,26 +73,16 @@ def prefix_lines(
 
     `column` is the position in the current line before `data`. Return the text and the new column.
     """
-    chunks = []
-    lines = _split_lines(data) if b"\r" in data else data.splitlines(keepends=True)
-    for line in lines:
-        rest = line
-        while column + len(rest.rstrip(b"\n")) > width:
-            head, rest = rest[: width - column], rest[width - column :]
-            chunks.append((b"" if column else prefix) + head + b"\n")
-            column = 0
-        chunks.append((b"" if column else prefix) + rest)
-        column = 0 if rest.endswith(b"\n") else column + len(rest)
-    return b"".join(chunks), column
-
-
-def _split_lines(data: bytes) -> list[bytes]:
-    """Split only at newlines, because progress bars use carriage returns within a line."""
-    *complete_lines, partial_line = data.split(b"\n")
-    lines = [line + b"\n" for line in complete_lines]
-    if partial_line:
-        lines.append(partial_line)
-    return lines
+    if not data:
+        return b"", column
+    # Split only at newlines, because progress bars use carriage returns within a line. The padding
+    # stands for the part of the first line that has already been written.
+    lines = (bytes(column) + data).removesuffix(b"\n").split(b"\n")
+    # A loop over very short lines would be slower than the rate limit, which would never apply.
+    if max(map(len, lines)) > width:
+        lines = [line[at : at + width] for line in lines for at in range(0, len(line) or 1, width)]
+    text = (b"" if column else prefix) + (b"\n" + prefix).join(lines)[column:]
+    return (text + b"\n", 0) if data.endswith(b"\n") else (text, len(lines[-1]))
 
 
 def format_timestamp(now: float) -> bytes:
