@@ -10,7 +10,9 @@ import signal
 import subprocess
 import tomllib
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -38,6 +40,7 @@ def package(base: Path) -> tuple[Path, KeyCache]:
     """The plan's hooks and configuration around programs that are there already."""
     folder = base / "postgresql"
     shutil.copytree(PROJECT / "plans/postgresql", folder)
+    (base / "postgresql/hooks/pre-stop").write_text("#!/bin/sh\nsleep 2\n")
     plan = tomllib.loads((folder / "plan.toml").read_text())
     del plan["source"], plan["steps"]
     plan["package"]["version"] = PROGRAMS.parent.name
@@ -186,6 +189,23 @@ def test_followers_copy_the_leader_and_one_of_them_succeeds_it(tmp_path: Path) -
 
 
 @needs_postgresql
+def test_a_step_down_loses_no_acknowledged_write(tmp_path: Path) -> None:
+    """The former leader accepts writes until it stops, which its pre-stop hook delays."""
+    with cluster(tmp_path) as group, ThreadPoolExecutor() as pool:
+
+        def write_until_refused() -> int:
+            insert = "INSERT INTO t VALUES (1) RETURNING n"
+            return sum(1 for _ in takewhile(lambda _: group.sql(0, insert), range(5000)))
+
+        writes = pool.submit(write_until_refused)
+        group.hosts[0].ask("lease step-down", group=GROUP, wait_s=60)
+        acknowledged = 1 + writes.result()
+        stored = int(group.sql(group.another_leads(0), "SELECT sum(n) FROM t"))
+        assert stored >= acknowledged > 1
+        group.until_all_have(stored)
+
+
+@needs_postgresql
 def test_a_former_leader_with_changes_of_its_own_keeps_them_and_is_not_ready(
     tmp_path: Path,
 ) -> None:
@@ -202,13 +222,15 @@ def test_a_former_leader_with_changes_of_its_own_keeps_them_and_is_not_ready(
             == 1000
         )
         subprocess.run([*control, "stop"], check=True)
+        # A diverged server reports that it is streaming for a moment during each attempt.
+        (group.data(0) / "postgresql.auto.conf").write_text("wal_retrieve_retry_interval = 1ms\n")
         log = group.root(0).service("postgresql") / "logs" / "post-run.log"
         before = len(log.read_text())
         group.hosts[0] = group.boot(0)
         group.until(
-            "it says so",
-            lambda: "this follower is not replicating from the leader" in log.read_text()[before:],
+            "the post-run hook has finished", lambda: "# post-run" in log.read_text()[before:]
         )
+        assert "not replicating" in log.read_text()[before:]
         assert group.hosts[0].row("postgresql")["state"] == "starting"
 
         group.hosts[0].ask("stop", name="postgresql")
