@@ -61,6 +61,7 @@ SUITES = {
         dist="load",
     ),
     "long": Suite(("sim", "hart"), workers=2, dist="load", is_long=True),
+    "plans-long": Suite(("plans",), workers=1, is_long=True),
     "depot-faults": Suite(name_files("depot/", "shared_process"), dist="load", is_long=True),
 }
 

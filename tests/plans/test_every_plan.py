@@ -40,7 +40,8 @@ def parameters() -> list[Any]:
             f"PLANS: {', '.join(sorted(unknown))} not found in plans/, which has {', '.join(known)}"
         )
     marks = (pytest.mark.network, pytest.mark.timeout(900))
-    return [pytest.param(name, marks=marks if name != SMALLEST else ()) for name in names]
+    special = {SMALLEST: (), "postgresql": (*marks, pytest.mark.long)}
+    return [pytest.param(name, marks=special.get(name, marks)) for name in names]
 
 
 every_plan = pytest.mark.parametrize("name", parameters())
