@@ -196,7 +196,10 @@ def _describe_difference(
         return "is missing"
     if not stat.S_ISREG(file_stat.st_mode):
         return "is not a regular file"
-    if _read_content(directory, name, len(content)) != content:
+    stored = _read_content(directory, name, len(content))
+    if stored is None:
+        return permissions.describe_mismatch(file_stat) or "cannot be read"
+    if stored != content:
         return "has different content"
     return permissions.describe_mismatch(file_stat)
 
