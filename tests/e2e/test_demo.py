@@ -80,5 +80,5 @@ def cloned(clone: Path) -> Path:
     ).stdout.split("\0")
     for name in filter(None, files):
         (clone / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(PROJECT / name, clone / name)
+        shutil.copy(PROJECT / name, clone / name, follow_symlinks=False)
     return clone

@@ -87,10 +87,15 @@ def test_a_lost_key_and_another_type_are_found() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_programs_see_what_they_saw_of_a_release(tmp_path: Path) -> None:
+def test_programs_see_what_they_saw_of_a_release(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Exit codes, JSON keys, the depot's and the gateway's answers, metafiles, plan fields,
     template data, hooks with their variables.
     """
+    # In every release, `pkg.env` omits the values that the supervisor's own environment has.
+    for name in ("USER", "LOGNAME", "SHELL"):
+        monkeypatch.delenv(name, raising=False)
     present = observe(tmp_path)
     for release in HERE.glob("observed-*.json"):
         lost = missing(json.loads(release.read_text()), json.loads(json.dumps(present)))
