@@ -12,7 +12,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help docs screenshots demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds rollouts benchmarks fix lock release clean
 
 help:
-	@echo "make demo            Run services on three local hosts and roll out releases (5 minutes)"
+	@echo "make demo            Run services on three local hosts and roll out releases (3 minutes)"
 	@echo "make test            Run make check, the simulations, the tutorials and the compatibility tests"
 	@echo "make check           Run the linter, the type checker, the import rules and the fast tests"
 	@echo "make docs            Build the manual in site/ and check its links"
