@@ -128,6 +128,8 @@ def build_environment(
         "PATH": build_search_path([paths.prefix / "bin"], deps, host_path or HOST_PATH),
         "HOME": str(paths.home),
         "TMPDIR": str(paths.tmp),
+        # Inside another checkout, `git apply` would silently skip the files of a patch.
+        "GIT_CEILING_DIRECTORIES": str(paths.src.parent),
         **REPRODUCIBILITY_VARIABLES,
         "SOURCE_DATE_EPOCH": str(release_to_epoch(ident.release)),
         **dict.fromkeys(("CFLAGS", "CPPFLAGS", "CXXFLAGS"), cflags),

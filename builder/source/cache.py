@@ -42,6 +42,17 @@ class SourceCache:
             cached_path.unlink(missing_ok=True)
         return None
 
+    def record_location(self, sha256: str, location: str) -> None:
+        """Record that the cached file with this checksum was downloaded from `location`."""
+        write_atomic(self._get_location_marker(sha256, location), b"", durable=False)
+
+    def has_location(self, sha256: str, location: str) -> bool:
+        return self._get_location_marker(sha256, location).exists()
+
+    def _get_location_marker(self, sha256: str, location: str) -> Path:
+        location_hash = hashlib.sha256(os.fsencode(location)).hexdigest()
+        return self.path_for(sha256).with_suffix(f".from-{location_hash}")
+
     def import_loose_file(self, name: str, sha256: str) -> Path | None:
         """Import a file that the user or Habitat saved in the cache directory as `name`.
 

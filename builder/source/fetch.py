@@ -5,10 +5,14 @@ tried in order, and if all of them fail, the error lists every failure.
 
 Every source needs a checksum, except for files in the plan's directory. The error for a missing
 checksum shows the value to add.
+
+A cached file is used only for a location that has served it before. Otherwise, a plan with a new
+URL and the previous version's checksum would package the previous version.
 """
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import tempfile
 from collections.abc import Callable
@@ -54,38 +58,59 @@ def fetch_source(
     """
     cache = SourceCache(context.cache)
     context = replace(context, report=report)
-    if (cached := _find_in_cache(source, cache, context)) is not None:
-        report(f"{cached.pin}: cached")
-        return cached
     failures: list[SteadError] = []
     for pin in source.pins:
+        if (cached := _find_in_cache(source, pin, cache, context)) is not None:
+            report(f"{cached.pin}: cached")
+            return cached
         report(f"{pin}: fetching")
         try:
             return fetch_from_pin(source, pin, cache, context, get_fetcher(pin.scheme))
         except SteadError as error:
             report(f"{pin}: {error.cause}")
+            if isinstance(error, UnavailableError | NotFoundError):
+                error.next = _suggest_cached_file(source, pin, cache) or error.next
             failures.append(error)
     raise combine_failures(failures)
 
 
 def _find_in_cache(
-    source: Source, cache: SourceCache, context: FetchContext
+    source: Source, pin: Pin, cache: SourceCache, context: FetchContext
 ) -> CachedSource | None:
-    """Return the cached file of the first pin that has one, or None."""
-    for pin in source.pins:
-        # A Git pin has a commit instead of a checksum, so the checksum is recorded when fetching.
-        sha256 = pin.sha256 or git.read_recorded_checksum(pin, context.cache)
-        if sha256 is None:
-            continue
-        path = cache.find(sha256)
-        if path is None:
-            path = cache.import_loose_file(
-                choose_file_name(source, fetched_name="") or "source", sha256
-            )
-        if path is not None:
+    """Return the cached file of a pin, or of an alternate with the same checksum, or None."""
+    # A Git pin has a commit instead of a checksum, so the checksum is recorded when fetching.
+    sha256 = pin.sha256 or git.read_recorded_checksum(pin, context.cache)
+    if sha256 is None or pin.scheme is Scheme.FILE:  # A local file can change at any time.
+        return None
+    for candidate in source.pins:
+        if (
+            candidate.scheme is not Scheme.FILE
+            and candidate.sha256 == pin.sha256
+            and cache.has_location(sha256, _identify_location(candidate, context))
+            and (path := cache.find(sha256))
+        ):
             filename = choose_file_name(source, cache.get_original_name(sha256))
-            return CachedSource(path, filename, sha256, pin, source)
-    return None
+            return CachedSource(path, filename, sha256, candidate, source)
+    filename = choose_file_name(source, cache.get_original_name(sha256))
+    path = cache.import_loose_file(filename, sha256)
+    return CachedSource(path, filename, sha256, pin, source) if path else None
+
+
+def _identify_location(pin: Pin, context: FetchContext) -> str:
+    """Return a text that contains every setting which selects the file that a pin downloads."""
+    target = context.target if pin.scheme is Scheme.DEB else ""
+    return f"{pin} {pin.format} {pin.debian_file} {pin.commit} {pin.submodules} {target}"
+
+
+def _suggest_cached_file(source: Source, pin: Pin, cache: SourceCache) -> str:
+    """Explain how to use a cached file in place of an unreachable location, or return ""."""
+    if pin.sha256 is None or pin.scheme is Scheme.FILE or not (path := cache.find(pin.sha256)):
+        return ""
+    filename = choose_file_name(source, cache.get_original_name(pin.sha256))
+    return (
+        "a file with this sha256 is cached, but it may be another version; if it is the right "
+        f"file, run: {shlex.join(['cp', str(path), str(cache.path / filename)])}"
+    )
 
 
 def fetch_from_pin(
@@ -115,6 +140,7 @@ def cache_and_verify(
     actual_sha256 = fetched.sha256
     if fetched.path is not None:
         _, actual_sha256 = cache.add(fetched.path, fetched.filename)
+        cache.record_location(actual_sha256, _identify_location(pin, context))
     assert actual_sha256 is not None, fetched
     if pin.sha256 is None and pin.needs_sha256:
         raise PlanError(

@@ -186,9 +186,7 @@ def build_package_layer(export_set: ExportSet, group: Sequence[InstalledPackage]
         )
 
     names = " ".join(str(package.ident) for package in group)
-    return LayerContent(
-        created_by=names, list_entries=entries, cache_key=(str(export_set.root), names)
-    )
+    return LayerContent(created_by=names, list_entries=entries)
 
 
 def iter_runtime_entries(export_set: ExportSet, stead_package: InstalledPackage) -> Iterator[Entry]:

@@ -1,7 +1,7 @@
-"""Cache the compressed layers of packages for later exports.
+"""Cache the compressed layers of container images for later exports.
 
-A release is immutable, so its layer never changes. Each layer is keyed by the inputs that determine
-its content. A layer is removed if no export has used it for RETENTION_S seconds.
+Each layer is keyed by the metadata and the checksums of its files. A layer is removed if no export
+has used it for RETENTION_S seconds.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import Final
 
 from builder.outputs.export.image import Layer
+from builder.source.cache import sha256_of
 from builder.source.file_copy import copy_file
-from steadlib.errors import StorageError
+from steadlib.errors import SteadError, StorageError
 from steadlib.files import make_dirs, write_atomic
 
 # Increment this version whenever the same package would produce a different layer.
@@ -38,11 +39,11 @@ class LayerCache:
         file = self._path_for(key_parts)
         try:
             layer = Layer(**json.loads(file.with_suffix(".json").read_text()))
-            if file.stat().st_size != layer.size:
+            if sha256_of(file) != layer.digest:
                 return None
             link_or_copy(file, blobs / layer.digest)
             os.utime(file, (self.now_s, self.now_s))
-        except (OSError, ValueError, TypeError):
+        except (OSError, SteadError, ValueError, TypeError):
             return None
         return layer
 

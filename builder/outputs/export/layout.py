@@ -17,6 +17,7 @@ from typing import BinaryIO, Final
 from builder.outputs.export.entries import Entry, write_tar
 from builder.outputs.export.image import Layer
 from builder.outputs.export.layer_cache import LayerCache
+from builder.source.cache import sha256_of
 from steadlib.files import make_dirs, open_atomic, translate_os_errors
 from steadlib.linux.cpus import count_cpus
 
@@ -30,13 +31,11 @@ GZIP_WBITS: Final = 31
 class LayerContent:
     """The contents of a layer that has not been written yet.
 
-    `created_by` describes the layer in the image's history. `cache_key` lists all inputs of the
-    layer and serves as its cache key. It is empty if the layer cannot be cached.
+    `created_by` describes the layer in the image's history.
     """
 
     created_by: str
     list_entries: Callable[[], Iterable[Entry]]
-    cache_key: tuple[str, ...] = ()
 
 
 class LayerWriter:
@@ -72,21 +71,27 @@ def write_layers(layers: Sequence[LayerContent], layout: Path, cache: LayerCache
 
     def write(numbered: tuple[int, LayerContent]) -> Layer:
         number, content = numbered
-        if content.cache_key and (cached := cache.find(content.cache_key, blobs)):
+        entries = list(content.list_entries())
+        cache_key = (content.created_by, *map(describe_entry, entries))
+        if cached := cache.find(cache_key, blobs):
             return cached
         with translate_os_errors(blobs):
             partial_path = blobs / f".layer-{number}"
             with partial_path.open("wb") as stream:
                 file = LayerWriter(stream)
-                write_tar(content.list_entries(), file)
+                write_tar(entries, file)
                 layer = file.finish(content.created_by)
             partial_path.rename(blobs / layer.digest)
-        if content.cache_key:
-            cache.store(content.cache_key, layer, blobs)
+        cache.store(cache_key, layer, blobs)
         return layer
 
     with ThreadPoolExecutor(count_cpus()) as threads:
         return list(threads.map(write, enumerate(layers)))
+
+
+def describe_entry(entry: Entry) -> str:
+    """Return a text that changes whenever the entry's metadata or content changes."""
+    return f"{entry!r} {sha256_of(entry.source) if entry.source else ''}"
 
 
 def write_blob(data: bytes, layout: Path) -> str:

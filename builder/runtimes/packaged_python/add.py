@@ -25,6 +25,7 @@ from steadlib.errors import BuildError, ConflictError, PlanError
 from steadlib.files import make_dirs, translate_os_errors
 
 DIRECTORY: Final = "python"  # Relative to the package directory.
+LINKER_CACHE: Final = Path("/etc/ld.so.cache")
 COPY_SCRIPT: Final = Path(__file__).with_name("copy_interpreter.py")
 
 
@@ -60,6 +61,8 @@ def add_interpreter(
         str(executable),
         str(executable.stat().st_mtime_ns),
         python.markers["python_full_version"],
+        # The copy includes shared libraries. Upgrading any library rewrites the linker's cache.
+        LINKER_CACHE.stat().st_mtime_ns if LINKER_CACHE.exists() else 0,
         patchelf.sha256,
         scripts,
     )

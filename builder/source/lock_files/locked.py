@@ -10,6 +10,7 @@ is created atomically.
 from __future__ import annotations
 
 import hashlib
+import re
 import shutil
 import tempfile
 from collections.abc import Callable
@@ -20,15 +21,18 @@ from typing import Final
 
 from builder.plan.lock_kinds import kind_of
 from builder.plan.source import LockSource
+from builder.source.cache import sha256_of
 from builder.source.scheme import FetchContext
 from steadlib.errors import NotFoundError
-from steadlib.files import make_dirs, read_text, translate_os_errors
+from steadlib.files import is_visible_file, make_dirs, read_text, translate_os_errors
 from steadlib.limits import LOCK_FILE_MAX
 
 LISTING_FILE: Final = ".packages.txt"
 INSTALL_DIR: Final = ".installed"
 # Increment this version whenever the same lock file would produce different directory contents.
-CACHE_FORMAT_VERSION: Final = "3"
+CACHE_FORMAT_VERSION: Final = "4"
+# Matches the path in references such as "file:vendor/a.tgz" and "a@./vendor/a.tgz".
+LOCAL_ARCHIVE: Final = re.compile(r"(?:file:|@(?=\.\.?/))([^\s\"'#]+\.(?:tgz|tar\.gz|tar))")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,12 +85,14 @@ def fetch_locked_packages(
     # Reading the file checks its size and encoding. A go.sum or requirements file is empty if the
     # application has no dependencies.
     may_be_empty = file.suffix in (".sum", ".txt")
-    read_text(
+    text = read_text(
         file, limit=LOCK_FILE_MAX, thing=f"lock file {source.path}", needs_content=not may_be_empty
     )
     # Each kind has a module with two functions: `inputs` for the cache key, and `fetch`.
     module = import_module(f"builder.source.lock_files.{kind.name}")
-    key = _compute_cache_key(source, kind.name, module.inputs(file, context))
+    key = _compute_cache_key(
+        source, kind.name, [*module.inputs(file, context), *_hash_local_archives(text, file.parent)]
+    )
     cache_dir = context.cache / "locked" / key
     if cache_dir.is_dir():
         report(f"{source.path}: cached")
@@ -113,6 +119,12 @@ def fetch_locked_packages(
     finally:
         shutil.rmtree(work_dir, ignore_errors=True)
     return kind.name, cache_dir
+
+
+def _hash_local_archives(lock_text: str, app_dir: Path) -> list[bytes]:
+    """Hash the archives that a lock file names by path, which can change without the lock file."""
+    paths = (app_dir / name for name in LOCAL_ARCHIVE.findall(lock_text))
+    return [sha256_of(path).encode() for path in paths if is_visible_file(path)]
 
 
 def _compute_cache_key(source: LockSource, kind_name: str, kind_inputs: list[bytes]) -> str:

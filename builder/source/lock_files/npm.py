@@ -136,8 +136,7 @@ def inputs(file: Path, context: FetchContext) -> list[bytes]:
     """Return the values that make up the cache key of the fetched packages."""
     with translate_os_errors(file.parent):
         return [
-            # The words are arbitrary. They distinguish this layout from older cache entries.
-            f"{context.target} installed whole".encode(),
+            str(context.target).encode(),
             render_npmrc(context),
             *(path.read_bytes() for path in find_manifests(file, read_lock_entries(file))),
         ]

@@ -82,8 +82,7 @@ def inputs(file: Path, context: FetchContext) -> list[bytes]:
     except NotFoundError:
         markers = {}
     target = [] if context.target == host_target() else [str(context.target)]
-    # The last text is arbitrary. It distinguishes this layout from older cache entries.
-    key_parts = [text.encode() for text in (*texts, *target, "with bytecode")]
+    key_parts = [text.encode() for text in (*texts, *target)]
     build_requirements = build_tools.read_app_requirements(file.parent)
     key_parts.append(json.dumps([markers, build_requirements], sort_keys=True).encode())
     return key_parts

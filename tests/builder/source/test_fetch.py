@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+import shlex
+import shutil
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from builder.plan.source import Pin, Scheme, Source
+from builder.plan.source import Pin, Scheme, Source, WheelOrSdist
 from builder.source.cache import SourceCache
 from builder.source.fetch import fetch_source, load_fetcher
 from builder.source.scheme import FetchContext, FetchedFile, Fetcher
@@ -199,3 +202,48 @@ def test_a_file_of_a_host_is_refused_with_the_way_to_use_it(tmp_path: Path) -> N
             Source(pins=(pin("file:///srv/my%20files/a.tgz", GOOD),)), around(tmp_path), [].append
         )
     assert str(tmp_path / "src") in caught.value.next
+
+
+def fetch_from(tmp_path, content, *pins):
+    source = Source(pins=pins)
+    return fetch_source(source, around(tmp_path), [].append, get_fetcher=fetcher(content))
+
+
+@pytest.mark.parametrize(
+    ("scheme", "change"),
+    [
+        (Scheme.URL, {"locator": "two"}),
+        (Scheme.FILE, {}),
+        (Scheme.GIT, {"commit": "2" * 40}),
+        (Scheme.GIT, {"submodules": True}),
+        (Scheme.DEBIAN, {"debian_file": "other.tar.gz"}),
+        (Scheme.PYPI, {"format": WheelOrSdist.SDIST}),
+    ],
+)
+def test_a_new_location_with_the_old_checksum_is_refused(tmp_path, scheme, change):
+    """A machine with an empty cache refuses the plan, so every machine must."""
+    old_pin = pin("one", GOOD, scheme)
+    fetch_from(tmp_path, {"one": b"good"}, old_pin)
+    for _ in range(2):
+        with pytest.raises(TrustError):
+            fetch_from(tmp_path, {"one": b"evil", "two": b"evil"}, replace(old_pin, **change))
+
+
+def test_a_cached_alternate_does_not_replace_a_first_location_with_other_content(tmp_path):
+    fetch_from(tmp_path, {"old": b"evil"}, pin("old", EVIL))
+    pins = (pin("new", GOOD), pin("old", EVIL))
+    assert fetch_from(tmp_path, {"new": UnavailableError("new", "is down")}, *pins).sha256 == EVIL
+    assert fetch_from(tmp_path, {"new": b"good"}, *pins).sha256 == GOOD
+
+
+def test_a_cached_alternate_with_the_same_content_needs_no_download(tmp_path):
+    fetch_from(tmp_path, {"mirror": b"good"}, pin("mirror", GOOD))
+    assert fetch_from(tmp_path, {}, pin("dead", GOOD), pin("mirror", GOOD)).sha256 == GOOD
+
+
+def test_the_error_for_a_dead_location_shows_how_to_use_the_cached_file(tmp_path):
+    fetch_from(tmp_path, {"one": b"good"}, pin("one", GOOD))
+    with pytest.raises(NotFoundError) as caught:
+        fetch_from(tmp_path, {"two": NotFoundError("two", "is gone")}, pin("two", GOOD))
+    shutil.copyfile(*shlex.split(caught.value.next)[-2:])
+    assert fetch_from(tmp_path, {}, pin("two", GOOD)).sha256 == GOOD
