@@ -270,6 +270,12 @@ def plan_render(
             raise NotFoundError(str(path), "no such file")
         return read_text(path, limit=limit)
 
+    def find_partial(name: str) -> str | None:
+        for directory in template.absolute().parents:
+            if directory.name in ("config", "config_install") and (directory / name).is_file():
+                return read_required(directory / name, limit=TEMPLATE_MAX)
+        return None
+
     text = read_required(template, limit=TEMPLATE_MAX)
     default = files["default_toml"] or find_nearby_file(template, "default.toml")
     mock_file = files["mock_data"]
@@ -282,6 +288,7 @@ def plan_render(
         mock=merge(load_example_data(template), mock),
         strict=not lenient and find_nearby_file(template, "plan.sh") is None,
         hook=template.absolute().parent.name == "hooks",
+        find_partial=find_partial,
     )
     if shall_print:
         with standard_output() as out:

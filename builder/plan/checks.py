@@ -368,14 +368,18 @@ def check_templates(
     context = (
         {**build_example_context(plan), "cfg": config} if config is not None and strict else None
     )
+    partials = {"config": plan_files.config.get, "config_install": plan_files.config_install.get}
     for file, data, is_hook in iter_templates(plan, plan_files):
+        find_partial = partials.get(file.partition("/")[0])
         try:
             text = decode_text(data, subject=file)
         except FormatError as exception:
             findings.append(make_error(file, _describe_decoding_error(exception)))
             continue
         try:
-            template = compile_template(text, name=file, strict=strict, hook=is_hook)
+            template = compile_template(
+                text, name=file, strict=strict, hook=is_hook, find_partial=find_partial
+            )
         except SteadError as exception:
             findings.append(make_error(file, exception.cause, _get_error_line(exception)))
             continue

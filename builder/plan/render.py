@@ -20,6 +20,7 @@ from hart.root import DEFAULT_ROOT, Root
 from hart.runtime.package_view import PackageView, build_ident_context, build_pkg_context
 from hart.target import host_target
 from hart.template.engine import compile_template
+from hart.template.partials import FindPartial
 from steadlib.errors import FormatError
 
 EXAMPLE_ROUTE: Final = {
@@ -43,10 +44,13 @@ def render(
     mock: Mapping[str, object],
     strict: bool,
     hook: bool,
+    find_partial: FindPartial | None = None,
 ) -> str:
     """Render a template, raising TemplateError or LimitError on failure."""
     context = merge({"cfg": merge(default, user)}, mock)
-    return compile_template(template, name=name, strict=strict, hook=hook).render(context)
+    return compile_template(
+        template, name=name, strict=strict, hook=hook, find_partial=find_partial
+    ).render(context)
 
 
 def build_example_context(plan: Plan) -> dict[str, Any]:

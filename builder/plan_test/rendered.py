@@ -63,7 +63,11 @@ def check_rendered(
                 continue
             hook = check.subject.startswith("hooks/")
             text = compile_template(
-                data.decode(), name=check.subject, strict=strict, hook=hook
+                data.decode(),
+                name=check.subject,
+                strict=strict,
+                hook=hook,
+                find_partial=None if hook else files.config.get,
             ).render(context)
         except SteadError as error:
             yield CheckResult(

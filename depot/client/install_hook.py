@@ -258,28 +258,35 @@ def _render_files(
     Return the contents, keyed by path relative to the service's directory.
     """
     hook_path = f"hooks/{hook}"
-    files = {hook_path: _render(package / hook_path, context, strict=strict, hook=True)}
-    for path in sorted((package / "config_install").rglob("*")):
-        if path.is_file() and not path.is_symlink():
-            files[str(path.relative_to(package))] = _render(
-                path, context, strict=strict, hook=False
-            )
-    return files
+    config_dir = package / "config_install"
+    texts = {
+        str(path.relative_to(config_dir)): _read_template(path)
+        for path in sorted(config_dir.rglob("*"))
+        if path.is_file() and not path.is_symlink()
+    }
+    hook_file = package / hook_path
+    templates = {
+        hook_path: compile_template(
+            _read_template(hook_file), name=str(hook_file), strict=strict, hook=True
+        )
+    }
+    for name, text in texts.items():
+        templates[f"config_install/{name}"] = compile_template(
+            text, name=str(config_dir / name), strict=strict, find_partial=texts.get
+        )
+    return {path: template.render(context).encode() for path, template in templates.items()}
 
 
-def _render(source: Path, context: Mapping[str, object], *, strict: bool, hook: bool) -> bytes:
+def _read_template(source: Path) -> str:
     with translate_os_errors(source), source.open("rb") as file:
         raw = file.read(HOOK_SOURCE_MAX + 1)
     if len(raw) > HOOK_SOURCE_MAX:
         raise LimitError(str(source), f"is larger than {HOOK_SOURCE_MAX} bytes")
     try:
-        text = decode_text(raw, subject=str(source))
+        return decode_text(raw, subject=str(source))
     except FormatError as error:
         advice = error.next or "install binary files as package content instead of templates"
         raise ConfigError(error.thing, error.cause, next=advice) from error
-    return (
-        compile_template(text, name=str(source), strict=strict, hook=hook).render(context).encode()
-    )
 
 
 def _run_rendered_hook(

@@ -35,6 +35,7 @@ from hart.template.habitat import restore
 from hart.template.leader import leader_of
 from hart.template.nodes import Expression, HelperCall, Path
 from hart.template.parser import parse
+from hart.template.partials import FindPartial, expand_partials
 from hart.template.runtime import BudgetError, DataError, RenderBudget, UndefinedError
 from hart.template.shell import Finding
 from hart.template.source import TemplateSource
@@ -133,15 +134,24 @@ class Template:
         return text
 
 
-def compile_template(text: str, *, name: str, strict: bool, hook: bool = False) -> Template:
+def compile_template(
+    text: str,
+    *,
+    name: str,
+    strict: bool,
+    hook: bool = False,
+    find_partial: FindPartial | None = None,
+) -> Template:
     """Compile a template.
 
-    `name` is used in error messages. Set `hook` if a shell will run the output. Raise TemplateError
-    for invalid syntax, and LimitError if a limit is exceeded.
+    `name` is used in error messages. Set `hook` if a shell will run the output. `find_partial`
+    supplies the templates for `{{> name}}`. Raise TemplateError for invalid syntax, and LimitError
+    if a limit is exceeded.
     """
     source = checked(text, name)
     try:
-        render, sites, roots = compile_body(source, parse(source), strict=strict, hook=hook)
+        body = parse(source, expand_partials(source, find_partial))
+        render, sites, roots = compile_body(source, body, strict=strict, hook=hook)
     except (RecursionError, MemoryError):
         raise source.limit("is too complex") from None
     return Template(name, strict, hook, source, render, sites, roots)

@@ -4,7 +4,7 @@ The rules follow Handlebars and the Rust crate that Habitat uses:
 - A single backslash before `{{` makes the braces literal. With two or more backslashes, one is
   removed and the tag is evaluated.
 - A `~` inside a tag strips all whitespace on that side of the tag.
-- If a block, else, closing or comment tag is alone on its line, the whole line is removed.
+- If a block, else, closing, partial or comment tag is alone on its line, the whole line is removed.
 - `{{!-- … --}}` may contain `}}`, but `{{! … }}` may not.
 - Everything in `{{{{raw}}}} … {{{{/raw}}}}` is literal text.
 
@@ -32,6 +32,7 @@ class TagKind(StrEnum):
     ELSE = "{{else"
     CLOSE = "{{/"
     RAW_OPEN = "{{{{"
+    PARTIAL = "{{>"
 
 
 class WordKind(StrEnum):
@@ -103,9 +104,9 @@ SIGILS: Final = {
     "#": TagKind.OPEN,
     "^": TagKind.CARET,
     "/": TagKind.CLOSE,
+    ">": TagKind.PARTIAL,
 }
 UNSUPPORTED: Final = {
-    ">": "partials",
     "#>": "partial blocks",
     "*": "decorators",
     "#*": "inline partials",
@@ -117,6 +118,14 @@ INLINE: Final = frozenset({TagKind.OUTPUT, TagKind.RAW_OUTPUT})
 def pieces(source: TemplateSource) -> list[Piece]:
     """Split a template into text and tags, or raise TemplateError or LimitError."""
     return _Lexer(source).run()
+
+
+def stands_alone(text: str, start: int, end: int) -> bool:
+    """Return whether the tag between two offsets has only whitespace around it on its line."""
+    while start > 0 and text[start - 1] in " \t":
+        start -= 1
+    starts_line = start == 0 or text[start - 1] in "\r\n"
+    return starts_line and BLANK_AFTER.match(text, end) is not None
 
 
 class _Lexer:
@@ -189,18 +198,10 @@ class _Lexer:
         self.tags.append(tag)
         if before:
             self.texts[-1] = self.texts[-1].rstrip()
-        if not inline and self.stands_alone(start, end):
+        if not inline and stands_alone(self.text, start, end):
             self.texts[-1] = self.texts[-1].rstrip(" \t")
             self.eats_line = True
         self.eats_space = after
-
-    def stands_alone(self, start: int, end: int) -> bool:
-        """Return whether the tag between two offsets has only whitespace around it on its line."""
-        text = self.text
-        while start > 0 and text[start - 1] in " \t":
-            start -= 1
-        starts_line = start == 0 or text[start - 1] in "\r\n"
-        return starts_line and BLANK_AFTER.match(text, end) is not None
 
     def tag(self, start: int, literal: str) -> int:
         """Read the tag at `start`, and return the offset after it."""

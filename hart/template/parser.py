@@ -62,9 +62,12 @@ KEYWORDS: Final[dict[str, bool | None]] = {
 }
 
 
-def parse(source: TemplateSource) -> Body:
-    """Parse a template into a syntax tree, or raise TemplateError or LimitError."""
-    return _Parser(source).run()
+def parse(source: TemplateSource, expanded: list[Piece] | None = None) -> Body:
+    """Parse a template into a syntax tree, or raise TemplateError or LimitError.
+
+    `expanded` is the result of `expand_partials`. Without it, the tree omits the partials.
+    """
+    return _Parser(source).run(pieces(source) if expanded is None else expanded)
 
 
 class _Open(Struct):
@@ -114,8 +117,8 @@ class _Parser:
         self.stack: list[_Open] = []
         self.paths: dict[str, Path] = {}  # A cache of parsed paths, by their text.
 
-    def run(self) -> Body:
-        for piece in pieces(self.source):
+    def run(self, template_pieces: list[Piece]) -> Body:
+        for piece in template_pieces:
             self.take(piece)
         if self.stack:
             block = next(block for block in reversed(self.stack) if not block.chained)
@@ -145,6 +148,8 @@ class _Parser:
                 self.otherwise(piece, tag_parser)
             case TagKind.CLOSE:
                 self.close(piece, tag_parser)
+            case TagKind.PARTIAL:
+                pass
 
     def caret(self, tag: Tag, words: _TagParser) -> None:
         """Handle `{{^…}}`, which either acts as an else tag or opens an inverted section."""

@@ -79,7 +79,12 @@ def load_templates(
             name=str(file),
             strict=strict,
             hook=hook,
+            find_partial=None if hook else find_partial,
         )
+
+    def find_partial(name: str) -> str | None:
+        file = source / "config" / name
+        return _read(file) if file in config_files else None
 
     def list_templates(subdirectory: str) -> list[Path]:
         return [
@@ -88,6 +93,7 @@ def load_templates(
             if config_from is None or not is_editor_file(file.name)
         ]
 
+    config_files = list_templates("config")
     templates = {}
     for file in list_templates("hooks"):
         # In a plan directory, a hook may have a file extension, as in `run.sh`.
@@ -97,7 +103,7 @@ def load_templates(
         )
         if file.parent == source / "hooks" and is_service_hook:
             templates[f"hooks/{name}"] = compile_file(file, hook=True)
-    for file in list_templates("config"):
+    for file in config_files:
         path = f"config/{file.relative_to(source / 'config')}"
         templates[path] = compile_file(file)
     run = package / "run"

@@ -126,7 +126,6 @@ def test_strings_may_hold_braces() -> None:
         ("{{! x", "comment is never closed"),
         ("{{{{raw}}}} x", "raw block is never closed"),
         ("{{{{foo}}}}{{{{/foo}}}}", "raw block"),
-        ("{{> x}}", "partials are not supported"),
         ("{{#> x}}", "partial blocks are not supported"),
         ("{{#*inline 'x'}}", "inline partials are not supported"),
         ("{{* x}}", "decorators are not supported"),
