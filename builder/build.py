@@ -18,12 +18,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from builder.build_state import CacheKey, Session
-from builder.detect.folder_plan import generate_locked_plan, write_temporary_plan
-from builder.detect.monorepo.plan_location import find_plan
-from builder.detect.plan_text import GeneratedPlan
+from builder.build_state import Session
 from builder.execution.builddir import claimed
 from builder.execution.deps import ResolvedDependencies, resolve
 from builder.execution.environment import epoch_to_release, release_to_epoch
@@ -32,12 +29,15 @@ from builder.execution.options import Options
 from builder.execution.process import interruptible
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox.isolation import Isolation
+from builder.inputs.describe import BuildInputs
+from builder.inputs.files import describe_missing_files
 from builder.outputs.summary import BuildSummary, OtherFormatSummary
 from builder.plan import checks, plan_sh
 from builder.plan.accepted_version import INCLUDED_ORIGIN
-from builder.plan.folder import Folder, PlanPlace, digest, read_folder, read_text
+from builder.plan.folder import Folder, PlanPlace, read_folder, read_text
 from builder.plan.hooks import prepare_for_packaging
-from builder.plan.model import BUILDER_FORMAT, Plan, cross_check
+from builder.plan.location import find_plan
+from builder.plan.model import Plan, cross_check
 from builder.plan.plan_toml import read_build_toml, read_plan
 from builder.runtimes.included import pip
 from builder.runtimes.included.provide import (
@@ -51,12 +51,14 @@ from builder.source.scheme import FetchContext
 from builder.steps import buildcache, plan_sh_steps, plan_steps
 from builder.steps.assemble import BuiltArtifact, copy_to_results
 from builder.steps.isolate import run_isolated
-from builder.steps.pin import create_lock
 from hart.ident import ORIGIN, RELEASE, Ident
 from hart.root import Root
 from hart.target import Target, host_target
-from steadlib.errors import ConflictError, LimitError, NotFoundError, PlanError, UsageError
+from steadlib.errors import ConflictError, NotFoundError, PlanError, UsageError
 from steadlib.messages import to_plain
+
+if TYPE_CHECKING:
+    from builder.detect.plan_text import GeneratedPlan
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,7 +67,7 @@ class Built:
 
     `path` is the artifact in the artifact cache, and `result` is its copy in the results directory.
     If `reused` is true, an existing artifact was still up to date. In that case nothing was built
-    and `logs` is None.
+    and `logs` is None. `reason` explains why `--if-changed` could not reuse an earlier build.
     """
 
     ident: Ident
@@ -75,6 +77,8 @@ class Built:
     artifact: BuiltArtifact
     reused: bool
     logs: Path | None
+    reason: str = ""
+    is_cacheable: bool = True
 
     def as_json(self) -> dict[str, Any]:
         """Return the data that `stead pkg build --json` prints."""
@@ -147,6 +151,8 @@ def found(
             "no plan found; building with the detected settings (to save them as a plan, run: "
             "stead plan init)"
         )
+        from builder.detect.folder_plan import write_temporary_plan
+
         with write_temporary_plan(plan, app_dir) as temporary_location:
             yield temporary_location
         return
@@ -155,6 +161,10 @@ def found(
 
 def _generate_plan(app_dir: Path, options: Options, reporter: Reporter) -> GeneratedPlan | None:
     """Generate a plan for the application in a directory, or return None if it contains none."""
+    # Application detection is slow to import, and existing plans do not need it.
+    from builder.detect.folder_plan import generate_locked_plan
+    from builder.steps.pin import create_lock
+
     fetch_context = FetchContext(
         plan_dir=app_dir,
         cache=options.root.sources,
@@ -210,11 +220,20 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
     assert plan.origin is not None
     signing_key = options.keys.latest_secret(plan.origin)
     resolved = resolve_deps(plan, options, target, reporter)
-    cache_key = CacheKey(lambda: key_of(place, plan, resolved, options, target))
-    if options.if_changed and cache_key.key is not None:
-        cached_build = reuse(cache_key.key, options, target, reporter)
-        if cached_build:
+    inputs = BuildInputs(place, plan, resolved, replace(options, target=target))
+    for warning in describe_missing_files(inputs.scope):
+        reporter.warning(warning)
+    # Resolving the dependencies can take minutes.
+    current_folder = read_folder(place.directory, schema_file=plan.schema_file)
+    if (read_text(place.file), prepare_for_packaging(plan, current_folder)) != (text, folder):
+        inputs.mark_unknown("the plan was edited after it was read")
+    reason = ""
+    if options.if_changed:
+        key = inputs.description.key
+        if key is not None and (cached_build := reuse(key, options, target, reporter)):
             return cached_build
+        if reason := buildcache.explain_miss(options.root, inputs):
+            reporter.note(f"rebuilding because {reason}")
     ident = Ident(plan.origin, plan.name, plan.version, release)
     is_release_from_clock = options.release is None and not given_epoch(options)
     if is_release_from_clock:
@@ -234,14 +253,13 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
             signing_key=signing_key,
             options=options,
             reporter=reporter,
-            cache_key=cache_key,
+            inputs=inputs,
             # `run_isolated` replaces this placeholder when it sets up the sandbox.
             isolation=Isolation(sandbox="", network=True),
         )
         ident, artifact = _run_steps(session)
         directory.clean(in_background=options.hurry)
-    if cache_key.key is not None:
-        buildcache.store(options.root, cache_key.key, ident, artifact)
+    is_cacheable = buildcache.store(options.root, inputs, ident, artifact)
     return Built(
         ident=ident,
         target=target,
@@ -250,6 +268,8 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
         artifact=artifact,
         reused=False,
         logs=directory.logs,
+        reason=reason,
+        is_cacheable=is_cacheable,
     )
 
 
@@ -279,13 +299,21 @@ def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
 
     A plan.sh can change its version and its dependencies while it runs.
     """
-    if not session.plan_location.is_shell:
-        return session.ident, run_isolated(session, plan_steps.run)
 
     def resolve_again(plan: Plan, known: Iterable[HostPackage]) -> ResolvedDependencies:
-        return resolve_deps(plan, session.options, session.target, session.reporter, known)
+        resolved = resolve_deps(plan, session.options, session.target, session.reporter, known)
+        if not set(resolved.idents) <= set(session.dependencies.idents):
+            session.inputs.mark_unknown("the plan adds dependencies while it runs")
+        return resolved
 
-    return run_isolated(session, lambda isolated: plan_sh_steps.run(isolated, resolve_again))
+    def run(isolated: Session) -> tuple[Ident, BuiltArtifact]:
+        if session.inputs.is_sandboxed and isolated.sandbox is None:
+            session.inputs.mark_unknown(isolated.isolation.reason)
+        if session.plan_location.is_shell:
+            return plan_sh_steps.run(isolated, resolve_again)
+        return session.ident, plan_steps.run(isolated)
+
+    return run_isolated(session, run)
 
 
 def refuse(plan: Plan, folder: Folder, place: PlanPlace, reporter: Reporter) -> None:
@@ -417,39 +445,8 @@ def with_included(plan: Plan, options: Options, target: Target, reporter: Report
 def key_of(
     place: PlanPlace, plan: Plan, resolved: ResolvedDependencies, options: Options, target: Target
 ) -> str | None:
-    """Return the build cache key, a hash of all inputs except the host's tools.
-
-    Return None if the input directory has symlinks to outside directories or is too large. With
-    `--if-changed`, a directory that is too large raises LimitError instead.
-    """
-    try:
-        # An application's git-ignored files, such as node_modules, are not build inputs.
-        plan_digest = digest(
-            place.directory if plan.folders else place.context, without=options.output_dirs
-        )
-        if plan.folders or plan.locks:
-            application_digest, locks = application_inputs(place, plan, options)
-        else:
-            application_digest, locks = "", []
-    except LimitError:
-        if options.if_changed:
-            raise
-        return None
-    if plan_digest is None:
-        return None
-    return buildcache.compute_key(
-        [
-            f"builder {BUILDER_FORMAT}",
-            f"root {options.root.path}",
-            f"target {target}",
-            f"package {plan.origin}/{plan.name}/{plan.version}",
-            *(f"dependency {ident}" for ident in resolved.idents),
-            f"folder {plan_digest} {application_digest}",
-            *locks,
-            f"compression {options.compression}",
-            f"formats {' '.join(options.formats)}",
-        ]
-    )
+    """Return the build cache key, a hash of all inputs, or None if they cannot be known."""
+    return BuildInputs(place, plan, resolved, replace(options, target=target)).description.key
 
 
 def application_inputs(place: PlanPlace, plan: Plan, options: Options) -> tuple[str, list[str]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -21,6 +21,7 @@ from builder.execution.sandbox.gate import Sandbox
 from builder.execution.sandbox.host import read_host
 from builder.execution.sandbox.isolation import Isolation
 from builder.execution.sandbox.view import BUILD, tool_variables
+from builder.inputs.describe import BuildInputs
 from builder.plan import tool_caches
 from builder.plan.folder import Folder, PlanPlace
 from builder.plan.lock_kinds import variables as get_lock_variables
@@ -32,26 +33,6 @@ from hart.root import Root
 from hart.target import Target, host_target
 from steadlib.cli.duration import describe_duration
 from steadlib.errors import SteadError
-
-
-class CacheKey:
-    """A build's cache key. The `key` attribute is None if the build cannot be cached.
-
-    The key is not updated if the user edits the inputs during the build, so the next build detects
-    the change.
-    """
-
-    def __init__(self, read: Callable[[], str | None]) -> None:
-        self._compute = read
-        self.key = read()
-
-    @contextmanager
-    def updating_after_correction(self) -> Iterator[None]:
-        """Update the key after a block in which the build itself corrects the plan."""
-        is_unchanged = self.key is not None and self._compute() == self.key
-        yield
-        if is_unchanged:
-            self.key = self._compute()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +54,7 @@ class Session:
     signing_key: SecretSigningKey
     options: Options
     reporter: Reporter
-    cache_key: CacheKey  # The hash of the build's inputs.
+    inputs: BuildInputs
     isolation: Isolation
     sandbox: Sandbox | None = None
     cache_dir: Path | None = (

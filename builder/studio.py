@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Sequence
-from dataclasses import fields
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import Final
 
 from builder.build import choose_origin, load, resolve_deps
-from builder.build_state import CacheKey, Session
-from builder.detect.monorepo.plan_location import find_plan
+from builder.build_state import Session
 from builder.execution.builddir import claimed, remove
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox.isolation import Isolation
 from builder.execution.sandbox.step_cache import get_cache_dir
+from builder.inputs.describe import BuildInputs
+from builder.plan.location import find_plan
 from builder.steps.isolate import run_isolated
 from builder.steps.plan_sources import prepare_sources
 from builder.steps.plan_steps import get_shell_command
@@ -52,6 +53,7 @@ def run(plan_dir: Path, command: Sequence[str], options: Options, reporter: Repo
     key = generate_signing_pair(origin, STUDIO_RELEASE)
     with claimed(options.root, ident, keep=True) as directory:
         is_new = not any(directory.support_dir.iterdir())
+        resolved = resolve_deps(plan, options, target, reporter)
         session = Session(
             plan=plan,
             plan_text=text,
@@ -60,11 +62,12 @@ def run(plan_dir: Path, command: Sequence[str], options: Options, reporter: Repo
             ident=ident,
             target=target,
             directory=directory,
-            dependencies=resolve_deps(plan, options, target, reporter),
+            dependencies=resolved,
             signing_key=key,
             options=options,
             reporter=reporter,
-            cache_key=CacheKey(lambda: None),  # A studio is never cached, so it has no key.
+            # Without an origin, no signing key is read.
+            inputs=BuildInputs(location, replace(plan, origin=None), resolved, options),
             isolation=Isolation(sandbox="", network=True),
         )
         return run_isolated(

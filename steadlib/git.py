@@ -1,4 +1,4 @@
-"""Query git about a checkout, and find submodules that have not been fetched."""
+"""Query git about a checkout, and find the parts of its commit that it lacks."""
 
 from __future__ import annotations
 
@@ -24,6 +24,28 @@ def run_git_command(directory: Path, *args: str) -> ProgramResult:
     return run_program(
         ["git", "-c", "safe.directory=*", "-c", "core.fsmonitor=false", "-C", str(directory), *args]
     )
+
+
+def find_sparse_files(directory: Path) -> Iterator[Path]:
+    """Yield the files below a directory that a sparse checkout omits."""
+    listing = run_git_command(directory, "ls-files", "-z", "-t", "--recurse-submodules").output
+    for entry in listing.split(b"\0"):
+        if entry.startswith(b"S "):
+            path = directory / os.fsdecode(entry[2:])
+            if not os.path.lexists(path):
+                yield path
+
+
+def require_complete_checkout(directory: Path, *, exempt: Collection[Path] = ()) -> None:
+    """Raise NotFoundError if git has not checked out a file or submodule outside `exempt`."""
+    for path in find_sparse_files(directory):
+        if not any(map(path.is_relative_to, exempt)):
+            raise NotFoundError(
+                f"file {path}",
+                "is part of the commit, but the sparse checkout omits it",
+                next="git sparse-checkout disable",
+            )
+    require_fetched_submodules(directory, exempt=exempt)
 
 
 def find_unfetched_submodules(directory: Path) -> Iterator[Path]:

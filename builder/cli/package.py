@@ -18,7 +18,6 @@ from builder.build import Built
 from builder.build import build as build_package
 from builder.cli.load_built import load_built
 from builder.cli.options import DEFAULT_CHANNEL, format_path, get_first_env
-from builder.cli.workspace import build_all
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.outputs.archive import convert as convert_package
@@ -63,7 +62,7 @@ from steadlib.linux.cpus import count_cpus
 @click.option(
     "--if-changed",
     is_flag=True,
-    help="Skip the build if the plan, dependencies and target are unchanged.",
+    help="Skip the build if all of its inputs are unchanged.",
 )
 @click.option(
     "--all",
@@ -200,6 +199,8 @@ def build(
             next="stead pkg build --load",
         )
     if given["all_"]:
+        from builder.cli.workspace import build_all
+
         return build_all(
             context, options, as_json=as_json, verbose=verbose, tls=tls, **workspace_options
         )

@@ -13,7 +13,6 @@ The runtime dependencies may contain only one release of each package.
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext
@@ -22,10 +21,6 @@ from dataclasses import dataclass
 from builder.execution.host_tools.equivalents import HOST_ORIGIN, HOST_TOOL_ORIGINS, program
 from builder.execution.host_tools.host_packages import HostPackage, find_host_packages
 from builder.execution.options import Options
-from depot.address import get_plaintext_token_warning
-from depot.client.api import Depot
-from depot.client.install import Event, Resolved
-from depot.client.install import install as install_package
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
 from steadlib.errors import ConflictError, NotFoundError, SteadError
@@ -242,6 +237,14 @@ def install(
 
     Return a mapping from each dependency that was not found to its error.
     """
+    # The depot client is slow to import, and most builds have nothing to install.
+    import asyncio
+
+    from depot.address import get_plaintext_token_warning
+    from depot.client.api import Depot
+    from depot.client.install import Event, Resolved
+    from depot.client.install import install as install_package
+
     not_found: dict[Ident, NotFoundError] = {}
 
     def report_progress(event: Event) -> None:

@@ -281,7 +281,7 @@ def stay_inside(path: Path, directory: Path) -> None:
 
 
 def digest(directory: Path, *, without: Collection[Path]) -> str | None:
-    """Hash the file names, executable bits and contents of a directory for `--if-changed`.
+    """Hash the file names, executable bits and contents of a directory.
 
     The results directory is excluded. Return None if a symlink points to an outside directory,
     because the hash wouldn't cover its contents.

@@ -12,9 +12,17 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from builder.build import build, choose_origin, choose_release, key_of, load, resolve_deps
+from builder.build import (
+    build_place,
+    choose_origin,
+    choose_release,
+    load,
+    resolve_deps,
+)
 from builder.execution.options import Options
+from builder.execution.process import interruptible
 from builder.execution.reporter import Reporter
+from builder.inputs.describe import BuildInputs
 from builder.plan.folder import PlanPlace
 from builder.plan_test.temporary_root import TemporaryRoot
 from builder.steps import buildcache
@@ -50,18 +58,19 @@ def build_or_reuse(location: PlanPlace, options: Options, reporter: Reporter) ->
         target=target,
         options=options,
     )
-    key = None
+    inputs = None
     # If the plan packages application directories, the tests may be part of the application.
     if not plan.folders:
         plan = replace(plan, origin=choose_origin(requested_origin or plan.origin, location))
         resolved = resolve_deps(plan, options, target, reporter)
-        # The cache key ignores the results directory, so this leaves the tests out of it.
-        key_options = replace(options, results=location.directory / "tests")
-        key = key_of(location, plan, resolved, key_options, target)
-    if key is not None and (cache_entry := buildcache.find(options.root, key)) is not None:
-        _, path, relocatable = cache_entry
-        return path, relocatable
-    result = build(location.file, replace(options, if_changed=True), reporter)
-    if key is not None:
-        buildcache.store(options.root, key, result.ident, result.artifact)
+        tests = location.directory / "tests"
+        inputs = BuildInputs(location, plan, resolved, options, purpose="test", without=[tests])
+        key = inputs.description.key
+        if key is not None and (cache_entry := buildcache.find(options.root, key)) is not None:
+            _, path, relocatable = cache_entry
+            return path, relocatable
+    with interruptible():
+        result = build_place(location, replace(options, if_changed=True), target, reporter)
+    if inputs is not None and result.is_cacheable:
+        buildcache.store(options.root, inputs, result.ident, result.artifact)
     return result.path, result.artifact.relocatable

@@ -34,7 +34,7 @@ from builder.source import lfs
 from builder.source.file_copy import copy_with_status
 from steadlib.errors import LimitError, NotFoundError, PlanError
 from steadlib.files import make_dirs, translate_os_errors
-from steadlib.git import find_empty_submodules, require_fetched_submodules, run_git_command
+from steadlib.git import find_empty_submodules, require_complete_checkout, run_git_command
 from steadlib.limits import PLAN_FILES_MAX
 
 WHOLE_DIRECTORY: Final = FolderSource(path=".")
@@ -98,7 +98,7 @@ def select_files(
         if path != root and path.is_relative_to(root)
     ]
     if git_status is not None and not complete:
-        require_fetched_submodules(root, exempt=paths_to_skip)
+        require_complete_checkout(root, exempt=paths_to_skip)
     selected = set(included)
     tracked_databases: list[str] = []
     for path in entries:

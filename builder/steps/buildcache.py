@@ -1,15 +1,17 @@
 """Find the artifact of an earlier build with the same inputs, for `pkg build --if-changed`.
 
-Each entry is named by a hash of the build's inputs, which exclude the host's compilers. An entry is
-valid only as long as its artifact is unchanged in the artifact cache.
+Each entry is named by a hash of the build's inputs (see builder/inputs). An entry is valid only as
+long as its artifact is unchanged in the artifact cache.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from hashlib import blake2b
+import json
 from pathlib import Path
 
+from builder.inputs.core.description import list_changes
+from builder.inputs.describe import BuildInputs
+from builder.source.folder import abbreviate_names
 from builder.steps.assemble import BuiltArtifact
 from hart.archive.package_format import PackageFormat, other_format
 from hart.artifact import checksum
@@ -20,21 +22,40 @@ from steadlib.errors import SteadError
 from steadlib.files import make_dirs, write_atomic
 
 
-def compute_key(inputs: Iterable[str]) -> str:
-    """Hash the descriptions of a build's inputs into a cache key."""
-    hasher = blake2b(digest_size=32)
-    for description in inputs:
-        data = description.encode()
-        hasher.update(len(data).to_bytes(8, "big") + data)
-    return hasher.hexdigest()
-
-
 def get_entry_path(root: Root, cache_key: str) -> Path:
     return root.path / "cache" / "builds" / f"{cache_key}.toml"
 
 
-def store(root: Root, cache_key: str, ident: Ident, artifact: BuiltArtifact) -> None:
-    """Record an artifact under the given cache key."""
+def get_last_inputs_path(root: Root, inputs: BuildInputs) -> Path:
+    return root.path / "cache" / "build-inputs" / f"{inputs.name}.json"
+
+
+def explain_miss(root: Root, inputs: BuildInputs) -> str:
+    """Return why the package's last build cannot be reused, or "" if none is recorded."""
+    if inputs.description.unknown:
+        return inputs.description.unknown
+    try:
+        last = json.loads(get_last_inputs_path(root, inputs).read_bytes())
+        changes = list_changes(dict(last["entries"]), inputs.description.entries)
+        unknown = str(last["unknown"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return ""
+    if changes:
+        return f"these inputs changed: {abbreviate_names(changes)}"
+    return unknown or "the cached artifact is missing or damaged"
+
+
+def store(root: Root, inputs: BuildInputs, ident: Ident, artifact: BuiltArtifact) -> bool:
+    """Record a finished build, and return whether later builds may reuse its artifact."""
+    if not inputs.description.unknown and (edits := inputs.list_edits()):
+        inputs.mark_unknown(f"inputs changed during the last build: {abbreviate_names(edits)}")
+    description = inputs.description
+    last_path = get_last_inputs_path(root, inputs)
+    make_dirs(last_path.parent)
+    last = {"entries": description.entries, "unknown": description.unknown}
+    write_atomic(last_path, json.dumps(last).encode(), mode=0o600, durable=False)
+    if (cache_key := description.key) is None:
+        return False
     path = get_entry_path(root, cache_key)
     make_dirs(path.parent)
     entry = {
@@ -45,6 +66,7 @@ def store(root: Root, cache_key: str, ident: Ident, artifact: BuiltArtifact) -> 
         "others": {other.format: other.blake2b for other in artifact.extra_artifacts},
     }
     write_atomic(path, dumps(entry).encode())
+    return True
 
 
 def find(root: Root, cache_key: str) -> tuple[Ident, Path, bool] | None:

@@ -17,6 +17,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import shlex
 import shutil
 import tempfile
@@ -52,7 +53,7 @@ from builder.execution.sandbox.host import Bubblewrap, find_bubblewrap
 from builder.execution.sandbox.isolation import NetworkNeededError, request_network
 from builder.execution.sandbox.meter import Meter
 from builder.execution.sandbox.passed_variables import RedactingWriter
-from builder.execution.sandbox.refusals import find_refusal
+from builder.execution.sandbox.refusals import find_refusal, is_hidden
 from builder.execution.sandbox.terminal import Terminal, is_interactive
 from builder.execution.sandbox.usage import ExceededError
 from builder.execution.sandbox.view import BUILD
@@ -94,6 +95,8 @@ QUIET_CALLBACKS = (
     "after",
     "end",
 )
+# Captures the file in bash's message about a failed `source` command or redirection.
+MISSING_FILE = re.compile(r": line \d+: (.+): No such file or directory")
 Resolve: TypeAlias = Callable[[Plan, Iterable[HostPackage]], ResolvedDependencies]
 FLAG_NAMES = ("CFLAGS", "CPPFLAGS", "CXXFLAGS", "LDFLAGS", "LD_RUN_PATH", "PKG_CONFIG_PATH")
 
@@ -212,6 +215,14 @@ def read_variables(
         and find_refusal(lines, sandbox.mounts, os.path.lexists)
     ):
         raise HostNeededError
+    for name in MISSING_FILE.findall("\n".join(lines)):
+        path = os.path.normpath(location.directory / name)
+        if sandbox is not None and is_hidden(path, sandbox.mounts, os.path.lexists):
+            raise PlanError(
+                str(location.file),
+                f"reads {path}, which is not visible in the sandbox",
+                next="move the file into the plan directory, or build with --no-sandbox",
+            )
     if not received:
         log_excerpt = "".join(f"\n  | {line}" for line in lines)
         raise PlanError(

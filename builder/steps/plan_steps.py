@@ -17,7 +17,6 @@ from dataclasses import fields
 from pathlib import Path
 
 from builder.build_state import Session
-from builder.detect.trial_run.first_build import correct_plan_from_trial
 from builder.execution import process
 from builder.execution.builddir import remove
 from builder.execution.cross_compilation.core.advice import explain
@@ -70,6 +69,8 @@ def run(session: Session) -> BuiltArtifact:
             with session.step("libraries") as log:
                 add_host_libraries(session, log)
         if MARKER.match(session.plan_text):  # The plan was generated and has had no trial run yet.
+            from builder.detect.trial_run.first_build import correct_plan_from_trial
+
             # A trial run of the application shows whether the plan needs corrections. The run must
             # see only the files that will be packaged.
             remove_secrets(session, session.host_paths.out)

@@ -22,10 +22,11 @@ from typing import Any
 
 from msgspec import structs
 
-from builder.build import Built, choose_release, key_of, load, with_included
+from builder.build import Built, choose_release, load, with_included
 from builder.execution.deps import resolve
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
+from builder.inputs.describe import PROXY_VARIABLES, BuildInputs
 from builder.plan.folder import locate
 from builder.plan.model import Plan
 from builder.steps import buildcache
@@ -200,7 +201,11 @@ class ClusterWorkers:
             publish_included(original_plan, plan, options)
         key = options.keys.latest_secret(origin)
         resolved = resolve(plan.build_deps, plan.deps, options, target, output.append)
-        cache_key = key_of(location, plan, resolved, options, target)
+        inputs = BuildInputs(location, plan, resolved, options, purpose="cluster")
+        for name in (*plan.build.pass_env, *options.pass_env):
+            if name.upper() not in PROXY_VARIABLES:
+                inputs.mark_unknown(f"the value of {name} comes from the worker")
+        cache_key = inputs.description.key
         if cache_key is not None and (cache_entry := buildcache.find(options.root, cache_key)):
             ident, path, relocatable = cache_entry
             return build_success_result(
@@ -229,7 +234,7 @@ class ClusterWorkers:
             key=temporary_key,
             trusted=list_trusted_keys(options.keys),
         )
-        return self._run_job(job, task, options, origin_key=key, cache_key=cache_key)
+        return self._run_job(job, task, options, origin_key=key, inputs=inputs)
 
     def _run_job(
         self,
@@ -238,7 +243,7 @@ class ClusterWorkers:
         options: Options,
         *,
         origin_key: SecretSigningKey,
-        cache_key: str | None,
+        inputs: BuildInputs,
     ) -> Result:
         """Run a job on a worker, then re-sign, cache and publish the package that it returns."""
         response: Answer = self.client.submit(run_on_worker, job, pure=False).result()
@@ -260,14 +265,17 @@ class ClusterWorkers:
             origin_key=origin_key,
             relocatable=result.summary.relocatable,
         )
-        if cache_key is not None:
-            buildcache.store(options.root, cache_key, result.ident, artifact)
+        reason = buildcache.explain_miss(options.root, inputs)
+        if not result.is_cacheable:
+            inputs.mark_unknown("the worker could not determine the inputs of the last build")
+        buildcache.store(options.root, inputs, result.ident, artifact)
         if options.depot_url is not None and task.is_needed:  # Other plans depend on this one.
             publish(artifact.path, options)
         return structs.replace(
             build_success_result(task, result.ident, artifact, reused=False),
             output=result.output,
             warnings=result.warnings,
+            reason=reason,
         )
 
 

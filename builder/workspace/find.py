@@ -15,6 +15,7 @@ from pathlib import Path
 
 from builder.build import choose_origin, choose_release, load
 from builder.execution.options import Options
+from builder.inputs.scope import find_scope
 from builder.plan.folder import PLAN_NAMES, PlanPlace, locate
 from builder.plan.private_names import ExclusionReason
 from builder.source.folder import FileFilter, list_git_files
@@ -112,8 +113,6 @@ def read_workspace_plan(location: PlanPlace, options: Options, target: Target) -
         target=target,
         options=options,
     )
-    source_dirs = [location.application / source.path for source in plan.folders]
-    locks = [location.application / lock.path for lock in plan.locks]
     return WorkspacePlan(
         ident=Ident(
             choose_origin(requested_origin or plan.origin, location), plan.name, plan.version
@@ -122,7 +121,7 @@ def read_workspace_plan(location: PlanPlace, options: Options, target: Target) -
         context=location.context,
         text=text,
         dependencies=(*plan.build_deps, *plan.deps),
-        inputs=(location.context, *source_dirs, *locks),
+        inputs=find_scope(location, plan, options.output_dirs).paths,
     )
 
 

@@ -165,7 +165,7 @@ def build_workspace(
 
 
 def find_changed_files(workspace_dir: Path, revision: str) -> set[Path]:
-    """Return the absolute paths in the Git working tree that changed since a revision.
+    """Return the resolved paths in the Git working tree that changed since a revision.
 
     Uncommitted and untracked files are included. As in a pull request, changes are measured from
     the merge base of the revision and HEAD.
@@ -189,18 +189,18 @@ def find_changed_files(workspace_dir: Path, revision: str) -> set[Path]:
     )
     base = base_output.decode().strip()
     names = run_git(
-        work_tree, "diff", "--name-only", "--no-renames", "--no-ext-diff", "-z", base, "--"
+        work_tree,
+        "diff",
+        "--name-only",
+        "--no-renames",
+        "--no-ext-diff",
+        "--ignore-submodules=none",
+        "-z",
+        base,
+        "--",
     )
     names += run_git(work_tree, "ls-files", "--others", "--exclude-standard", "-z")
-    changed = {work_tree / os.fsdecode(name) for name in names.split(b"\0") if name}
-    # Git resolves symlinks, whereas the plans use the path as the user typed it.
-    resolved_workspace = workspace_dir.resolve()
-    return {
-        workspace_dir / path.relative_to(resolved_workspace)
-        if path.is_relative_to(resolved_workspace)
-        else path
-        for path in changed
-    }
+    return {work_tree / os.fsdecode(name) for name in names.split(b"\0") if name}
 
 
 def run_git(directory: Path, *arguments: str, revision: str | None = None) -> bytes:

@@ -65,7 +65,12 @@ def run(task: Task, send: Callable[[Message], None]) -> Result:
             options = replace(task.options, now_s=time.time())  # noqa: TID251
             built = build(task.context, options, reporter)
             result = structs.replace(
-                result, ident=built.ident, reused=built.reused, summary=built.summarize()
+                result,
+                ident=built.ident,
+                reused=built.reused,
+                summary=built.summarize(),
+                reason=built.reason,
+                is_cacheable=built.is_cacheable,
             )
         except SteadError as error:
             result = structs.replace(result, failure=to_failure(error))

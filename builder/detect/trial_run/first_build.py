@@ -191,7 +191,7 @@ def apply_corrections(
         return session
     directory = session.plan_location.directory
     try:
-        with session.cache_key.updating_after_correction():
+        with session.inputs.updating_after_correction():
             for path, content in improved.files.items():
                 current = read_text(directory / path)
                 is_edited_defaults = path == DEFAULTS_FILE and current != original.files[path]

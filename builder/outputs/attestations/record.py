@@ -15,9 +15,7 @@ from functools import cache
 from pathlib import Path
 
 from builder.build_state import Session
-from builder.execution.environment import HOST_PATH
 from builder.execution.host_tools.owners import read_os_release
-from builder.execution.host_tools.tool_versions import read_tool_versions
 from builder.outputs.attestations import host_files
 from builder.outputs.attestations.core import provenance, sbom, sources
 from builder.outputs.attestations.core.component import Component, merge_components, package_url
@@ -26,7 +24,6 @@ from builder.outputs.attestations.core.provenance import BuildFacts, Resource
 from builder.outputs.attestations.core.sbom import PackageInfo
 from builder.outputs.attestations.locked import iter_locked_components
 from builder.plan.source import Pin
-from builder.source import folder
 from builder.source.cache import sha256_of
 from hart.evidence.bundle import BLAKE2B
 from hart.evidence.envelope import Kind, Subject, sign
@@ -204,8 +201,6 @@ def collect_build_facts(session: Session) -> BuildFacts:
     if options.compression is not None:
         parameters["compression"] = options.compression
     inputs = tuple(iter_build_inputs(session))
-    search_path = options.environ.get("PATH") or HOST_PATH
-    tools = read_tool_versions(session.steps_text, search_path, options.root)
     host_tool_versions = {
         str(tool.declared_ident): tool.identity for tool in session.dependencies.host_tools
     }
@@ -216,7 +211,7 @@ def collect_build_facts(session: Session) -> BuildFacts:
         parameters=parameters,
         inputs=inputs,
         isolation=session.isolation,
-        tools=tools | host_tool_versions,
+        tools=dict(session.inputs.description.tools) | host_tool_versions,
     )
 
 
@@ -243,6 +238,8 @@ def iter_build_inputs(session: Session) -> Iterator[Resource]:
     yield from (sources.build_resource(pin, filename) for pin, filename in list_used_pins(session))
     if session.plan.folders:  # The plan has local directories among its sources.
         yield describe_application(session)
+    else:
+        yield describe_files(session, "files", {})
     dependencies = {dependency.ident: dependency for dependency in list_all_dependencies(session)}
     for ident, package in dependencies.items():
         with translate_os_errors(package.path):
@@ -264,22 +261,23 @@ def describe_application(session: Session) -> Resource:
     """Return the provenance resource for the application's own files.
 
     The resource names the commit that was checked out, but its digest covers the files as they were
-    actually built.
+    when the build started.
     """
     app_dir = session.plan_location.application
-    excluded = (*session.options.output_dirs, session.plan_location.directory)
     commit = query_git(app_dir, "rev-parse", "--verify", "HEAD")
     url = query_git(app_dir, "config", "--get", "remote.origin.url")
     notes = {"commit": commit, "repository": sources.strip_url_secrets(url)}
-    # On a cluster worker, the directory contains only the files that belong to the application.
-    is_prefiltered = session.options.chosen
-    digest = folder.compute_digest(
-        session.plan.folders, app_dir, without=excluded, is_prefiltered=is_prefiltered
-    )
+    return describe_files(session, "application", notes)
+
+
+def describe_files(session: Session, name: str, notes: dict[str, str]) -> Resource:
+    """Return a resource for the local files that the build's cache key covers."""
+    description = session.inputs.description
+    annotations: dict[str, object] = {key: value for key, value in notes.items() if value}
+    if description.unknown:
+        annotations["incomplete"] = True
     return Resource(
-        name="application",
-        digests={BLAKE2B: digest},
-        annotations={name: value for name, value in notes.items() if value},
+        name=name, digests={BLAKE2B: description.attested_digest}, annotations=annotations
     )
 
 

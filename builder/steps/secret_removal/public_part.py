@@ -16,7 +16,6 @@ from collections.abc import Sequence
 from pathlib import PurePosixPath
 from typing import Final
 
-from builder.detect import dotenv
 from builder.plan.private_content import (
     SCANNED_SUFFIXES,
     URL_CREDENTIALS,
@@ -29,6 +28,7 @@ from builder.plan.private_names import (
     get_exclusion_reason,
     is_example,
 )
+from hart.config import dotenv
 from hart.config.secret_names import is_secret
 
 DEPENDENCY_FILES: Final = re.compile(  # Files that list dependencies and their download locations.

@@ -97,6 +97,8 @@ def format_result(result: Result, counts: Counter[State], *, verbose: bool) -> l
     warnings = output if verbose else [f"warning: {warning}" for warning in result.warnings]
     if result.reused:
         return [f"{result.plan.family}: {line}" for line in warnings]
+    if result.reason and not verbose:
+        warnings = [f"rebuilt because {result.reason}", *warnings]
     return [
         f"{position} {result.ident} built in {describe_duration(result.took_s)}",
         *(f"  {line}" for line in warnings),

@@ -65,6 +65,8 @@ class Result(Struct, frozen=True, kw_only=True):
     output: str = ""
     warnings: tuple[str, ...] = ()
     took_s: float = 0.0
+    reason: str = ""  # Why an earlier build could not be reused.
+    is_cacheable: bool = True
 
 
 Message = Step | Result

@@ -34,7 +34,7 @@ from stead.project.ssh_transport.ssh import Ssh
 from steadlib.cli.console import say
 from steadlib.errors import FormatError
 from steadlib.files import make_dirs, walk, write_atomic
-from steadlib.git import require_fetched_submodules
+from steadlib.git import require_complete_checkout
 
 PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.sh")
 # The paths that `plan init` and the first build create.
@@ -170,7 +170,7 @@ def read_plan_files(directory: Path) -> dict[str, bytes]:
 
 def list_source_files(directory: Path) -> list[str]:
     # Check locally, because the remote builder receives no git metadata.
-    require_fetched_submodules(directory)
+    require_complete_checkout(directory)
     git_files = commit.list_project_files(directory)
     names = (
         git_files

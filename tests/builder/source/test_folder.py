@@ -265,10 +265,8 @@ def test_a_plan_in_habitat_packages_the_folder_around_it(tmp_path: Path) -> None
     workshop.plan(text, name="shop/habitat")
     (tmp_path / "shop/web").mkdir()
     (tmp_path / "shop/web/index.html").write_text("hello")
-    first = workshop.build(tmp_path / "shop", if_changed=True)
+    first = workshop.build(tmp_path / "shop", if_changed=True, release=None)
     assert (workshop.install(first).path / "www/index.html").read_text() == "hello"
-    assert workshop.build(tmp_path / "shop", if_changed=True).reused
+    assert workshop.build(tmp_path / "shop", if_changed=True, release=None).reused
     (tmp_path / "shop/web/index.html").write_text("changed")
-    assert not workshop.build(
-        tmp_path / "shop/habitat", if_changed=True, release="20260102030406"
-    ).reused
+    assert not workshop.build(tmp_path / "shop", if_changed=True, release=None).reused

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from builder.build import build
+from builder.execution.environment import release_to_epoch
 from builder.execution.reporter import Reporter
 from hart.archive.package_format import PackageFormat
 from hart.root import Root
@@ -35,7 +37,8 @@ def test_if_changed_builds_only_what_changed(workshop: Workshop) -> None:
     folder = workshop.plan(TINY, default_dot_toml="a = 1\n")
 
     def again(release: str) -> bool:
-        return workshop.build(folder, if_changed=True, release=release).reused
+        now_s = release_to_epoch(release)
+        return workshop.build(folder, if_changed=True, release=None, now_s=now_s).reused
 
     assert not again("20260101000000")
     assert again("20260101000001")
@@ -59,9 +62,9 @@ def test_a_plan_that_is_edited_during_its_build_is_built_again(workshop: Worksho
         if step == "package":
             plan.write_text(plan.read_text().replace("hello", "changed"))
 
-    build(folder, workshop.options, Reporter(on_step_start=edit))
+    build(folder, replace(workshop.options, release=None), Reporter(on_step_start=edit))
     assert "changed" in plan.read_text()
-    assert not workshop.build(folder, if_changed=True, release="20260101000001").reused
+    assert not workshop.build(folder, if_changed=True, release=None).reused
 
 
 @pytest.mark.slow
@@ -114,19 +117,19 @@ def test_another_release_of_a_dependency_is_a_change(workshop: Workshop) -> None
     lib = workshop.plan("[package]\nname = 'lib'\nversion = '1'\n", name="lib")
     workshop.install(workshop.build(lib, release="20260101000001"))
     top = workshop.plan("[package]\nname = 'top'\nversion = '1'\ndeps = ['acme/lib']\n", name="top")
-    workshop.build(top, if_changed=True)
-    assert workshop.build(top, if_changed=True).reused
+    workshop.build(top, if_changed=True, release=None)
+    assert workshop.build(top, if_changed=True, release=None).reused
     workshop.install(workshop.build(lib, release="20260101000002"))
-    assert not workshop.build(top, if_changed=True, release="20260102030406").reused
+    assert not workshop.build(top, if_changed=True, release=None).reused
 
 
 def test_a_root_that_was_moved_is_a_change(workshop: Workshop, tmp_path: Path) -> None:
     """Its packages were made for the place where it was."""
     folder = workshop.plan(TINY)
-    workshop.build(folder, if_changed=True)
+    workshop.build(folder, if_changed=True, release=None)
     workshop.root.path.rename(tmp_path / "moved")
     assert not workshop.build(
-        folder, if_changed=True, root=Root(tmp_path / "moved"), release="20260102030406"
+        folder, if_changed=True, root=Root(tmp_path / "moved"), release=None
     ).reused
 
 

@@ -1,0 +1,219 @@
+"""A cached package is reused only while all inputs of its build are unchanged."""
+
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from builder.build import build, key_of, load, resolve_deps
+from builder.execution.reporter import Reporter
+from builder.plan.folder import locate
+from hart.keys.cache import generate_signing_pair
+from steadlib.cli.console import collect_warnings
+from steadlib.errors import NotFoundError, PlanError
+from tests.builder.inputs.repository import Repository
+from tests.builder.workshop import HOST, Workshop
+
+TOML = "[package]\nname = 'app'\nversion = '1'\n"
+FOLDER = f"{TOML}[[source]]\nfolder = 'src'\n"
+SHELL = "pkg_name=app\npkg_version=1\ndo_build() { :; }\ndo_install() { :; }\n"
+
+
+@pytest.fixture
+def repository(tmp_path: Path) -> Repository:
+    repository = Repository(tmp_path)
+    for name in ("app/src/main", "app/settings", "app/local.ignored", "lib/x", "other/x"):
+        repository.write(name, "# first\n")
+    repository.write(".gitignore", "*.ignored\n")
+    return repository
+
+
+def write_plan(repository: Repository, head: str, script: str = "true") -> Path:
+    if head == SHELL:
+        repository.write("app/habitat/plan.sh", f"{head}do_prepare() {{\n{script}\n}}\n")
+    else:
+        repository.write("app/habitat/plan.toml", f"{head}[steps]\ninstall = '''{script}\n'''\n")
+    return repository.top / "app"
+
+
+def compute_key(repository: Repository, **changes: object) -> str | None:
+    options = replace(repository.options, **changes)  # type: ignore[arg-type]
+    target = options.target
+    place = locate(repository.top / "app", target)
+    plan, _, _ = load(
+        place, origin="acme", release="20260101000000", target=target, options=options
+    )
+    plan = replace(plan, origin="acme")
+    return key_of(place, plan, resolve_deps(plan, options, target, Reporter()), options, target)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("head", "script", "is_exact"),
+    [
+        (FOLDER, 'cp "$context_dir"/../lib/x .', True),
+        (FOLDER, "cp ${plan_dir}/../../lib/* .", True),
+        (FOLDER, 'cp "$context_dir/../lib/a b" "$context_dir/../lib/"x .', True),
+        (TOML, "cd $context_dir/src; cat ../../lib/x", True),
+        (TOML, "cat $(dirname $context_dir)/lib/x", False),
+        (TOML, "cat ${context_dir%/*}/lib/x", False),
+        (TOML, "cat $context_dir/../l$name/x", False),
+        (TOML, "cat TOP/lib/x", True),
+        (SHELL, 'source "$(dirname "${BASH_SOURCE[0]}")/../../lib/x"', True),
+        (SHELL, "source ../indirect/x.sh", True),
+        (SHELL, "cat ../link/x", True),
+        (SHELL, "make -C ../make", True),
+        (SHELL, "cd ..; cat lib/x", False),
+        (SHELL, "cat $(git rev-parse --show-toplevel)/lib/x", False),
+    ],
+)
+def test_a_file_outside_the_plan_is_an_input(
+    repository: Repository, head: str, script: str, is_exact: bool
+) -> None:
+    write_plan(repository, head, script.replace("TOP", str(repository.top)))
+    repository.write("indirect/x.sh", "source $PLAN_CONTEXT/../../lib/x\n")
+    repository.write("make/Makefile", "CFLAGS = -I../lib\n")
+    (repository.top / "link").symlink_to("lib")
+    repository.commit()
+    key = compute_key(repository)
+    if is_exact:
+        repository.write("other/x", "second")
+    assert key is not None
+    assert (compute_key(repository), repository.select("HEAD")) == (key, set())
+    repository.write("lib/x", "# other\n")
+    assert compute_key(repository) != key
+    assert repository.select("HEAD") == {"app"}
+    (repository.top / "lib/x").unlink()
+    assert repository.select("HEAD") == {"app"}
+
+
+@pytest.mark.parametrize(
+    ("script", "name", "is_input"),
+    [
+        ("sh main", "app/settings", True),
+        ("sh main", "app/stead.toml", False),
+        ("sh main; cd ..", "app/local.ignored", False),
+        ("cat $context_dir/local.ignored", "app/local.ignored", True),
+        ("cat '$context_dir/a b.ignored'", "app/a b.ignored", True),
+        ("cd $context_dir/..", "lib/x.ignored", True),
+    ],
+)
+def test_an_ignored_file_is_an_input_if_a_step_can_name_it(
+    repository: Repository, script: str, name: str, is_input: bool
+) -> None:
+    write_plan(repository, FOLDER, script)
+    key = compute_key(repository)
+    repository.write(name, "second")
+    assert (compute_key(repository) != key) == is_input
+
+
+def test_options_variables_and_the_signing_key_are_inputs(repository: Repository) -> None:
+    write_plan(repository, f"{TOML}[build]\npass_env = ['STAGE', 'https_proxy']\n")
+    keys = [compute_key(repository), compute_key(repository, release="20260101000000")]
+    assert compute_key(repository, environ=HOST | {"https_proxy": "a", "OTHER": "b"}) == keys[0]
+    keys.append(compute_key(repository, sandbox=False))
+    for name in ("STAGE", "SOURCE_DATE_EPOCH", "HAB_STUDIO_SECRET_X"):
+        keys += [compute_key(repository, environ=HOST | {name: value}) for value in "12"]
+    repository.keys.store_pair(generate_signing_pair("acme", "20260202000000"))
+    keys.append(compute_key(repository))
+    assert len(set(keys)) == len(keys)
+
+
+def test_the_version_of_a_host_tool_is_an_input(repository: Repository) -> None:
+    write_plan(repository, TOML, "ninja")
+    keys = set()
+    for version in ("1.9", "1.10"):
+        repository.write("bin/ninja", f"#!/bin/sh\necho {version}\n").chmod(0o755)
+        keys.add(compute_key(repository, environ={"PATH": f"{repository.top}/bin:/usr/bin"}))
+    assert len(keys) == 2
+
+
+def test_a_tag_is_an_input_of_steps_that_query_git(repository: Repository) -> None:
+    write_plan(repository, TOML, 'git -C "$plan_dir" describe --tags')
+    repository.commit()
+    key = compute_key(repository)
+    assert compute_key(repository) == key
+    repository.git("tag", "v2")
+    assert compute_key(repository) != key
+
+
+@pytest.mark.parametrize("is_reverted_in_time", [False, True])
+def test_a_build_whose_source_was_edited_meanwhile_is_not_cached(
+    repository: Repository, is_reverted_in_time: bool
+) -> None:
+    app = write_plan(repository, FOLDER, "cp main $out/")
+
+    def edit(step: str) -> None:
+        if step == "unpack":
+            repository.write("app/src/main", "# other\n")
+        if step == "package" and is_reverted_in_time:
+            repository.write("app/src/main", "# first\n")
+
+    build(app, repository.options, Reporter(on_step_start=edit))
+    repository.write("app/src/main", "# first\n")
+    assert not repository.build(app, if_changed=True).reused
+
+
+def test_a_rebuild_names_the_input_but_stores_no_passed_value(repository: Repository) -> None:
+    app = write_plan(repository, f"{FOLDER}[build]\npass_env = ['TOKEN']\n")
+    repository.build(app)
+    repository.write("app/src/main", "second")
+    built = repository.build(app, if_changed=True, environ=HOST | {"TOKEN": "swordfish"})
+    assert "src/main" in built.reason
+    assert "TOKEN" in built.reason
+    assert "settings" not in built.reason
+    files = filter(Path.is_file, repository.root.path.rglob("*"))
+    assert not any(b"swordfish" in path.read_bytes() for path in files)
+
+
+@pytest.mark.slow
+def test_steps_that_leave_the_sandbox_are_not_cached(repository: Repository) -> None:
+    repository.write("../host/x", "first")
+    app = write_plan(repository, TOML, f"cp -R {repository.base}/host $out/")
+    repository.build(app)
+    repository.write("../host/x", "second")
+    assert not repository.build(app, if_changed=True).reused
+
+
+def test_a_sparse_checkout_is_never_packaged_silently(repository: Repository) -> None:
+    app = write_plan(repository, FOLDER)
+    repository.write("app/src/public/index", "")
+    repository.commit()
+    repository.git("sparse-checkout", "set", "app")
+    assert compute_key(repository)
+    repository.git("sparse-checkout", "set", "app/habitat", "app/src/none")
+    with pytest.raises(NotFoundError, match="public/index"):
+        repository.build(app)
+    write_plan(repository, TOML, "cp -R $context_dir/src $out/")
+    with collect_warnings() as warnings:
+        repository.build(app)
+    assert any("public/index" in warning for warning in warnings)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("prefix", ["", "$PLAN_CONTEXT/"])
+def test_a_sourced_file_that_the_sandbox_hides_is_named(tmp_path: Path, prefix: str) -> None:
+    workshop = Workshop(tmp_path)
+    (tmp_path / "shared.sh").write_text("pkg_version=1\n")
+    text = f"source {prefix}../../shared.sh\npkg_name=app\n"
+    with pytest.raises(PlanError, match=str(tmp_path / "shared.sh")):
+        workshop.build(workshop.plan(text, name="plans/app", file="plan.sh"))
+
+
+def test_building_a_plan_loads_neither_detection_nor_the_depot_client(
+    repository: Repository,
+) -> None:
+    program = (
+        "import sys; from builder.cli.package import build; "
+        "build.main(sys.argv[1:], standalone_mode=False); print(*sys.modules)"
+    )
+    arguments = ["--root=root", "--cache-key-path=keys", "--origin=acme"]
+    modules = subprocess.check_output(
+        [sys.executable, "-c", program, write_plan(repository, FOLDER), *arguments],
+        cwd=repository.base,
+        text=True,
+    ).split()
+    assert list(repository.root.artifacts.glob("*.hart"))
+    assert not {"builder.detect", "yaml", "aiohttp", "depot.client.api"}.intersection(modules)
