@@ -27,6 +27,7 @@ from builder.execution.cross_compilation.binaries import describe_foreign_binari
 from builder.execution.environment import release_to_epoch
 from builder.execution.options import Options
 from builder.execution.reporter import WARNING_PREFIX
+from builder.execution.sandbox.step_cache import StepCache
 from builder.outputs.archive import write_package
 from builder.outputs.attestations import record
 from builder.outputs.attestations.checksums import Checksums, compute_checksums
@@ -118,9 +119,22 @@ def prepare_tree(session: Session, tree: Path, report: Callable[[str], None]) ->
         report(f"{WARNING_PREFIX}{foreign_warning}")
 
 
+def record_cached_output(session: Session, tree: Path) -> None:
+    """Let builds with the same inputs reuse the output in the plan's cached directories."""
+    if session.cache_dir is not None and not session.inputs.list_edits():
+        StepCache(session.cache_dir, session.plan.build.cache).record_success(
+            session.inputs.description,
+            session.steps_text,
+            str(session.ident.release),
+            src=session.host_paths.src,
+            package=tree,
+        )
+
+
 def assemble(session: Session, tree: Path, report: Callable[[str], None]) -> BuiltArtifact:
     """Add the templates and metadata to the installed tree and create the artifact."""
     prepare_tree(session, tree, report)
+    record_cached_output(session, tree)
     initial_metadata = build_metadata(session, tree)
     # Write the configuration files before the scan, because they may contain the root's path.
     write_metafiles(

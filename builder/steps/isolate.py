@@ -28,7 +28,7 @@ from builder.execution.sandbox.passed_variables import (
     select_passed_variables,
 )
 from builder.execution.sandbox.refusals import FILE_TEST, find_tested_hidden_path
-from builder.execution.sandbox.step_cache import lock_step_cache
+from builder.execution.sandbox.step_cache import StepCache, lock_step_cache
 from builder.plan.tool_caches import paths as get_cached_paths
 from steadlib.errors import SteadError
 from steadlib.files import make_dirs, translate_os_errors
@@ -53,9 +53,21 @@ def run_isolated(session: Session, run: Callable[[Session], T], *, interactive: 
     ) as cache:
         return run_in_sandbox(
             replace(session, cache_dir=cache, passed_variables=variables),
-            run,
+            lambda isolated: run_with_step_cache(isolated, run, interactive=interactive),
             interactive=interactive,
         )
+
+
+def run_with_step_cache(session: Session, run: Callable[[Session], T], *, interactive: bool) -> T:
+    """Call `run` after removing the cached output that does not match the build's inputs."""
+    if session.cache_dir is None:
+        return run(session)
+    cache = StepCache(session.cache_dir, session.plan.build.cache)
+    if interactive:
+        cache.prepare_for_studio()
+    else:
+        cache.prepare(session.inputs.description, session.steps_text, str(session.ident.release))
+    return run(session)
 
 
 def run_in_sandbox(session: Session, run: Callable[[Session], T], *, interactive: bool) -> T:
