@@ -226,7 +226,10 @@ def _parse_state(
         expires_us=int(payload["expires_us"]),
         lasts_days=int(payload["lasts_days"]),
         releases=releases,
-        revoked=frozenset(map(KeyName.parse, payload["revoked"])),
+        # An origin can revoke only its own keys.
+        revoked=frozenset(
+            revoked for revoked in map(KeyName.parse, payload["revoked"]) if revoked.name == origin
+        ),
         key=key,
         private=frozenset(map(Ident.parse, payload.get("private", ()))),
         id=str(payload.get("id", "")),

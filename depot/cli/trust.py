@@ -19,11 +19,13 @@ from depot.cli.options import create_depot_client, depot_options, run_with_depot
 from depot.client.advice import suggest_on_error
 from depot.client.api import Depot
 from depot.client.signed_channels.follower import wall_us
+from depot.client.signed_channels.revocation import revoke_key
 from depot.client.signed_channels.signer import ChannelSigner
+from depot.client.signed_channels.suspect_states import Review, format_changes
 from hart.cli.keys import key_cache
 from hart.keys.cache import KeyName
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_json, show_outcome
+from steadlib.cli.console import say, show_json, show_outcome, warn
 from steadlib.cli.options import cache_options, json_option
 from steadlib.errors import NotFoundError, UsageError
 
@@ -192,29 +194,31 @@ def _report_signed_state(
         )
 
 
-def format_changes(before: ChannelState, after: ChannelState) -> list[str]:
-    """Return a `+` or `-` line for each release that the new state adds or removes."""
-    old = _list_releases(before)
-    new = _list_releases(after)
-    lines: list[str] = []
-    for ident, target in sorted(old ^ new):
-        marker = "+" if (ident, target) in new else "-"
-        lines.append(f"{marker} {ident} for {target}")
-    return lines
-
-
-def _list_releases(state: ChannelState) -> set[tuple[str, str]]:
-    """Return the (ident, target) pairs of a state."""
-    return {(str(ident), target) for target, idents in state.releases.items() for ident in idents}
-
-
 @declare.command("origin key revoke", "Revoke a signing key on all hosts")
 @click.argument("key", metavar="KEY")
+@click.option(
+    "--accept",
+    multiple=True,
+    metavar="DIGEST",
+    help="Keep the unknown changes that an earlier run listed with this digest. Can be repeated.",
+)
+@click.option(
+    "--discard-unknown",
+    is_flag=True,
+    help="Where KEY signed unknown changes, sign the releases that this machine last saw instead.",
+)
 @depot_options
 @cache_options
 @json_option
 def revoke(
-    key: str, root: str | None, cache_key_path: str | None, *, as_json: bool, **at: Any
+    key: str,
+    accept: tuple[str, ...],
+    root: str | None,
+    cache_key_path: str | None,
+    *,
+    discard_unknown: bool,
+    as_json: bool,
+    **at: Any,
 ) -> None:
     """Tell all hosts to stop trusting KEY (ORIGIN-REVISION), for example after a theft.
 
@@ -222,7 +226,7 @@ def revoke(
     install anything that the key signed. Running services are not affected, so build and promote
     new releases to replace them.
 
-    This host must have another key of the same origin.
+    This host must have another key of the same origin. If the command is interrupted, repeat it.
     """
     key_name = KeyName.parse(key)
     keys = key_cache(root, cache_key_path)
@@ -238,29 +242,17 @@ def revoke(
             next=advice,
         )
 
-    async def revoke_in_channels(depot: Depot) -> list[str]:
-        channels = [
-            channel
-            for channel in await depot.channel_names(origin)
-            if await depot.channel_state(origin, channel)
-        ]
-        if channels:  # From now on, every state signed on this host lists the key as revoked.
-            keys.revoke(key_name)
-        for channel in channels:
-            # Sign an unchanged successor of the current state.
-            await ChannelSigner(depot, keys, origin, channel).renew(
-                lambda state, now_us: state.following(now_us), allow_expired=True
-            )
-        return channels
-
-    channels = run_with_depot(create_depot_client(**at), revoke_in_channels)
-    if not channels:
-        advice = f"stead origin sign {origin} stable, then revoke the key again"
-        raise NotFoundError(
-            f"signed channels of {origin}",
-            "none exist, so hosts would not learn of the revocation",
-            next=advice,
-        )
+    review = Review(accepted_digests=accept, discards_unknown=discard_unknown)
+    errors = run_with_depot(
+        create_depot_client(**at), lambda depot: revoke_key(depot, keys, key_name, review)
+    )
+    channels = [channel for channel, error in errors.items() if error is None]
+    if failures := [error for error in errors.values() if error is not None]:
+        unfinished = ", ".join(channel for channel in errors if channel not in channels)
+        if channels:
+            say(f"revoked {key_name} in {', '.join(channels)}")
+        warn(f"the revocation of {key_name} is not yet published in {unfinished}")
+        raise failures[0]
     show_outcome(
         {"key": str(key_name), "channels": channels},
         f"revoked {key_name} in {', '.join(channels)}: hosts will no longer install packages "

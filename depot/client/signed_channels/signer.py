@@ -17,6 +17,7 @@ depot/channel_state.py defines the states, and follower.py verifies them on host
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -27,6 +28,7 @@ from depot import channel_state
 from depot.channel_state import ChannelState
 from depot.client.api import Depot
 from depot.client.signed_channels.follower import ChannelTrust, wall_us
+from depot.client.signed_channels.suspect_states import Review, choose_predecessor
 from hart.ident import Ident
 from hart.keys.cache import KeyCache
 from hart.keys.format import SecretSigningKey
@@ -55,7 +57,10 @@ class ChannelSigner:
         origin: str,
         channel: str,
         now_us: Callable[[], int] = wall_us,
+        *,
+        review: Review | None = None,
     ) -> None:
+        self._review = review or Review()
         self._depot = depot
         self._keys = keys
         self.origin = origin
@@ -90,6 +95,8 @@ class ChannelSigner:
         An expired state is accepted only if this host already knows it or `allow_expired` is true.
         """
         stored_state = self._verifier.state_store.load_newest(self.origin, self.channel)
+        if (suspect := await self._fetch_suspect_state()) is not None:
+            return choose_predecessor(*suspect, stored_state, self._review)
         try:
             state = await self._verifier.fetch_state(
                 self._depot, self.origin, self.channel, allow_expired=True
@@ -113,8 +120,25 @@ class ChannelSigner:
             raise
         return state
 
+    async def _fetch_suspect_state(self) -> tuple[ChannelState, str] | None:
+        """Return the depot's state and its digest if a revoked key signed it."""
+        revoked = self._keys.revoked(self.origin)
+        data = await self._depot.channel_state(self.origin, self.channel) if revoked else None
+        if data is None:
+            return None
+        state = channel_state.read(data, self.origin, self.channel, self._keys.public_ever)
+        if state.key not in revoked:
+            return None
+        return state, hashlib.blake2b(data, digest_size=16).hexdigest()
+
     async def fetch_depot_state(self) -> ChannelState | None:
-        """Return the depot's state without comparing it with the locally stored one."""
+        """Return the depot's state, even if it is older than the locally stored one."""
+        if (suspect := await self._fetch_suspect_state()) is not None:
+            state, digest = suspect
+            stored_state = self._verifier.state_store.load_newest(self.origin, self.channel)
+            if stored_state is not None and state.version < stored_state.version:
+                return stored_state  # The backup is older than the revocation.
+            return choose_predecessor(state, digest, stored_state, self._review)
         data = await self._depot.channel_state(self.origin, self.channel)
         if data is None:
             return None
@@ -193,8 +217,7 @@ async def sign_channel_change(
     keys: KeyCache,
     ident: Ident,
     channel: str,
-    target: str,
-    *,
+    *targets: str,
     is_in_channel: bool,
     warn: Warn,
 ) -> None:
@@ -207,12 +230,16 @@ async def sign_channel_change(
         signer = ChannelSigner(depot, keys, ident.origin, channel)
         if await signer.fetch_verified_state() is None:
             return
-        private = is_in_channel and await _is_private(depot, ident, target)
+        private = is_in_channel and await _is_private(depot, ident, targets[0])
 
         def change(state: ChannelState, now_us: int) -> ChannelState:
-            if is_in_channel:
-                return state.with_release(ident, target, now_us, private=private)
-            return state.without_release(ident, target, now_us)
+            changed = state
+            for target in targets:
+                if is_in_channel:
+                    changed = changed.with_release(ident, target, now_us, private=private)
+                else:
+                    changed = changed.without_release(ident, target, now_us)
+            return state.following(now_us, releases=changed.releases, private=changed.private)
 
         await signer.renew(change)
 

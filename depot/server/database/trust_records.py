@@ -58,7 +58,9 @@ def get_revoked_keys(
         if channel is None
         else reader.fetch_all(f"{query} AND channel = ?", origin, channel)
     )
-    return frozenset(KeyName.parse(row["key_name"]) for row in rows)
+    keys = (KeyName.parse(row["key_name"]) for row in rows)
+    # Earlier releases also indexed the keys of other origins.
+    return frozenset(key for key in keys if key.name == origin)
 
 
 def list_revoking_channels(reader: SqliteReader, origin: str) -> list[str]:

@@ -1,0 +1,179 @@
+"""Revoking the key that signed a channel's current state."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from depot import channel_state, routes
+from depot.channel_state import ChannelState
+from depot.client.api import Depot
+from depot.client.signed_channels.follower import wall_us
+from depot.server.database.trust_records import store_state
+from hart.evidence.envelope import compact, seal, unseal
+from hart.keys.cache import KeyName, generate_signing_pair
+from hart.target import host_target
+from steadlib.errors import NotFoundError, TrustError
+from tests.depot.cli.test_trust import NEW, OLD, Company, company
+from tests.depot.conformance.artifacts import RELEASE, ident
+
+pytestmark = pytest.mark.asyncio
+CHANNELS = ("next", "stable")
+TRUST = {OLD.key: OLD.public, NEW.key: NEW.public}.__getitem__
+GOOD, PLANTED = ident(version="1.0"), ident(version="6.6")
+
+
+class KilledError(Exception):
+    """A failure that the command does not handle."""
+
+
+@asynccontextmanager
+async def signed_with_old_key(tmp_path: Path) -> AsyncIterator[Company]:
+    async with company(tmp_path) as acme:
+        (acme.laptop.keys.path / f"{NEW.key}.sig.key").unlink()
+        await acme.publish("1.0")
+        await acme.laptop.run("channel promote", "acme", "stable", "next")
+        for channel in CHANNELS:
+            await acme.laptop.run("origin sign", "acme", channel)
+        acme.laptop.keys.store(NEW)
+        yield acme
+
+
+async def fetch_state(acme: Company, channel: str = "stable") -> ChannelState:
+    response = await acme.depot.ask(routes.CHANNEL_STATE, origin="acme", channel=channel)
+    return channel_state.read(response.data, "acme", channel, TRUST)
+
+
+async def plant_state(acme: Company, state: ChannelState) -> None:
+    """Store a state that the old key signed. It keeps its ID, which any signer can choose."""
+    data = channel_state.sign(state, OLD)
+    if state.id:
+        unsealed = unseal(data, channel_state.PAYLOAD_TYPE, "acme", TRUST, thing="state")
+        assert unsealed is not None
+        payload = json.loads(unsealed[1]) | {"id": state.id}
+        data = seal(channel_state.PAYLOAD_TYPE, compact(payload), OLD)
+    await acme.depot.store.write(lambda writer: store_state(writer, state, data), by="")
+
+
+async def assert_revoked(acme: Company) -> None:
+    for channel in CHANNELS:
+        state = await fetch_state(acme, channel)
+        assert (state.key, state.revoked, state.idents) == (NEW.key, {OLD.key}, {GOOD})
+        host = acme.computer(f"host-{channel}")
+        with pytest.raises(TrustError):
+            await host.newest(channel)
+        assert host.keys.revoked("acme") == {OLD.key}
+        await acme.laptop.run("origin sign", "acme", channel, "--renew")
+
+
+@pytest.mark.slow
+async def test_a_revocation_is_finished_after_an_interruption_at_each_step(tmp_path: Path) -> None:
+    """The command stops before and after each request, until a run has no step left to stop at."""
+    ask, steps_left = Depot.ask, 0
+
+    def take_step() -> None:
+        nonlocal steps_left
+        steps_left -= 1
+        if steps_left == 0:
+            raise KilledError
+
+    async def ask_until_killed(depot: Depot, request: Any) -> Any:
+        take_step()
+        response = await ask(depot, request)
+        take_step()
+        return response
+
+    for step in range(1, 100):
+        async with signed_with_old_key(tmp_path / str(step)) as acme:
+            steps_left = step
+            try:
+                with pytest.MonkeyPatch.context() as patch:
+                    patch.setattr(Depot, "ask", ask_until_killed)
+                    await acme.laptop.run("origin key revoke", OLD.key)
+            except KilledError:
+                await acme.laptop.run("origin key revoke", OLD.key)
+            await assert_revoked(acme)
+        if steps_left > 0:
+            break
+    assert 4 * len(CHANNELS) < step < 99
+
+
+@pytest.mark.parametrize("option", [None, "--renew", "--after-restore"])
+async def test_an_unpublished_revocation_does_not_block_the_machine(
+    tmp_path: Path, option: str | None
+) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        acme.laptop.keys.revoke(OLD.key)
+        if option:
+            await acme.laptop.run("origin sign", "acme", "stable", option)
+        await acme.laptop.run("origin key revoke", OLD.key)
+        await assert_revoked(acme)
+
+
+@pytest.mark.parametrize("copies_id", [False, True])
+async def test_a_state_of_the_thief_is_not_endorsed(tmp_path: Path, copies_id: bool) -> None:
+    """It also does not keep the revocation from the other channels."""
+    async with signed_with_old_key(tmp_path) as acme:
+        known = await fetch_state(acme, "next")
+        forged = known.with_release(PLANTED, str(host_target()), wall_us())
+        await plant_state(acme, replace(known, releases=forged.releases) if copies_id else forged)
+        forged = await fetch_state(acme, "next")
+        for _ in range(2):
+            with pytest.raises(TrustError):
+                await acme.laptop.run("origin key revoke", OLD.key)
+        with pytest.raises(TrustError):
+            await acme.laptop.run("origin sign", "acme", "next", "--renew")
+        assert await fetch_state(acme, "next") == forged
+        assert (await fetch_state(acme)).revoked == {OLD.key}
+
+        await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        await assert_revoked(acme)
+        for seen_by_host in (known, forged):
+            channel_state.check(await fetch_state(acme, "next"), seen_by_host, wall_us(), "")
+
+
+async def test_a_new_machine_signs_only_the_states_that_were_reviewed(tmp_path: Path) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        acme.laptop = acme.computer("replacement")
+        acme.laptop.env["STEAD_TOKEN"] = acme.token
+        acme.laptop.keys.store_pair(NEW)
+        options = ["--accept", "0" * 32]
+        for _ in CHANNELS:
+            with pytest.raises(TrustError) as refusal:
+                await acme.laptop.run("origin key revoke", OLD.key, *options)
+            options = ["--accept", str(refusal.value.data["digest"])]
+        await acme.laptop.run("origin key revoke", OLD.key, *options)
+        await assert_revoked(acme)
+
+
+async def test_a_renewal_by_another_machine_needs_no_review(tmp_path: Path) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        await plant_state(acme, (await fetch_state(acme)).following(wall_us()))
+        await acme.laptop.run("origin key revoke", OLD.key)
+        await assert_revoked(acme)
+
+
+async def test_a_mistyped_key_or_an_unpublished_successor_changes_nothing(tmp_path: Path) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        with pytest.raises(NotFoundError):
+            await acme.laptop.run("origin key revoke", "acme-19990101000000")
+        acme.laptop.keys.store_pair(generate_signing_pair("acme", "20990101000000"))
+        with pytest.raises(TrustError):
+            await acme.laptop.run("origin key revoke", OLD.key)
+        assert not acme.laptop.keys.revoked("acme")
+
+
+async def test_an_origin_cannot_revoke_the_key_of_another(tmp_path: Path) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        foreign = frozenset({KeyName.parse(f"corp-{RELEASE}")})
+        await plant_state(acme, (await fetch_state(acme)).following(wall_us(), revoked=foreign))
+        host = acme.computer("host")
+        await host.newest()
+        assert not host.keys.revoked("corp")
+        await acme.laptop.run("origin sign", "acme", "stable")
