@@ -2,8 +2,8 @@
 
 On the first request for a package, the mirror fetches it, verifies it and publishes it locally.
 Hosts get the same releases as they would upstream (see upstream_offers.py). A channel is checked
-again after RECHECK_INTERVAL_S seconds. If the upstream is unreachable, requests are served from
-local data.
+again after RECHECK_INTERVAL_S seconds. If the upstream is unreachable or slow, requests are served
+from local data, and the refresh continues in the background.
 
 A mirrored origin belongs to a system account and has the upstream's keys. An origin created locally
 is never mirrored, so the depot refuses to create one that exists upstream.
@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self, TypeVar
@@ -34,6 +35,7 @@ from depot.server.database.catalog import DepotAccount
 from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.log import log
 from depot.server.mirror import upstream_offers
+from depot.server.mirror.refreshes import Refreshes
 from depot.server.publish import UploadParameters, UploadReceiver
 from depot.server.request import UpstreamQuery
 from depot.server.store import Store
@@ -48,6 +50,9 @@ T = TypeVar("T")
 MIRROR_ACCOUNT: Final = UPSTREAM_ACCOUNT
 # The minimum interval between upstream lookups of the same item, even after a failure.
 RECHECK_INTERVAL_S: Final = 10.0
+# How long a request that local data can satisfy waits for the upstream.
+REFRESH_WAIT_S: Final = 2.0
+SHORTEST_POLL_S: Final = 0.001  # Unlike a plain lookup, a poll is never skipped as too recent.
 MAX_RECENT_LOOKUPS: Final = 10_000  # The maximum number of recent lookups to remember.
 CLIENT_TIMEOUTS: Final = ClientSettings(
     connect_s=5, request_s=30, backoff=Backoff(tries=2, connect_tries=1)
@@ -73,6 +78,7 @@ class Upstream:
         self._store, self._publisher = store, publisher
         self._account: str | None = None
         self._lookup_times = dict[tuple[str, ...], float]()
+        self._refreshes = Refreshes()
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def __aenter__(self) -> Self:
@@ -84,6 +90,7 @@ class Upstream:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
+        await self._refreshes.cancel()
         for client in (self._stead_client, self._habitat_client):
             await client.__aexit__(kind, error, trace)
 
@@ -92,6 +99,22 @@ class Upstream:
 
         Return True if the request's long-poll wait has already taken place upstream.
         """
+        origin = await self._store.read(lambda reader: reader.get_origin(query.origin))
+        if origin is not None and origin.owner != await self._get_owner():
+            return False
+        release = await self._store.read(lambda reader: upstream_offers.find_local(reader, query))
+        if query.wait_s and release is not None and str(release) != query.known_ident:
+            # The mirror already has a response to this long poll, which only needs to be confirmed.
+            query = replace(query, wait_s=SHORTEST_POLL_S)
+        can_serve = origin is not None and (query.ident is None or release is not None)
+        has_waited = await self._refreshes.run(
+            object() if query.wait_s else query,  # Each long poll has its own deadline.
+            lambda: self._refresh(query),
+            query.wait_s + REFRESH_WAIT_S if can_serve else None,
+        )
+        return has_waited is None or has_waited
+
+    async def _refresh(self, query: UpstreamQuery) -> bool:
         try:
             if not await self._sync_origin(query.origin):
                 return False
@@ -318,6 +341,10 @@ class Upstream:
             await self._publish(remote_package, client)
 
     async def _publish(self, remote_package: RemotePackage, client: Depot) -> None:
+        with self._refreshes.downloading():
+            await self._download_and_publish(remote_package, client)
+
+    async def _download_and_publish(self, remote_package: RemotePackage, client: Depot) -> None:
         ident, target = remote_package.ident, Target(remote_package.target)
         lock = self._locks.setdefault(remote_package.checksum, asyncio.Lock())
         # Many hosts request a new release at the same time, but it should be downloaded only once.

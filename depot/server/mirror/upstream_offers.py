@@ -16,8 +16,23 @@ from depot.server.database import version_sort_key
 from depot.server.database.sqlite_reader import AND_NOT_YANKED, SqliteReader
 from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.lifecycle import notices
+from depot.server.request import UpstreamQuery
+from hart.artifact import FORMAT
 from hart.ident import Ident
 from steadlib.legacy_text import YANKED_BY_MIRROR
+
+
+def find_local(reader: SqliteReader, query: UpstreamQuery) -> Ident | None:
+    """Return the release that the mirror can serve for a query without its upstream, if any."""
+    if query.ident is None:
+        return None
+    if query.ident.is_full:
+        package = reader.get_package(query.ident, query.target)
+    else:
+        package = reader.get_latest_release(query.ident, query.target, channel=query.channel)
+    if package is None or not (query.accepts_stead_format or package.get_file(FORMAT)):
+        return None
+    return package.ident
 
 
 def diff_notices(

@@ -1,0 +1,54 @@
+"""A mirror whose upstream stops responding."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from depot import routes
+from depot.server.mirror import upstream
+from tests.depot.conformance.artifacts import artifact, ident
+from tests.depot.conformance.line import Line
+from tests.depot.conformance.running_depot import parts, running_depot
+from tests.depot.server.mirror.test_upstream import newest, publish
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize(
+    "query",
+    [{}, {"wait": "50"}, {"wait": "0.01", "known": str(ident())}],
+    ids=["lookup", "poll of a new host", "poll of a current host"],
+)
+async def test_a_mirror_serves_what_it_has_and_refreshes_in_the_background(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, query: dict[str, str]
+) -> None:
+    """Only the first request waits for the deadline. One for a missing release keeps waiting."""
+    monkeypatch.setattr(upstream, "RECHECK_INTERVAL_S", 0.0)
+    monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
+    async with running_depot(tmp_path / "first") as first:
+        token = await first.acme()
+        old = await publish(first, token, artifact(tmp_path / "w"))
+        line = Line(int(first.url.rpartition(":")[2]))
+        await line.connect()
+        async with (
+            running_depot(tmp_path / "second", upstream=f"http://127.0.0.1:{line.port}") as mirror,
+            asyncio.timeout(15),
+            asyncio.TaskGroup() as group,
+        ):
+            assert await newest(mirror) == "1.0"
+            new = await publish(first, token, artifact(tmp_path / "w", ident(version="2.0")))
+            other = await publish(first, token, artifact(tmp_path / "w", ident("other")))
+            async with line.silent():
+                download = group.create_task(mirror.ask(routes.DOWNLOAD, **parts(other.ident)))
+                assert await newest(mirror, **query) == "1.0"
+                monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 1000.0)
+                assert (await mirror.ask(routes.KEY_LATEST, origin="acme")).status == 200
+                assert (await mirror.ask(routes.DOWNLOAD, **parts(old.ident))).data == old.data
+            assert (await download).data == other.data
+            while not await mirror.store.read(  # noqa: ASYNC110  A request would start a refresh.
+                lambda reader: reader.get_package(new.ident, new.target, channel="stable")
+            ):
+                await asyncio.sleep(0.01)
+        await line.cut()
