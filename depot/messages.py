@@ -20,6 +20,7 @@ class RevertResult(Struct, kw_only=True):
     removed: list[str] = []
     deleted: list[str] = []  # These releases no longer exist, so they cannot be restored.
     waiting: list[str] = []  # These releases need another approval.
+    left_out: list[str] = []  # The unchanged targets of these releases, as "IDENT for TARGET".
 
 
 class PendingApproval(Struct, kw_only=True):

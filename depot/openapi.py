@@ -37,6 +37,7 @@ QUERY_PARAMETER_SCHEMAS: Final[dict[str, object]] = {
     "distinct": FLAG_SCHEMA | {"description": "Return package names only, without versions."},
     "forced": FLAG_SCHEMA
     | {"description": "Replace a damaged file by uploading identical content."},
+    "all_targets": FLAG_SCHEMA | {"description": "Change all targets of the release in one step."},
     "sandbox": FLAG_SCHEMA,
     "target": TEXT_SCHEMA
     | {

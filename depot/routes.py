@@ -231,10 +231,14 @@ CHANNEL_PACKAGE = Route(
 PROMOTE_ALL = Route("PUT", "/depot/channels/{origin}/{channel}/pkgs/promote", ("channel",))
 DEMOTE_ALL = Route("PUT", "/depot/channels/{origin}/{channel}/pkgs/demote", ("channel",))
 PROMOTE = Route(
-    "PUT", "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/{release}/promote", SHOWN
+    "PUT",
+    "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/{release}/promote",
+    (*SHOWN, "all_targets"),
 )
 DEMOTE = Route(
-    "PUT", "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/{release}/demote", SHOWN
+    "PUT",
+    "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/{release}/demote",
+    (*SHOWN, "all_targets"),
 )
 
 # The server matches routes in this order, so routes with literal segments must precede those with

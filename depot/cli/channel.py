@@ -235,6 +235,12 @@ def revert(origin: str, channel: str, to: int | None, *, as_json: bool, **at: An
         warn(
             f"deleted releases cannot be restored: {', '.join(_abbreviate_idents(result.deleted))}"
         )
+    if result.left_out:
+        warn(
+            "the reverted change did not cover all targets, so these are unchanged: "
+            f"{', '.join(_abbreviate_idents(result.left_out))}; to change a whole release, use "
+            "`stead pkg demote` or `stead pkg promote`"
+        )
     if result.waiting:
         warn(
             "to restore these releases, another account must also promote them or run the same "

@@ -15,13 +15,15 @@ from typing import NamedTuple
 
 import click
 
-from depot.cli.install import DEFAULT_CHANNEL, InstallReporter
+from depot.cli.install import DEFAULT_CHANNEL
 from depot.cli.options import option_or_env, resolve_target
 from depot.cli.publish import UploadOutput
+from depot.cli.remote_install import InstallReporter
 from depot.client import copying, transfer_file
 from depot.client.api import Depot
 from depot.client.artifacts import Downloaded, Downloading, Noticed
 from depot.client.install import Event
+from depot.client.targets import find_targets
 from depot.client.transfer_file import Transfer
 from hart.cli.keys import choose_origin, key_cache
 from hart.ident import Ident
@@ -222,6 +224,7 @@ async def _fetch_missing(
                 demoted_at_source = await copying.find_demoted_at_source(
                     source_depot, destination_depot, newest_releases, channel, platform
                 )
+        await _warn_about_other_targets(source_depot, releases, platform)
         with InstallReporter() as reporter:
 
             def watch(event: Event) -> None:
@@ -245,6 +248,12 @@ async def _fetch_missing(
             refused=[str(ident) for ident in releases if ident not in transfer.releases],
             demoted_at_source=[ident for ident in demoted_at_source if str(ident) not in yanked],
         )
+
+
+async def _warn_about_other_targets(depot: Depot, releases: Sequence[Ident], platform: str) -> None:
+    targets = {target for release in releases for target in await find_targets(depot, release)}
+    for target in sorted(targets - {platform}):
+        warn(f"the packages for {target} are not copied; to copy them, use --platform {target}")
 
 
 async def _publish_transfer(destination_url: str, transfer: Transfer, directory: Path) -> int:

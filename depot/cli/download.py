@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from depot.cli.install import DEFAULT_CHANNEL, InstallReporter
+from depot.cli.install import DEFAULT_CHANNEL
 from depot.cli.options import (
     create_depot_client,
     depot_options,
@@ -19,6 +19,7 @@ from depot.cli.options import (
     resolve_target,
     run_with_depot,
 )
+from depot.cli.remote_install import InstallReporter
 from depot.client.api import Depot
 from depot.client.download_closure import (
     PackageSelection,

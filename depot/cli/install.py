@@ -2,34 +2,26 @@
 
 Packages are installed one at a time, so if one fails, the earlier ones stay installed. The
 installation logic is in `depot/client/install.py`.
+
+The code for depots, hooks and links is imported on demand, because loading it takes longer than
+installing a small file.
 """
 
 from __future__ import annotations
 
-import asyncio
 import os
-from contextlib import ExitStack, nullcontext
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 import click
 
-from depot.cli.binlink import choose_link_directory, link_programs
 from depot.cli.options import (
     create_depot_client,
     depot_options,
     hook_timeout_option,
     option_or_env,
     resolve_target,
-    run_with_depot,
 )
-from depot.client import artifacts
-from depot.client.api import Depot
-from depot.client.artifacts import KeyMissingError
-from depot.client.evidence import download_attestations
-from depot.client.install import Event, Installed, Resolved, install_file
-from depot.client.install import install as install_package
-from depot.client.install_hook import run_pending_hooks
 from depot.client.local_install import InstallReport, install_local
 from hart.archive.workers import keep_freed_memory
 from hart.ident import Ident
@@ -37,9 +29,9 @@ from hart.installed.tree import InstalledPackage, InstalledTree, install_hooks_d
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.cli import declare, invocation
-from steadlib.cli.console import Progress, progress_bar, say, show_json, warn
+from steadlib.cli.console import say, show_json, warn
 from steadlib.cli.options import cache_options, json_option
-from steadlib.errors import ErrorCode, NotFoundError
+from steadlib.errors import NotFoundError
 from steadlib.linux.account import can_switch_user
 
 DEFAULT_CHANNEL = "stable"
@@ -124,7 +116,7 @@ def install(
         option_or_env(options["channel"], "STEAD_CHANNEL", "HAB_BLDR_CHANNEL") or DEFAULT_CHANNEL
     )
     sources = [_parse_package_argument(argument) for argument in packages]
-    depot: Depot | None = None  # The client is created on first use.
+    depot = None  # The client is created on first use.
 
     rows = []
     for source in sources:
@@ -134,10 +126,14 @@ def install(
             report = install_local(tree, keys, source, target=resolve_target(None), warn=warn)
         trusted_keys: list[dict[str, str]] = []
         if report is None:
+            import asyncio
+
+            from depot.cli.remote_install import install_with_dependencies
+
             if depot is None and not options["offline"]:
                 depot = create_depot_client(options["url"], options["auth"])
             report, reporter = asyncio.run(
-                _install(
+                install_with_dependencies(
                     depot,
                     tree,
                     keys,
@@ -151,7 +147,9 @@ def install(
         hooks = _run_install_hooks(report.package, tree, options)
         _print_report(report, hooks)
         if options["evidence"] and not options["offline"]:
-            _fetch_attestations(
+            from depot.cli.remote_install import fetch_attestations
+
+            fetch_attestations(
                 depot or create_depot_client(options["url"], options["auth"]), tree, report.package
             )
         linked: list[dict[str, str]] = []
@@ -173,6 +171,8 @@ def _run_install_hooks(
     """
     if options["ignore_install_hook"] or not any(map(install_hooks_due, tree.closure(package))):
         return []
+    from depot.client.install_hook import run_pending_hooks
+
     switch_user = can_switch_user() and not options["own_user"]
     return run_pending_hooks(
         package,
@@ -201,15 +201,11 @@ def _build_json_row(
 
 
 def _link(package: InstalledPackage, directory: str | None, *, force: bool) -> list[dict[str, str]]:
+    from depot.cli.binlink import choose_link_directory, link_programs
+
     return link_programs(
         package, choose_link_directory(directory), force=force, option="--binlink-dir"
     )
-
-
-def _fetch_attestations(depot: Depot, tree: InstalledTree, package: InstalledPackage) -> None:
-    missing = run_with_depot(depot, lambda depot: download_attestations(depot, tree, package))
-    if missing:
-        say(f"{depot.url} has no attestations for {', '.join(map(str, missing))}")
 
 
 def _parse_package_argument(text: str) -> Ident | Path:
@@ -225,109 +221,6 @@ def _parse_package_argument(text: str) -> Ident | Path:
             text, "no such file", next="to install from a depot: stead pkg install ORIGIN/NAME"
         )
     return Ident.parse(text)
-
-
-async def _install(
-    depot: Depot | None,
-    tree: InstalledTree,
-    keys: KeyCache,
-    source: Ident | Path,
-    *,
-    channel: str,
-    ignore_local: bool,
-    fetch_keys: bool,
-) -> tuple[InstallReport, InstallReporter]:
-    target = resolve_target(None)
-    async with depot or nullcontext():
-        with InstallReporter() as reporter:
-            if isinstance(source, Path):
-                report = await install_file(
-                    depot,
-                    tree,
-                    keys,
-                    source,
-                    target=target,
-                    progress=reporter,
-                    trust_depot_keys=fetch_keys,
-                )
-            else:
-                report = await install_package(
-                    depot,
-                    tree,
-                    keys,
-                    source,
-                    channel=channel,
-                    target=target,
-                    progress=reporter,
-                    trust_depot_keys=fetch_keys,
-                    ignore_local=ignore_local,
-                )
-    return report, reporter
-
-
-class InstallReporter:
-    """A progress callback that prints to stderr, with one bar for all downloads.
-
-    It is meant for commands that have a --fetch-keys option, which it suggests when a key is
-    missing.
-    """
-
-    def __init__(self) -> None:
-        self.newly_trusted_keys: list[dict[str, str]] = []
-        self._stack = ExitStack()
-        self._bar: Progress | None = None
-        # Maps each download to its received bytes and its total size, which may be unknown.
-        self._sizes: dict[Ident, tuple[int, int | None]] = {}
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        self._stack.close()
-        if isinstance(error, KeyMissingError) and error.error_code == ErrorCode.KEY_NOT_FETCHED:
-            error.next += "; or use --fetch-keys"
-
-    def __call__(self, event: Event) -> None:
-        from rich.filesize import decimal
-
-        match event:
-            case Resolved(choice=choice):
-                say(f"{choice.ident}: {choice.reason}")
-            case artifacts.Downloading(ident=ident, done=done, total=total):
-                self._update_bar(ident, done, total)
-            case artifacts.Downloaded(ident=ident, path=path):
-                say(f"downloaded {ident} ({decimal(path.stat().st_size)})")
-            case artifacts.DeltaDownloaded(ident=ident, since=since, size=size):
-                say(f"downloaded {ident} as a delta from {since} ({decimal(size)})")
-            case artifacts.CacheDropped(path=path, because=reason):
-                warn(f"{path} {reason}; removed from the cache, downloading it again")
-            case artifacts.KeyTrusted(key=key, fingerprint=fingerprint, saved_in=Path() as key_dir):
-                warn(
-                    f"saved {key}.pub from the depot in {key_dir}: before you import it on a host, "
-                    f"verify its fingerprint {fingerprint} with the origin's owner"
-                )
-            case artifacts.KeyTrusted(key=key, fingerprint=fingerprint):
-                self.newly_trusted_keys.append({"key": str(key), "fingerprint": fingerprint})
-                warn(
-                    f"key {key} from the depot is now trusted: verify its fingerprint "
-                    f"{fingerprint} with the origin's owner"
-                )
-            case artifacts.Noticed(text=text):
-                warn(text)
-            case Installed(ident=ident):
-                self._stack.close()
-                say(f"installed {ident}")
-
-    def _update_bar(self, ident: Ident, done: int, total: int | None) -> None:
-        if self._bar is None:
-            self._bar = self._stack.enter_context(progress_bar("downloading"))
-        self._sizes[ident] = (done, total)
-        totals = [size for _, size in self._sizes.values()]
-        known_sizes = [size for size in totals if size is not None]
-        self._bar(
-            sum(so_far for so_far, _ in self._sizes.values()),
-            sum(known_sizes) if len(known_sizes) == len(totals) else None,
-        )
 
 
 def suggest_next_command(package: InstalledPackage, root: Root) -> str:

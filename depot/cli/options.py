@@ -3,25 +3,27 @@
 A command-line option overrides the environment, and Stead's environment variables override
 Habitat's. An empty variable counts as unset. The user is warned if a token would be sent to another
 host unencrypted.
+
+The client is imported on demand, because installing a file does not need it.
 """
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Callable, Coroutine, Mapping
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from depot.address import get_plaintext_token_warning
-from depot.client.api import Depot
 from depot.default_address import DEFAULT_URL
 from hart.target import Target, host_target
 from steadlib.cli.console import show_outcome, warn
 from steadlib.cli.declare import Seconds
 from steadlib.cli.duration import describe_duration
 from steadlib.errors import SteadError
+
+if TYPE_CHECKING:
+    from depot.client.api import Depot
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 T = TypeVar("T")
@@ -63,6 +65,8 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
 
     Raise UsageError if the URL or the token is invalid.
     """
+    from depot.address import get_plaintext_token_warning
+    from depot.client.api import Depot
 
     def warn_retry(error: SteadError, wait_s: float) -> None:
         warn(f"{error.thing}: {error.cause}; next attempt in {describe_duration(wait_s)}")
@@ -84,6 +88,7 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
 
 def run_with_depot(depot: Depot, operation: Callable[[Depot], Coroutine[Any, Any, T]]) -> T:
     """Run `operation` with an open depot client, then close the client and return the result."""
+    import asyncio
 
     async def run() -> T:
         async with depot:

@@ -29,6 +29,7 @@ from depot.client.signed_channels.signer import (
     sign_release_restore,
     sign_visibility_change,
 )
+from depot.client.targets import find_targets
 from depot.server.access import parse_expiry_s
 from hart.cli.keys import key_cache
 from hart.ident import Ident
@@ -241,6 +242,9 @@ def deprecate(
 def delete(ident: str, target: str | None, *, running: bool, as_json: bool, **at: Any) -> None:
     """Delete the release IDENT (ORIGIN/NAME/VERSION/RELEASE) from a depot.
 
+    Only the package for TARGET (default: this host's target) is deleted. The command names the
+    targets that remain.
+
     The depot refuses if the release is in the stable channel, is running on a host (see `stead pkg
     where`) or is a dependency of another package. After the deletion, only an identical file can be
     published under the same ident.
@@ -262,6 +266,11 @@ def delete(ident: str, target: str | None, *, running: bool, as_json: bool, **at
         await lifecycle.delete(depot, release, target_name, running=running)
         keys = key_cache(root=None, cache_key_path=None)
         await sign_release_removal(depot, keys, release, warn, target=target_name)
+        for remaining in await find_targets(depot, release):
+            warn(
+                f"{release} is still published for {remaining}; to delete it too: "
+                f"stead pkg delete {release} {remaining}"
+            )
 
     result = {"package": str(release), "target": target_name, "deleted": True}
     apply_change(

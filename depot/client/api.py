@@ -537,6 +537,9 @@ class Depot:
         )
         return responses.channels(response.body, subject)
 
+    async def is_in_channel(self, ident: Ident, channel: str, target: str) -> bool:
+        return any(entry.name == channel for entry in await self.channels(ident, target))
+
     async def search(self, text: str, *, limit: int | None = None) -> list[Ident]:
         """Search for packages whose origin or name contains the words in `text`.
 
@@ -673,8 +676,11 @@ class Depot:
                     continue
                 if responses.is_marked(row, "private"):
                     private.add(ident)
-                for target in responses.platforms(row, subject):
-                    by_target.setdefault(target, set()).add(ident)
+                # The row lists all targets of the release, even those that the channel lacks.
+                targets = responses.platforms(row, subject)
+                for target in targets:
+                    if len(targets) == 1 or await self.is_in_channel(ident, channel, target):
+                        by_target.setdefault(target, set()).add(ident)
         return ChannelContent(
             releases={target: frozenset(idents) for target, idents in by_target.items()},
             private=frozenset(private),
@@ -703,8 +709,13 @@ class Depot:
             await self.create_channel(ident.origin, channel)
             await self.promote(ident, channel, target)
 
-    async def promote(self, ident: Ident, channel: str, target: str) -> None:
+    async def promote(
+        self, ident: Ident, channel: str, target: str, *, all_targets: bool = False
+    ) -> None:
         """Add a release to a channel, unless the channel already contains it.
+
+        With `all_targets`, the depot changes the release's other targets in the same step. Older
+        depots and Habitat's Builder ignore that parameter.
 
         Raise NotFoundError if the channel or the release does not exist.
         """
@@ -714,12 +725,14 @@ class Depot:
                 routes.PROMOTE,
                 parts,
                 f"promotion of {ident} to {channel}",
-                query={"target": target},
+                query={"target": target} | ({"all_targets": "true"} if all_targets else {}),
             )
         )
 
-    async def demote(self, ident: Ident, channel: str, target: str) -> None:
-        """Remove a release from a channel.
+    async def demote(
+        self, ident: Ident, channel: str, target: str, *, all_targets: bool = False
+    ) -> None:
+        """Remove a release from a channel. See `promote` for `all_targets`.
 
         Raise DeniedError if the channel is unstable, and FormatError if it does not contain the
         release.
@@ -730,7 +743,7 @@ class Depot:
                 routes.DEMOTE,
                 parts,
                 f"demotion of {ident} from {channel}",
-                query={"target": target},
+                query={"target": target} | ({"all_targets": "true"} if all_targets else {}),
             )
         )
 

@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from depot.client.release_choice import InstallChoice, ReleaseSource
-from depot.client.signed_channels.seen_states import ChannelStateStore
 from hart.artifact import Verified, authorise_key, read_header, verify
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
@@ -56,6 +55,8 @@ def install_local(
     """
     download_dir = artifact.absolute().parent.parent  # The file is in DIR/artifacts.
     if (download_dir / "channels").is_dir():
+        from depot.client.signed_channels.seen_states import ChannelStateStore
+
         # Remember the downloaded channel states, so that this host never accepts older ones.
         ChannelStateStore(tree.root.channels, keys).import_states(artifact)
     key_name = read_key_name(artifact)

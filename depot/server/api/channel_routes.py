@@ -140,32 +140,40 @@ async def get_release(context: RequestContext) -> web.Response:
     )
 
 
+def _select_target(context: RequestContext) -> str | None:
+    """Return the target to change, or None if the request asks for all targets."""
+    return None if context.query_flag("all_targets") else context.target()
+
+
 async def promote(context: RequestContext) -> web.Response:
     """Promote a release to a channel, or record an approval if the channel requires more."""
     _, name, token = await _authorize(context)
     unmet_requirements = await promote_release(
-        context, context.ident(), context.target(), name, token
+        context, context.ident(), _select_target(context), name, token
     )
     approval.raise_if_unapproved(f"is not in channel {name} yet", unmet_requirements)
     return empty_response()
 
 
 async def promote_release(
-    context: RequestContext, ident: Ident, target: str, channel_name: str, token: StoredToken
+    context: RequestContext, ident: Ident, target: str | None, channel_name: str, token: StoredToken
 ) -> Mapping[Ident, UnmetRequirements]:
     """Approve a release for a channel, and promote it if the channel's rules are met.
 
-    Return the unmet requirements, or an empty mapping if the release was promoted.
+    Return the unmet requirements, or an empty mapping if the release was promoted. If `target` is
+    None, the release is promoted for all targets or for none.
     """
 
     approve = approval.make_approver(context)
 
     def change(writer: SqliteWriter) -> Mapping[Ident, UnmetRequirements]:
-        release = context.require_published(writer.reader.get_package(ident, target))
+        packages = writer.reader.list_release_packages(ident, target)
+        context.require_published(next(iter(packages), None))
         channel = writer.require_channel(ident.origin, channel_name)
-        unmet_requirements = approve(writer, channel, [release])
+        unmet_requirements = approve(writer, channel, packages)
         if not unmet_requirements:
-            writer.promote(channel, release)
+            for package in packages:
+                writer.promote(channel, package)
         return unmet_requirements
 
     return await context.write(change, token)
@@ -178,9 +186,9 @@ async def demote(context: RequestContext) -> web.Response:
     ident, target = context.ident(), context.target()
 
     def change(writer: SqliteWriter) -> None:
-        release = writer.reader.get_package(ident, target)
-        if release is None or not demote_or_reject(
-            writer, writer.require_channel(origin, name), release
+        packages = writer.reader.list_release_packages(ident, _select_target(context))
+        if not packages or not demote_or_reject(
+            writer, writer.require_channel(origin, name), packages
         ):
             raise UsageError(f"{ident} for {target}", f"is not in channel {name}")
 
@@ -188,12 +196,16 @@ async def demote(context: RequestContext) -> web.Response:
     return empty_response()
 
 
-def demote_or_reject(writer: SqliteWriter, channel: Channel, release: Package) -> bool:
-    """Demote a release or reject its pending promotion.
+def demote_or_reject(writer: SqliteWriter, channel: Channel, packages: list[Package]) -> bool:
+    """Demote the packages of a release or reject their pending promotion.
 
     Return False if the release was neither in the channel nor awaiting approval.
     """
-    return writer.demote(channel, release) or approval.discard_approvals(writer, channel, release)
+    changes = [
+        writer.demote(channel, package) or approval.discard_approvals(writer, channel, package)
+        for package in packages
+    ]
+    return any(changes)
 
 
 async def promote_all(context: RequestContext) -> web.Response:

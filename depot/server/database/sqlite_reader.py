@@ -326,6 +326,14 @@ class SqliteReader:
             return package
         return replace(package, successor=None)
 
+    def list_release_packages(self, ident: Ident, target: str | None = None) -> list[Package]:
+        """Return a release's package for one target, or by default those for all targets."""
+        rows = self.fetch_all(
+            "SELECT target FROM packages WHERE ident = ? ORDER BY target", str(ident)
+        )
+        targets = [row["target"] for row in rows if target in (None, row["target"])]
+        return [package for name in targets if (package := self.get_package(ident, name))]
+
     def may_reveal_name(self, package: str) -> bool:
         """Return whether the package name `origin/name` may be revealed to this reader.
 

@@ -159,6 +159,13 @@ def revert(
             result.added.append(ident)
         elif not was_present and writer.demote(channel, package):
             result.removed.append(ident)
+    added, removed = set(result.added), set(result.removed)
+    result.left_out = [
+        f"{ident} for {sibling.artifact.target}"
+        for ident in added ^ removed
+        for sibling in writer.reader.list_release_packages(Ident.parse(ident))
+        if (channel_name in sibling.channels) != (ident in added)
+    ]
     writer.record_audit("channel.revert", f"{origin}/{channel_name}", to=after_number)
     # A release can appear once per target, so remove the duplicates.
     return RevertResult(**{field: sorted(set(idents)) for field, idents in asdict(result).items()})

@@ -25,14 +25,13 @@ from depot.server.request import RequestContext
 from depot.server.web.notice import redirect_with_notice
 from depot.server.web.pages import PageHandler
 from hart.ident import Ident
-from hart.target import Target
 from steadlib.errors import ConflictError, DeniedError
 
 
 async def promote(context: RequestContext) -> web.Response:
     """Approve a release and, as in the API, promote it once the channel's rules are met."""
-    form, ident, target, channel, token = await _parse_channel_form(context, "promote")
-    unmet_rules = await promote_release(context, ident, target, channel, token)
+    form, ident, channel, token = await _parse_channel_form(context, "promote")
+    unmet_rules = await promote_release(context, ident, None, channel, token)
     if ident in unmet_rules:
         return redirect_with_notice(
             context,
@@ -44,15 +43,13 @@ async def promote(context: RequestContext) -> web.Response:
 
 
 async def demote(context: RequestContext) -> web.Response:
-    form, ident, target, channel, token = await _parse_channel_form(context, "demote")
+    form, ident, channel, token = await _parse_channel_form(context, "demote")
     channels.check_demote(channel)
 
     def change(writer: SqliteWriter) -> bool:
-        return demote_or_reject(
-            writer,
-            writer.require_channel(ident.origin, channel),
-            context.require_published(writer.reader.get_package(ident, target)),
-        )
+        packages = writer.reader.list_release_packages(ident)
+        context.require_published(next(iter(packages), None))
+        return demote_or_reject(writer, writer.require_channel(ident.origin, channel), packages)
 
     was_in_channel = await context.write(change, token)
     if was_in_channel:
@@ -62,24 +59,24 @@ async def demote(context: RequestContext) -> web.Response:
 
 async def _parse_channel_form(
     context: RequestContext, action: str
-) -> tuple[dict[str, str], Ident, Target, str, StoredToken]:
+) -> tuple[dict[str, str], Ident, str, StoredToken]:
     """Parse and authorize a promote or demote form.
 
-    Return the form, the release's ident and target, the channel and the authorized token.
+    Return the form, the release's ident, the channel and the authorized token.
     """
     form = await context.form()
     ident = context.ident()
     channel = channels.check_name(form.get("channel", ""))
-    target = Target.parse(form.get("target", ""))
     token = await context.authorize(Scope(Verb.PROMOTE, ident.origin, channel))
     await _check_unsigned(context, ident.origin, channel, f"stead pkg {action} {ident} {channel}")
-    return form, ident, target, channel, token
+    return form, ident, channel, token
 
 
 _REVERT_LABELS: Final = {
     "added": "restored:",
     "removed": "removed:",
     "waiting": "waiting for another account's approval:",
+    "left_out": "other targets are unchanged:",
 }
 
 

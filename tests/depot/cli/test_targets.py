@@ -1,0 +1,113 @@
+"""A command acts on all targets of a release, or names those that it left out."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from depot import routes
+from depot.server.request import RequestContext
+from hart.target import Target, host_target
+from tests.depot.cli.test_revocation import fetch_state
+from tests.depot.cli.test_trust import Company, company
+from tests.depot.conformance.artifacts import artifact, ident
+from tests.depot.conformance.running_depot import parts
+from tests.depot.server.mirror.test_upstream import newest
+from tests.depot.server.web.test_actions import send
+
+pytestmark = pytest.mark.asyncio
+WEB, OWN, OTHER = ident(), host_target(), Target.AARCH64_WINDOWS
+
+
+@asynccontextmanager
+async def two_targets(tmp_path: Path) -> AsyncIterator[Company]:
+    async with company(tmp_path) as acme:
+        for target in (OWN, OTHER):
+            package = artifact(tmp_path / "w", WEB, target=target)
+            assert (await acme.depot.upload(package, acme.token)).status == 201
+        yield acme
+
+
+async def find_stable_targets(acme: Company) -> set[str]:
+    return {target for target in (OWN, OTHER) if await newest(acme.depot, target=str(target))}
+
+
+async def find_signed_targets(acme: Company) -> set[str]:
+    return {target for target, idents in (await fetch_state(acme)).releases.items() if idents}
+
+
+@pytest.mark.parametrize("is_older_depot", [False, True])
+async def test_promote_and_demote_change_all_targets(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_older_depot: bool
+) -> None:
+    if is_older_depot:  # It ignores the parameter `all_targets`.
+        monkeypatch.setattr(RequestContext, "query_flag", lambda *_: False)
+    async with two_targets(tmp_path) as acme:
+        await acme.laptop.run("origin sign", "acme", "stable")
+        for command, arguments, expected in (
+            ("pkg promote", [], {OWN, OTHER}),
+            ("pkg demote", [], set()),
+            ("pkg promote", [OTHER], {OTHER}),
+            ("pkg demote", [], set()),
+        ):
+            await acme.laptop.run(command, WEB, "stable", *arguments)
+            assert await find_stable_targets(acme) == await find_signed_targets(acme) == expected
+
+
+async def test_a_target_that_was_left_out_is_named_and_not_signed(tmp_path: Path) -> None:
+    async with two_targets(tmp_path) as acme:
+        await acme.laptop.run("pkg promote", WEB, "stable", OTHER)
+        await acme.laptop.run("origin sign", "acme", "stable")
+        assert await find_signed_targets(acme) == {OTHER}
+        rows = json.loads(await acme.laptop.run("pkg channels", WEB, "--json"))
+        assert {row["name"]: row["targets"] for row in rows} == {
+            "stable": [OTHER],
+            "unstable": [OWN, OTHER],
+        }
+        assert OTHER in await acme.laptop.run("pkg promote", WEB, "stable", OWN)
+        copy = (acme.depot.url, tmp_path / "copy.stead", "acme", "--origin", "acme")
+        assert OTHER in await acme.laptop.run("depot copy", *copy)
+        assert OTHER in await acme.laptop.run("channel revert", "acme", "stable")
+        assert OTHER in await acme.laptop.run("pkg delete", WEB)
+
+
+async def test_a_promotion_is_approved_and_reverted_as_a_whole(tmp_path: Path) -> None:
+    async with two_targets(tmp_path) as acme:
+        bob = acme.computer("bob")
+        bob.env["STEAD_TOKEN"] = await acme.depot.token("bob")
+        await acme.laptop.run("origin invite", "acme", "bob", "--role", "maintainer", "--join")
+        await acme.laptop.run("channel protect", "acme", "stable")
+        for computer, expected in ((acme.laptop, set()), (bob, {OWN, OTHER})):
+            await computer.run("pkg promote", WEB, "stable")
+            assert await find_stable_targets(acme) == expected
+        await acme.laptop.run("channel revert", "acme", "stable")
+        assert not await find_stable_targets(acme)
+
+
+async def test_buttons_change_all_targets_and_habitats_routes_change_one(tmp_path: Path) -> None:
+    async with two_targets(tmp_path) as acme:
+        for action, route, after_route, after_button in (
+            ("promote", routes.PROMOTE, {OWN}, {OWN, OTHER}),
+            ("demote", routes.DEMOTE, {OTHER}, set()),
+        ):
+            await acme.depot.ask(
+                route, token=acme.token, query={"target": str(OWN)}, channel="stable", **parts(WEB)
+            )
+            assert await find_stable_targets(acme) == after_route
+            await send(acme.depot, acme.token, f"/pkgs/{WEB}/{action}", channel="stable")
+            assert await find_stable_targets(acme) == after_button
+
+
+async def test_a_release_that_remains_the_newest_is_named(tmp_path: Path) -> None:
+    async with company(tmp_path) as acme:
+        head = (await acme.publish("2.0.0-rc.9")).ident
+        later = artifact(tmp_path / "w", ident(version="2.0.0-rc.10"), target=OWN)
+        file = tmp_path / "later.hart"
+        file.write_bytes(later.data)
+        assert str(head) in await acme.laptop.run("pkg upload", file, "--channel", "stable")
+        assert str(head) in await acme.laptop.run("pkg promote", later.ident, "stable")
+        assert "warning" not in await acme.laptop.run("pkg promote", head, "stable")
