@@ -115,3 +115,6 @@ class Tee:
         self.write(f"{text}\n".encode())
         if self.warning is not None and text.startswith(WARNING_PREFIX):
             self.warning(text.removeprefix(WARNING_PREFIX))
+
+    def warn(self, text: str) -> None:
+        self.line(f"{WARNING_PREFIX}{text}")

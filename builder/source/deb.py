@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 import tarfile
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -25,6 +25,8 @@ from builder.plan.source import Pin
 from builder.source import debian
 from builder.source.scheme import FetchContext, FetchedFile
 from builder.source.tool import extract_error, run_tool
+from hart.archive.entry_reader import read_archive
+from hart.archive.tree_writer import write_entries
 from hart.target import host_target
 from steadlib.errors import NotFoundError, UnavailableError
 from steadlib.files import translate_os_errors
@@ -86,9 +88,7 @@ def fetch(pin: Pin, work_dir: Path, context: FetchContext) -> FetchedFile:
         exact_versions = [f"{package.name}={package.version}" for package in packages]
         run_packaging_tool([*apt_get, "download", *exact_versions], pin, download_dir, context)
     for file in sorted(download_dir.iterdir()):
-        run_packaging_tool(
-            ["dpkg-deb", "--extract", str(file), str(tree)], pin, download_dir, context
-        )
+        extract_package(file, tree, context.environ)
     # The archive is named after the first package that the pin lists.
     main_package = next(
         (package for package in packages if package.name == names[0].partition("=")[0]), packages[0]
@@ -97,6 +97,24 @@ def fetch(pin: Pin, work_dir: Path, context: FetchContext) -> FetchedFile:
     with translate_os_errors(path):
         write_archive(tree, path)
     return FetchedFile(path, f"{main_package.name}_{main_package.version.replace(':', '.')}.tar")
+
+
+def extract_package(package: Path, tree: Path, environ: Mapping[str, str]) -> None:
+    """Add the files of a .deb to `tree`. dpkg-deb only decompresses them."""
+    with translate_os_errors(tree), tempfile.NamedTemporaryFile(dir=tree.parent) as archive:
+        argv = [
+            "/bin/sh",
+            "-c",
+            'exec dpkg-deb --fsys-tarfile "$0" > "$1"',
+            str(package),
+            archive.name,
+        ]
+        exit_code, output = run_tool(argv, cwd=tree, environ=environ, install=INSTALL_HINT)
+        if exit_code != 0:
+            raise UnavailableError(package.name, f"dpkg-deb failed: {extract_error(output)}")
+        write_entries(
+            read_archive(Path(archive.name), thing=package.name), tree, thing=package.name
+        )
 
 
 def get_state_dir(context: FetchContext) -> Path:

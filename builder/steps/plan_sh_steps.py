@@ -416,8 +416,9 @@ class ShellBuild:
                         f"archive {name}", "is a host file that is not visible in the sandbox"
                     ) from error
                 raise
+        warn = self.session.reporter.tee(self.log).warn
         try:
-            count = unpack(Path(f"/proc/self/fd/{fd}"), staging_dir, name=name, strip=0)
+            count = unpack(Path(f"/proc/self/fd/{fd}"), staging_dir, name=name, strip=0, warn=warn)
         finally:
             os.close(fd)
         self.write(f"{name}: extracted {count} entries\n".encode())
@@ -436,11 +437,12 @@ class ShellBuild:
         """Return a response that tells bash to copy the contents of a staging directory.
 
         Bash does the copying because it sees the build directories at the same paths as the plan.
+        Without --remove-destination, cp would write through the symlinks of an earlier archive.
         """
         source = shlex.quote(str(self.session.step_support_dir / staging_dir.name))
         target = shlex.quote(into)
         return self.respond_with_script(
-            "copy", [f"mkdir -p -- {target}", f"cp -a -- {source}/. {target}/"]
+            "copy", [f"mkdir -p -- {target}", f"cp -a --remove-destination -- {source}/. {target}/"]
         )
 
     def begin(self, callback: str) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,8 +21,9 @@ from builder.source.lock_files import locked
 from builder.source.scheme import FetchContext
 from builder.source.unpack import unpack
 from builder.steps.secret_removal.public_part import find_env_secrets
+from hart.archive.tree_writer import move_tree, open_staging_dir
 from steadlib.errors import ConflictError, PlanError, TrustError
-from steadlib.files import make_dirs, translate_os_errors
+from steadlib.files import translate_os_errors
 
 
 def prepare_sources(session: Session) -> None:
@@ -46,16 +49,28 @@ def prepare_sources(session: Session) -> None:
         copy_directories(session, log)
         for lock, directory in install_dirs.items():
             if lock.into is not None:  # The plan asks for the installed packages under $src.
-                with translate_os_errors(directory):
+                with stage_source(session, lock.path, lock.into) as destination:
                     shutil.copytree(
                         directory,
-                        session.host_paths.src / lock.into,
+                        destination,
                         symlinks=True,
                         dirs_exist_ok=True,
                         copy_function=copy_with_status,
                     )
                 log.line(f"{lock.path}: installed packages into {lock.into}")
         unpack_all(session, downloads, log)
+
+
+@contextmanager
+def stage_source(session: Session, name: str, into: str) -> Iterator[Path]:
+    """Yield an empty directory, and then move its contents over those of `$src/into`.
+
+    A direct copy would follow the symlinks of earlier sources.
+    """
+    src = session.host_paths.src
+    with open_staging_dir(src.parent) as staging_dir:
+        yield staging_dir
+        move_tree(staging_dir, src, into, thing=f"source {name}", replace=True)
 
 
 def fetch_all(session: Session, log: Tee) -> list[CachedSource]:
@@ -112,17 +127,17 @@ def create_fetch_context(session: Session, log: Tee) -> FetchContext:
 def copy_directories(session: Session, log: Tee) -> None:
     """Copy the application's directories into $src."""
     for source in session.plan.folders:
-        destination = session.host_paths.src / source.into
         # The plan directories are not part of the application.
         plan_dirs = (session.plan_location.directory, session.plan_location.application / "habitat")
         excluded = (*session.options.output_dirs, *plan_dirs)
-        selection = folder.copy_folder_source(
-            source,
-            session.plan_location.application,
-            destination,
-            without=excluded,
-            complete=session.options.chosen,
-        )
+        with stage_source(session, source.path, source.into) as destination:
+            selection = folder.copy_folder_source(
+                source,
+                session.plan_location.application,
+                destination,
+                without=excluded,
+                complete=session.options.chosen,
+            )
         log.line(f"directory {source.path}: copied {len(selection.files)} files into {source.into}")
         for path in selection.files:
             # A .env file is copied only if Git tracks it or the plan includes it.
@@ -170,15 +185,18 @@ def unpack_all(session: Session, downloads: list[CachedSource], log: Tee) -> Non
         copy = session.host_paths.sources / download.filename
         with translate_os_errors(copy):
             copy_file(download.path, copy)
-        destination = session.host_paths.src / download.source.into
+        src, into = session.host_paths.src, download.source.into
         if download.pin.unpacks(download.filename):
             strip = download.pin.strip
             if strip is None and download.filename.endswith(".whl"):
                 strip = 0  # A wheel's top-level directory is part of its content.
-            count = unpack(copy, destination, name=download.filename, strip=strip)
-            log.line(f"{download.filename}: extracted {count} entries into {download.source.into}")
+            count = unpack(copy, src, into, name=download.filename, strip=strip, warn=log.warn)
+            log.line(f"{download.filename}: extracted {count} entries into {into}")
         else:
-            make_dirs(destination)
-            with translate_os_errors(destination):
+            with stage_source(session, download.filename, into) as destination:
                 copy_file(copy, destination / download.filename)
-            log.line(f"{download.filename}: copied into {download.source.into}")
+                # A replacement for a script, such as config.guess, stays executable.
+                replaced = src / into / download.filename
+                if not replaced.is_symlink() and replaced.is_file():
+                    shutil.copymode(replaced, destination / download.filename)
+            log.line(f"{download.filename}: copied into {into}")

@@ -25,6 +25,8 @@ from builder.workspace.core.task import Result, Step, Task
 from builder.workspace.installed import lock_releases, remove_older
 from builder.workspace.local import LocalWorkers
 from hart.archive.package_format import PackageFormat
+from hart.archive.tar_reader import MemberKind
+from hart.archive.tree_writer import Entry, write_entries
 from hart.evidence.bundle import beside
 from hart.ident import Ident
 from hart.keys.cache import KeyCache
@@ -135,16 +137,13 @@ def read_files(
 
 
 def write_files(files: Files, context: Path) -> None:
-    for name, (mode, mtime_ns, content) in files.items():
-        path = context / name
-        make_dirs(path.parent)
-        with translate_os_errors(path):
-            if isinstance(content, str):
-                path.symlink_to(content)
-                continue
-            path.write_bytes(content)
-            path.chmod(mode)
-            os.utime(path, ns=(mtime_ns, mtime_ns))
+    entries = (
+        Entry(name=name, kind=MemberKind.SYMLINK, link=content)
+        if isinstance(content, str)
+        else Entry(name=name, kind=MemberKind.FILE, mode=mode, mtime_ns=mtime_ns, content=[content])
+        for name, (mode, mtime_ns, content) in files.items()
+    )
+    write_entries(entries, context, thing=f"plan {context.name}")
 
 
 def run_on_worker(job: Job) -> Answer:

@@ -6,6 +6,7 @@ followed, and creating a file fails if it already exists.
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 from typing import Final, Self
@@ -16,6 +17,8 @@ from hart.archive.tar_reader import TarMember
 EXISTING_FILE_FLAGS: Final = os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC
 NEW_FILE_FLAGS: Final = EXISTING_FILE_FLAGS | os.O_CREAT | os.O_EXCL
 DIRECTORY_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+# Opening a link or a file with DIRECTORY_FLAGS fails with one of these errors.
+NO_DIRECTORY_ERRNOS: Final = (errno.ENOTDIR, errno.ELOOP)
 
 
 class Directories:
@@ -69,6 +72,32 @@ class Directories:
             0o600,
             dir_fd=self.enter(parts[:-1], create=False),
         )
+
+    def get_mode(self, parts: Parts) -> int:
+        """Return a path's own `st_mode`, or 0 if it is missing or lies below a link or a file."""
+        try:
+            return os.lstat(parts[-1], dir_fd=self.enter(parts[:-1], create=False)).st_mode
+        except OSError as error:
+            if error.errno in (errno.ENOENT, *NO_DIRECTORY_ERRNOS):
+                return 0
+            raise
+
+    def create_symlink(self, parts: Parts, target: str) -> None:
+        os.symlink(target, parts[-1], dir_fd=self.enter(parts[:-1]))
+
+    def create_hard_link(self, parts: Parts, original: Parts) -> None:
+        # Duplicate the descriptor, because the next `enter` call may close it.
+        source_dir_fd = os.dup(self.enter(original[:-1], create=False))
+        try:
+            os.link(
+                original[-1],
+                parts[-1],
+                src_dir_fd=source_dir_fd,
+                dst_dir_fd=self.enter(parts[:-1]),
+                follow_symlinks=False,
+            )
+        finally:
+            os.close(source_dir_fd)
 
 
 def write_all(fd: int, data: memoryview) -> None:

@@ -232,24 +232,12 @@ class Extraction:
             raise FormatError(
                 self.thing, f"hard link {'/'.join(parts)!r} points to a directory: {member.link!r}"
             )
-        source_dir_fd = self._open_existing_directory(target[:-1])
-        if source_dir_fd is None or not is_regular(target[-1], source_dir_fd):
+        if not stat.S_ISREG(self.tree.get_mode(target)):
             raise FormatError(
                 self.thing,
                 f"hard link {'/'.join(parts)!r} does not point to an earlier file: {member.link!r}",
             )
-        # Duplicate the descriptor, because the next `enter` call may close it.
-        source_dir_fd = os.dup(source_dir_fd)
-        try:
-            os.link(
-                target[-1],
-                parts[-1],
-                src_dir_fd=source_dir_fd,
-                dst_dir_fd=self.tree.enter(parts[:-1]),
-                follow_symlinks=False,
-            )
-        finally:
-            os.close(source_dir_fd)
+        self.tree.create_hard_link(parts, target)
         self.files += 1
 
     def _defer_symlink(self, parts: Parts, member: TarMember) -> None:
@@ -273,7 +261,7 @@ class Extraction:
                 parts, target, self.stores, thing=self.thing, service=self.service
             )
             for directory in must_be_real:
-                if self._open_existing_directory(directory) is None:
+                if not stat.S_ISDIR(self.tree.get_mode(directory)):
                     raise FormatError(
                         self.thing,
                         f"link {'/'.join(parts)!r} → {target!r} uses `..` after a path component "
@@ -281,15 +269,7 @@ class Extraction:
                     )
         for parts, target in self.links:
             local_target = members.moved(target, before=self.service, after=self.service_here)
-            os.symlink(local_target, parts[-1], dir_fd=self.tree.enter(parts[:-1]))
-
-    def _open_existing_directory(self, parts: Parts) -> int | None:
-        try:
-            return self.tree.enter(parts, create=False)
-        except OSError as error:
-            if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
-                return None
-            raise
+            self.tree.create_symlink(parts, local_target)
 
 
 def extract(
@@ -440,10 +420,3 @@ def refusing(thing: str, into: Path) -> Iterator[None]:
                     "type",
                 ) from error
             raise
-
-
-def is_regular(name: str, directory: int) -> bool:
-    try:
-        return stat.S_ISREG(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode)
-    except FileNotFoundError:
-        return False

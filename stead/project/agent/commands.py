@@ -18,6 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final
 
+from hart.archive.tar_sink import open_tar_sink
 from hart.ident import Ident
 from hart.package import read_beginning
 from hart.target import host_target
@@ -186,19 +187,11 @@ def unpack(request: operations.Unpack, channel: Channel) -> None:
         with translate_os_errors(Path(request.folder)):
             shutil.rmtree(request.folder, ignore_errors=True)
             make_dirs(Path(request.folder), mode=0o700)
-        argv = ["tar", "-x", "-f", "-", "--no-same-owner", "-C", request.folder]
-        with subprocess.Popen(argv, stdin=subprocess.PIPE) as child, suppress(BrokenPipeError):
-            assert child.stdin is not None
-            with child.stdin:
-                child.stdin.writelines(chunks)
+        with open_tar_sink(Path(request.folder), thing=f"upload to {request.folder}") as sink:
+            for chunk in chunks:
+                sink(chunk)
     finally:
         drain(chunks)
-    if child.returncode != 0:
-        raise SteadError(
-            request.folder,
-            f"cannot extract the archive: tar exited with code {child.returncode}",
-            next=f"df -h {request.folder}",
-        )
 
 
 def list_artifacts(request: operations.ListArtifacts) -> list[Artifact]:

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import hashlib
 import re
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
 from steadlib.cli.console import say
-from steadlib.errors import ConflictError, ServiceError
+from steadlib.errors import ConflictError, FormatError, ServiceError
 from supervisor.base import clock
 from supervisor.base.text import summarize_names
 
@@ -25,6 +26,7 @@ def update_copy(download: Path, target: Path, *, has_backup_failed: bool) -> Non
     `download` must be in a temporary directory on the same file system. If it contains corrupt
     files, raise ServiceError after updating `target`.
     """
+    refuse_symlinks(download)
     files = sorted(path for path in download.rglob("*") if DIGEST.fullmatch(path.name))
     damaged = [path for path in files if not is_intact(path)]
     if target.exists():
@@ -50,6 +52,17 @@ def update_copy(download: Path, target: Path, *, has_backup_failed: bool) -> Non
                 "different location"
             ),
         )
+
+
+def refuse_symlinks(download: Path) -> None:
+    """Raise FormatError for a symlink, which restic never creates and a merge would follow."""
+    for path in chain([download], download.rglob("*")):
+        if path.is_symlink():
+            raise FormatError(
+                "the backups on the host",
+                f"cannot be copied, because {path.relative_to(download.parent)} is a symlink",
+                next="replace the symlink on the host with its target, or with a bind mount",
+            )
 
 
 def is_intact(path: Path) -> bool:

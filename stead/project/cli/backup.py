@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import shlex
-import subprocess
 import tempfile
-from contextlib import suppress
 from pathlib import Path
 
 import click
 
+from hart.archive.tar_sink import open_tar_sink
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups, RunJob
 from stead.project.backups.backup_copy import update_copy
 from stead.project.backups.backup_location import BackupPlace
@@ -26,7 +25,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option
-from steadlib.errors import NotFoundError, ServiceError, SteadError, StorageError, UsageError
+from steadlib.errors import NotFoundError, ServiceError, SteadError, UsageError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.limits import KEY_TEXT_MAX
 from steadlib.messages import to_plain
@@ -167,21 +166,9 @@ def download_repository(
     with translate_os_errors(destination):
         make_dirs(destination, mode=0o700)
         with tempfile.TemporaryDirectory(prefix=".stead-", dir=destination) as temp_dir:
-            with subprocess.Popen(
-                ["tar", "-x", "-f", "-", "--no-same-owner", "-C", temp_dir], stdin=subprocess.PIPE
-            ) as tar:
-                assert tar.stdin is not None
-                with suppress(BrokenPipeError), tar.stdin:
-                    hosts.data_host.call(
-                        PackBackups(service=service, folder=BackupPlace.parse(location).path),
-                        sink=tar.stdin.write,
-                    )
-            if tar.returncode != 0:
-                raise StorageError(
-                    str(destination),
-                    f"cannot write the copy: tar exited with code {tar.returncode}",
-                    next=f"df -h {destination}",
-                )
+            request = PackBackups(service=service, folder=BackupPlace.parse(location).path)
+            with open_tar_sink(Path(temp_dir), thing=f"backups of {service}") as sink:
+                hosts.data_host.call(request, sink=sink)
             update_copy(
                 Path(temp_dir, service), destination / service, has_backup_failed=has_backup_failed
             )

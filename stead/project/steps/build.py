@@ -13,9 +13,13 @@ import re
 import sys
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
+from hart.archive.entry_reader import read_tar_stream
+from hart.archive.tar_reader import MemberKind
+from hart.archive.tree_writer import move_tree, open_staging_dir, write_entries
 from stead.project import commit
 from stead.project.agent_protocol.operations import (
     BuildPackage,
@@ -33,7 +37,7 @@ from stead.project.ssh_transport.connection import Agent
 from stead.project.ssh_transport.ssh import Ssh
 from steadlib.cli.console import say
 from steadlib.errors import FormatError
-from steadlib.files import make_dirs, walk, write_atomic
+from steadlib.files import walk
 from steadlib.git import require_fetched_submodules
 
 PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.sh")
@@ -139,20 +143,26 @@ class Builder:
         received = io.BytesIO()
         self.agent.call(Pack(folder=self._source_dir, names=GENERATED_PATHS), sink=received.write)
         received.seek(0)
-        with tarfile.open(fileobj=received) as archive:
-            for member in filter(tarfile.TarInfo.isfile, archive):
-                path = self._project_dir / member.name
-                content = archive.extractfile(member)
-                parts = member.name.split("/")
-                if parts[0] not in GENERATED_PATHS or ".." in parts or content is None:
-                    raise FormatError(
-                        self.agent.label, f"sent {member.name!r}, which is not part of the plan"
-                    )
-                # Skip unchanged files, because the user may have edited them locally during the
-                # build.
-                if (data := content.read()) != original_files.get(member.name):
-                    make_dirs(path.parent)
-                    write_atomic(path, data, mode=member.mode & 0o755)
+        update_plan_files(received, self._project_dir, original_files, sender=self.agent.label)
+
+
+def update_plan_files(
+    archive: IO[bytes], project_dir: Path, original_files: Mapping[str, bytes], *, sender: str
+) -> None:
+    """Write the regular files of a remote builder's tar archive that differ from the originals."""
+    changed = []
+    for entry in read_tar_stream(archive, thing=sender):
+        if entry.kind is not MemberKind.FILE:
+            continue
+        if entry.name.partition("/")[0] not in GENERATED_PATHS:
+            raise FormatError(sender, f"sent {entry.name!r}, which is not part of the plan")
+        # Skip unchanged files, because the user may have edited them locally during the build.
+        if (data := b"".join(entry.content)) != original_files.get(entry.name):
+            changed.append(replace(entry, content=[data]))
+    if changed:
+        with open_staging_dir(project_dir) as staging_dir:
+            write_entries(changed, staging_dir, thing=sender)
+            move_tree(staging_dir, project_dir, thing=sender, replace=True)
 
 
 def show_indented(line: str) -> None:

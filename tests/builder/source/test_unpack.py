@@ -108,7 +108,9 @@ def test_sources_share_a_directory_but_not_a_file(tmp_path: Path) -> None:
 HOSTILE: dict[str, list[tuple[tarfile.TarInfo, bytes]]] = {
     "absolute name": [(member("/tmp/canary"), b"x")],
     "parent": [(member("a/../../canary"), b"x")],
-    "absolute link": [(member("a", kind=tarfile.SYMTYPE, link="/etc/passwd"), b"")],
+    "link out after the automatic strip": [
+        (member("top/a", kind=tarfile.SYMTYPE, link="../canary"), b"")
+    ],
     "link out": [(member("a/b", kind=tarfile.SYMTYPE, link="../../canary"), b"")],
     "link up behind a link": [
         (member("s/d/here", kind=tarfile.SYMTYPE, link="."), b""),
@@ -152,9 +154,7 @@ def test_a_hostile_archive_is_refused_and_nothing_stays(tmp_path: Path, attack: 
 
 
 def test_nothing_is_written_through_a_link(tmp_path: Path) -> None:
-    """A link that comes first and a file below its name: the directory wins, and the link is
-    refused.
-    """
+    """A link that comes first and a file below its name: the archive is refused."""
     path = tar(
         tmp_path / "a.tgz",
         [
@@ -179,7 +179,7 @@ def test_caps_hold_while_unpacking(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         unpack(many, tmp_path / "src", name="b.tgz")
 
 
-@pytest.mark.parametrize("link", ["/etc/passwd", "../../x", "a/../../x"])
+@pytest.mark.parametrize("link", ["../x", "../../x", "a/../../x"])
 def test_zip_links_follow_the_same_rules(tmp_path: Path, link: str) -> None:
     """A link in a zip is a member with a mode."""
     path = tmp_path / "a.zip"
@@ -307,6 +307,30 @@ def test_a_link_is_not_created_through_another_link(tmp_path: Path) -> None:
     canary.write_text("alive")
     links = {"a/b": "..", "a/b/c": "..", "a/b/c/canary": "x"}
     members = [(member(name, kind=tarfile.SYMTYPE, link=to), b"") for name, to in links.items()]
-    with pytest.raises(FormatError, match="below another symlink"):
+    with pytest.raises(FormatError, match="a/b/c"):
         unpack(tar(tmp_path / "a.tgz", members), tmp_path / "src", name="a.tgz")
     assert canary.read_text() == "alive"
+
+
+@pytest.mark.parametrize("is_zip", [False, True])
+def test_an_absolute_link_is_skipped_with_a_warning(tmp_path: Path, is_zip: bool) -> None:
+    """automake leaves such links in release archives."""
+    link = member("top/INSTALL", kind=tarfile.SYMTYPE, link=str(tmp_path / "INSTALL"))
+    path = tar(tmp_path / "archive", [(link, b""), (member("top/a"), b"")])
+    if is_zip:
+        with zipfile.ZipFile(path, "w") as archive:
+            info = zipfile.ZipInfo(link.name)
+            info.external_attr = 0o120777 << 16
+            archive.writestr(info, link.linkname)
+            archive.writestr("top/a", "")
+    warnings: list[str] = []
+    unpack(path, tmp_path / "src", name="archive", warn=warnings.append)
+    assert [entry.name for entry in (tmp_path / "src").iterdir()] == ["a"]
+    assert ["top/INSTALL" in warning for warning in warnings] == [True]
+
+
+def test_a_damaged_header_does_not_end_the_archive_silently(tmp_path: Path) -> None:
+    path = tar(tmp_path / "a.tar", [(member("first"), b""), (member("second"), b"")], "w")
+    path.write_bytes(path.read_bytes().replace(b"second", b"broken"))
+    with pytest.raises(FormatError):
+        unpack(path, tmp_path / "src", name="a.tar")

@@ -1,11 +1,12 @@
 """A new copy of the backups never replaces intact data with damaged data."""
 
 from hashlib import sha256
+from pathlib import Path
 
 import pytest
 
 from stead.project.backups.backup_copy import update_copy
-from steadlib.errors import ServiceError
+from steadlib.errors import FormatError, ServiceError
 
 
 def create_repository(path, *packs):
@@ -36,3 +37,13 @@ def test_a_damaged_file_is_reported_and_does_not_replace_its_intact_copy(tmp_pat
     with pytest.raises(ServiceError, match=sha256(b"shared").hexdigest()):
         update_copy(download, copy, has_backup_failed=False)
     assert read_packs(copy) == {b"expired", b"shared", b"new"}
+
+
+@pytest.mark.parametrize("name", ["download", "download/data"])
+def test_a_download_with_a_symlink_is_refused(tmp_path: Path, name: str) -> None:
+    """A later download would be merged through the link."""
+    (tmp_path / name).parent.mkdir(exist_ok=True)
+    (tmp_path / name).symlink_to(tmp_path / "outside")
+    with pytest.raises(FormatError):
+        update_copy(tmp_path / "download", tmp_path / "copy", has_backup_failed=False)
+    assert not (tmp_path / "copy").exists()

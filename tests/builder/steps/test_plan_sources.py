@@ -1,0 +1,69 @@
+"""No kind of source is written through a symlink that an earlier source created."""
+
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from steadlib.errors import BuildError, FormatError
+from tests.builder.source.test_unpack import member, tar
+from tests.builder.workshop import Workshop
+
+pytestmark = pytest.mark.slow
+HEAD = "[package]\nname = 'app'\nversion = '1'\n"
+
+
+def write_plan(workshop: Workshop, text: str, file: str = "plan.toml") -> Path:
+    plan = workshop.plan(text, file=file, alias="new", guess="new", one__real__x="", two__y="")
+    (plan / "one/vendor").symlink_to("real")
+    links = {"vendor": "real", "alias": "real/x"}
+    members = [(member(name, kind=tarfile.SYMTYPE, link=to), b"") for name, to in links.items()]
+    files = [(member("real/x"), b"old"), (member("guess", mode=0o755), b"old")]
+    tar(plan / "links.tgz", [*files, *members])
+    tar(plan / "alias.tgz", [(member("alias"), b"new")])
+    tar(plan / "vendor.tgz", [(member("vendor/x"), b"new")])
+    return plan
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("file = 'links.tgz'", "file = 'alias'"),
+        ("file = 'links.tgz'", "file = 'alias.tgz'"),
+        ("folder = 'one'", "folder = 'two'"),
+    ],
+)
+def test_into_does_not_follow_a_link(tmp_path: Path, first: str, second: str) -> None:
+    workshop = Workshop(tmp_path)
+    text = f"{HEAD}[[source]]\n{first}\n[[source]]\n{second}\ninto = 'vendor/sub'\n"
+    with pytest.raises(FormatError, match="vendor/sub"):
+        workshop.build(write_plan(workshop, text))
+
+
+def test_a_file_source_replaces_a_link_and_keeps_a_script_executable(tmp_path: Path) -> None:
+    workshop = Workshop(tmp_path)
+    sources = "".join(f"[[source]]\nfile = '{name}'\n" for name in ("links.tgz", "alias", "guess"))
+    step = "[steps]\ninstall = 'test -x guess; test ! -x alias; cat real/x alias guess > $out/all'"
+    built = workshop.build(write_plan(workshop, HEAD + sources + step))
+    assert (workshop.install(built).path / "all").read_text() == "oldnewnew"
+
+
+PLAN_SH = """
+pkg_name=app
+pkg_version=1
+do_unpack() { unpack_file "$PLAN_CONTEXT/links.tgz"; unpack_file "$PLAN_CONTEXT/%s"; }
+do_build() { :; }
+do_install() { cat "$HAB_CACHE_SRC_PATH"/{real/x,alias} > "$pkg_prefix/all"; }
+"""
+
+
+def test_a_second_archive_of_a_plan_sh_replaces_a_link(tmp_path: Path) -> None:
+    workshop = Workshop(tmp_path)
+    built = workshop.build(write_plan(workshop, PLAN_SH % "alias.tgz", "plan.sh"))
+    assert (workshop.install(built).path / "all").read_text() == "oldnew"
+
+
+def test_a_second_archive_of_a_plan_sh_does_not_enter_a_link(tmp_path: Path) -> None:
+    workshop = Workshop(tmp_path)
+    with pytest.raises(BuildError):
+        workshop.build(write_plan(workshop, PLAN_SH % "vendor.tgz", "plan.sh"))

@@ -1,0 +1,33 @@
+"""The plan files that a remote builder sends back."""
+
+from pathlib import Path
+
+import pytest
+
+from stead.project.steps.build import update_plan_files
+from steadlib.errors import FormatError
+from tests.builder.source.test_unpack import member, tar
+
+
+def receive(project: Path, files: dict[str, bytes]) -> None:
+    path = tar(project.parent / "a.tar", [(member(name), files[name]) for name in files], "w")
+    with path.open("rb") as archive:
+        update_plan_files(archive, project, {"pylock.toml": b"original"}, sender="builder")
+
+
+def test_only_files_that_the_builder_changed_are_replaced(tmp_path: Path) -> None:
+    (tmp_path / "app/habitat").mkdir(parents=True)
+    files = {"pylock.toml": b"original", "habitat/plan.toml": b"remote"}
+    for name in files:
+        (tmp_path / "app" / name).write_text("local")
+    receive(tmp_path / "app", files)
+    assert [(tmp_path / "app" / name).read_text() for name in files] == ["local", "remote"]
+
+
+@pytest.mark.parametrize("name", ["habitat/shared/stray", "habitat/../stray", "stray"])
+def test_nothing_is_written_outside_the_plan(tmp_path: Path, name: str) -> None:
+    (tmp_path / "app/habitat").mkdir(parents=True)
+    (tmp_path / "app/habitat/shared").symlink_to("../..")
+    with pytest.raises(FormatError):
+        receive(tmp_path / "app", {name: b"remote"})
+    assert not list(tmp_path.rglob("stray"))
