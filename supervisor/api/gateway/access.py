@@ -67,6 +67,7 @@ class AccessControl:
                 f"method {method}",
                 "is not allowed for this URL",
                 next="use GET, or use the stead command",
+                status=405,
             )
 
     def _authenticate(self, headers: Mapping[str, str]) -> None:

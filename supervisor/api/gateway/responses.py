@@ -8,7 +8,15 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from steadlib.errors import DeniedError, InputError, NotFoundError, SteadError, UsageError
+from steadlib.errors import (
+    ConflictError,
+    DeniedError,
+    InputError,
+    NotFoundError,
+    SteadError,
+    UnavailableError,
+    UsageError,
+)
 
 PROBLEM_CONTENT_TYPE: Final = "application/problem+json"
 HEADERS: Final = {
@@ -17,10 +25,12 @@ HEADERS: Final = {
     "X-Content-Type-Options": "nosniff",
 }
 STATUS_BY_ERROR_CLASS: Final = {
-    UsageError: 405,
+    UsageError: 400,
     InputError: 400,
     NotFoundError: 404,
     DeniedError: 403,
+    ConflictError: 409,
+    UnavailableError: 503,
 }
 
 

@@ -107,7 +107,8 @@ async def download(context: PageContext, member: str, name: str) -> web.StreamRe
         "X-Content-Type-Options": "nosniff",
     }
     async with aclosing(_search_lines(context, member, name, max_lines=None)) as parts:
-        _, first_batch = await anext(parts, (0, []))
+        first_part = await anext(parts, None)  # Python 3.11 mishandles a tuple as the default.
+        first_batch = first_part[1] if first_part else []
         response = await StreamingResponse.open(context.request, headers)
         with suppress(ConnectionError, TimeoutError):  # The client has disconnected.
             await response.send(b"".join(first_batch))

@@ -75,3 +75,9 @@ async def test_a_page_says_that_it_has_only_a_part(
         assert "Showing the last 1 lines" in await read("?text=error")
         assert "No matching lines" not in await read("?since=yesterday")
         assert "started" in await read("/download?text=started")
+
+
+async def test_a_download_without_lines_is_an_empty_file(tmp_path: Path) -> None:
+    async with reading(tmp_path) as read:
+        next(tmp_path.rglob("run.log")).unlink()  # noqa: ASYNC240  the directory is small
+        assert await read("/download") == ""
