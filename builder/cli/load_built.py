@@ -16,8 +16,10 @@ from msgspec import Struct
 
 from builder.build import Built
 from builder.execution.options import Options
+from hart import bundle
 from hart.archive.package_format import PackageFormat
-from hart.installed.tree import InstalledTree
+from hart.ident import Ident
+from hart.installed.tree import InstalledPackage, InstalledTree
 from steadlib.cli import invocation
 from steadlib.errors import ConflictError
 from steadlib.messages import from_plain
@@ -82,19 +84,36 @@ def load_built(build_result: Built, options: Options, *, quiet: bool) -> None:
         )
         with redirect_stdout(StringIO()) as output:
             run_stead("svc", "status", family.name, "--root", str(root.path), "--json")
-        (service,) = from_plain(
-            json.loads(output.getvalue()), list[ServiceStatus], thing=f"the status of {family.name}"
+    services = from_plain(
+        json.loads(output.getvalue()), list[ServiceStatus], thing=f"the status of {family.name}"
+    )
+    members = read_bundle_members(InstalledTree(root).get(build_result.ident))
+    for service in services:
+        if not members:
+            require_release(service, build_result.ident)
+        elif service.service in members and service.release is not None:
+            require_release(service, members[service.service])
+
+
+def read_bundle_members(package: InstalledPackage) -> dict[str, Ident]:
+    """Return the package of each service in a bundle, or nothing if `package` is not a bundle."""
+    if package.metadata.bundle is None or package.metadata.is_service:
+        return {}
+    tables = bundle.parse(package.metadata.bundle, thing=f"bundle.toml of {package.ident}")
+    return {name: Ident.parse(str(table["ident"])) for name, table in tables.items()}
+
+
+def require_release(service: ServiceStatus, expected: Ident) -> None:
+    """Raise ConflictError unless the service runs a release that matches `expected`."""
+    # The new instance may be running alongside the old instance, which keeps serving for a few more
+    # seconds.
+    releases = (service.release, service.next.release if service.next else None)
+    if not any(release and Ident.parse(release).satisfies(expected) for release in releases):
+        raise ConflictError(
+            f"service {service.service}",
+            f"is still running {service.release} because its update strategy is {service.strategy}",
+            next=f"stead rollout start {service.group} --release {expected}",
         )
-        # The new instance may be running alongside the old instance, which keeps serving for a few
-        # more seconds.
-        next_release = service.next.release if service.next else None
-        if str(build_result.ident) not in {service.release, next_release}:
-            raise ConflictError(
-                f"service {service.service}",
-                f"is still running {service.release} because its update strategy is "
-                f"{service.strategy}",
-                next=f"stead rollout start {service.group} --release {build_result.ident}",
-            )
 
 
 def choose_fastest_artifact(built: Built) -> Path:

@@ -67,3 +67,21 @@ def test_it_is_for_one_package_of_this_host(
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path))
     with pytest.raises(UsageError, match="a single package"):
         stead.run(["pkg", "build", "--all", "--load"])
+
+
+@pytest.mark.slow
+def test_a_bundle_is_loaded_with_all_of_its_services(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    workshop = Workshop(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("STEAD_ORIGIN", "acme")
+    monkeypatch.setenv("STEAD_ROOT", str(workshop.root.path))
+    monkeypatch.setenv("STEAD_KEYS", str(workshop.keys.path))
+    tiny = workshop.install(workshop.build(workshop.plan(PLAN.format(version=1, seconds=1000))))
+    text = '[package]\nname = "shop"\nversion = "1"\n'
+    with supervised(workshop.root, "--own-user") as host:
+        for name in ("one", "two"):
+            text += f'[bundle.{name}]\nident = "acme/tiny"\n'
+            assert stead.run(["pkg", "build", str(workshop.plan(text, name="shop")), "--load"]) == 0
+            assert host.row(name)["release"] == str(tiny.ident)

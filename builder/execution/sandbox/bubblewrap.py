@@ -102,7 +102,7 @@ def parse_child_pid(info: bytes) -> int | None:
     return int(match[1]) if match else None
 
 
-def count_unroutable_packets(snmp: str, snmp6: str) -> int:
+def count_unroutable_packets(snmp: str, snmp6: str = "") -> int:
     """Count a network namespace's unroutable packets from /proc/net/snmp and snmp6."""
     # snmp has one "Ip:" line with the names of the counters, followed by one with their values.
     rows = [line.split() for line in snmp.splitlines() if line.startswith("Ip:")]

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePath
 
 from builder.execution.sandbox.bubblewrap import count_unroutable_packets, parse_child_pid
 from builder.execution.sandbox.view import Mount, find_mount
-
-COUNTERS = ("snmp", "snmp6")  # The files in /proc/PID/net that hold the network counters.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,10 +84,9 @@ class Gate:
             info += data
         self.pid = parse_child_pid(info)
         if self.pid is not None and not self.sandbox.network:
-            self._counters = [
-                os.open(f"/proc/{self.pid}/net/{name}", os.O_RDONLY | os.O_CLOEXEC)
-                for name in COUNTERS
-            ]
+            self._counters.append(os.open(f"/proc/{self.pid}/net/snmp", os.O_RDONLY))
+            with suppress(FileNotFoundError):  # The kernel has no IPv6.
+                self._counters.append(os.open(f"/proc/{self.pid}/net/snmp6", os.O_RDONLY))
 
     def open(self) -> None:
         """Allow the command to start."""
@@ -101,8 +99,8 @@ class Gate:
         """
         if not self._counters:
             return
-        snmp, snmp6 = (os.pread(fd, 65536, 0).decode("ascii", "replace") for fd in self._counters)
-        if count_unroutable_packets(snmp, snmp6):
+        tables = (os.pread(fd, 65536, 0).decode("ascii", "replace") for fd in self._counters)
+        if count_unroutable_packets(*tables):
             self.sandbox.on_network_attempt()
 
     def close(self) -> None:

@@ -1,0 +1,31 @@
+"""The monitoring of a sandbox's network counters."""
+
+import os
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from builder.execution.sandbox.gate import Gate, Sandbox
+
+
+@pytest.mark.parametrize("packets", [0, 1])
+def test_a_kernel_without_ipv6_still_reports_network_attempts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, packets: int
+) -> None:
+    (tmp_path / "snmp").write_text(f"Ip: OutNoRoutes\nIp: {packets}\n")
+    attempts: list[None] = []
+    sandbox = Sandbox(
+        program="bwrap",
+        mounts=(),
+        arguments=(),
+        network=False,
+        on_network_attempt=lambda: attempts.append(None),
+    )
+    open_file = os.open
+    with closing(Gate(sandbox)) as gate, monkeypatch.context() as patch:
+        patch.setattr(os, "open", lambda path, flags: open_file(tmp_path / Path(path).name, flags))
+        os.write(gate.inherited_fds[0], b'{"child-pid": 7}')
+        gate.wait_ready()
+        gate.check()
+    assert len(attempts) == packets
