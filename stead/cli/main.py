@@ -6,13 +6,14 @@ steadlib/errors.py defines the errors and their exit codes.
 import errno
 import io
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
 import click
 
 from stead.cli.index import VERBS
-from stead.cli.tree import HELP_OPTIONS, command_tree
+from stead.cli.tree import HELP_OPTIONS, OutputClosedError, command_tree
 from stead.cli.usage_errors import show_usage_error
 from steadlib.cli.console import show_bug, show_error, write_stderr_line
 from steadlib.errors import EXIT_BUG, SteadError, UsageError
@@ -44,7 +45,9 @@ def main(argv: list[str] | None = None) -> NoReturn:
     except KeyboardInterrupt:
         exit_code = EXIT_INTERRUPTED
     except BrokenPipeError:  # The reader has exited, as in `stead … | head`.
-        sys.stderr.close()
+        flush_output()
+        with suppress(BrokenPipeError):
+            sys.stderr.close()
         exit_code = EXIT_BROKEN_PIPE
     except OSError as error:
         exit_code = show_os_error(error)
@@ -89,6 +92,8 @@ def run(args: list[str]) -> int:
         return run_on_all(args[2:], lambda rest: run(["--on", *rest]), host_commands)
     try:
         result = command_tree().main(args, prog_name="stead", standalone_mode=False)
+    except OutputClosedError as error:
+        raise BrokenPipeError from error
     except click.Abort:
         return EXIT_INTERRUPTED
     except click.ClickException as error:

@@ -4,7 +4,7 @@ A command or group is identified by its path, such as `svc load` or `svc`. The r
 empty. `VERBS` maps the path of each command to its index entry.
 """
 
-from typing import Final
+from typing import Any, Final
 
 import click
 
@@ -20,6 +20,10 @@ ON_HELP: Final = (
     "Run the command on a remote supervisor: a host name, `all`, or https://HOST:9631. "
     "Requires STEAD_SUP_TOKEN."
 )
+
+
+class OutputClosedError(Exception):
+    """A BrokenPipeError on its way past click, which would turn it into exit code 1."""
 
 
 class LazyGroup(click.Group):
@@ -39,6 +43,18 @@ class LazyGroup(click.Group):
             parent, _, word = child.rpartition(" ")
             if child and parent == path:
                 self._children[word] = child
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)  # This prints --help and --version.
+        except BrokenPipeError as error:
+            raise OutputClosedError from error
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except BrokenPipeError as error:
+            raise OutputClosedError from error
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted(word for word, path in self._children.items() if is_listed(path))

@@ -17,7 +17,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_lines, standard_input, warn
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import UsageError
+from steadlib.errors import FormatError, UsageError
 from steadlib.limits import COMMAND_WAIT_S, GROUP_CONFIG_MAX
 from steadlib.text import decode_text
 from supervisor.cli.config_secret import build_secret_request, read_secret
@@ -282,7 +282,12 @@ def assignments_to_toml(assignments: Iterable[str]) -> bytes:
         for part in reversed(key_path(key.strip())):
             value = {part: value}
         table = merge(table, value)
-    return dumps(table).encode()
+    try:
+        return dumps(table).encode()
+    except UnicodeEncodeError:
+        raise FormatError(
+            "KEY=VALUE", "contains a byte that is not UTF-8", next="convert the argument to UTF-8"
+        ) from None
 
 
 def parse_version_and_file(version: str | None, file: str | None) -> tuple[int | None, str | None]:

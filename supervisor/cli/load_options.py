@@ -12,13 +12,13 @@ import click
 
 from hart.runtime.hook_timeouts import TIMED_HOOKS as HOOKS
 from hart.runtime.resource_limits import normalize_amount
-from steadlib.cli.declare import Seconds
 from steadlib.messages import from_plain
 from supervisor.base.control.names import parse_service_name
 from supervisor.cli.sections import (
     COMMON_SECTION,
     OTHER_SECTION,
     SECONDS,
+    RequestSeconds,
     get_parameter_names,
     option_spec,
     with_options,
@@ -26,7 +26,7 @@ from supervisor.cli.sections import (
 from supervisor.model.messages.service import LoadOptions
 
 ROLLING_SECTION: Final = "Updates with --strategy rolling"
-INTERVAL: Final = {**SECONDS, "type": Seconds(min=0.1)}
+INTERVAL: Final = {**SECONDS, "type": RequestSeconds(min=0.1)}
 POLICY_OPTIONS: Final = {
     ROLLING_SECTION: (
         option_spec(

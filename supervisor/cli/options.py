@@ -21,7 +21,7 @@ from supervisor.base.control.messages import Reply, Request
 from supervisor.base.control.names import normalize_group_name
 from supervisor.base.control.not_running import add_diagnosis, find_running_roots, suggest_roots
 from supervisor.cli.rollout_progress import show_progress
-from supervisor.cli.sections import OTHER_SECTION, option
+from supervisor.cli.sections import OTHER_SECTION, RequestSeconds, option
 
 # Characters that are not allowed in a token name. Directory services have user names such as
 # CORP\ann.
@@ -29,11 +29,20 @@ INVALID_NAME_CHARACTERS = re.compile(r"[^\w.@+-]+")
 
 
 def seconds_option(
-    name: str, field: str, help_text: str, *, minimum: float = 0
+    name: str, field: str, help_text: str, *, minimum: float = 0, is_local: bool = False
 ) -> Callable[[F], F]:
-    """Return a decorator that adds an option for a duration in seconds."""
+    """Return a decorator that adds an option for a duration in seconds.
+
+    If `is_local` is true, the command itself waits, so the limit for requests does not apply.
+    """
+    seconds_type = Seconds if is_local else RequestSeconds
     return option(
-        OTHER_SECTION, name, field, type=Seconds(min=minimum), metavar="SECONDS", help=help_text
+        OTHER_SECTION,
+        name,
+        field,
+        type=seconds_type(min=minimum),
+        metavar="SECONDS",
+        help=help_text,
     )
 
 

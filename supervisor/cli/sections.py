@@ -9,13 +9,30 @@ import click
 
 from steadlib.cli import declare
 from steadlib.cli.declare import F, Seconds
+from steadlib.errors import FormatError
+from supervisor.base.control.messages import DURATION_MAX_S
 
 if TYPE_CHECKING:
     OptionSpec: TypeAlias = tuple[tuple[str, ...], Mapping[str, Any]]
 
+
+class RequestSeconds(Seconds):
+    """A duration that fits into a request to the supervisor."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        seconds = super().convert(value, param, ctx)
+        if not seconds <= DURATION_MAX_S:  # This form also refuses NaN.
+            raise FormatError(
+                param.opts[0] if param else "duration",
+                f"{value} is not between {self.min:g} and {DURATION_MAX_S:,} seconds",
+                next=f"use a duration of at most {DURATION_MAX_S // 86_400}d",
+            )
+        return seconds
+
+
 COMMON_SECTION: Final = "Common options"
 OTHER_SECTION: Final = "Other options"  # This section is shown last.
-SECONDS: Final = {"type": Seconds(min=0), "metavar": "SECONDS"}
+SECONDS: Final = {"type": RequestSeconds(min=0), "metavar": "SECONDS"}
 
 
 def option(section: str, *names: str, **settings: Any) -> Callable[[F], F]:

@@ -42,7 +42,12 @@ HOLDER_EXIT_TIMEOUT_S = 30.0
     synonyms="info show ps list ls state",
 )
 @root_option
-@seconds_option("--wait", "wait_s", "Wait up to SECONDS for the supervisor to start [default: 0].")
+@seconds_option(
+    "--wait",
+    "wait_s",
+    "Wait up to SECONDS for the supervisor to start [default: 0].",
+    is_local=True,
+)
 @json_option
 def sup_status(root: str | None, wait_s: float | None, as_json: bool) -> None:
     """Show the supervisor's version, processes, service count and unreadable spec files."""

@@ -203,7 +203,10 @@ def _query_supervisor(settings: Settings) -> SupervisorStatus | None:
     help="Python interpreter of the version to switch to [default: this command's interpreter].",
 )
 @seconds_option(
-    "--wait", "wait_s", "Wait up to SECONDS for the new supervisor to take over [default: 60]."
+    "--wait",
+    "wait_s",
+    "Wait up to SECONDS for the new supervisor to take over [default: 60].",
+    is_local=True,
 )
 @json_option
 def upgrade(root: str | None, python: str | None, wait_s: float | None, as_json: bool) -> None:

@@ -134,7 +134,10 @@ class BootstrapSettings:
     help="Service to load. Can be repeated.",
 )
 @seconds_option(
-    "--wait", "wait_s", "Retry for up to SECONDS until the services are healthy [default: 600]."
+    "--wait",
+    "wait_s",
+    "Retry for up to SECONDS until the services are healthy [default: 600].",
+    is_local=True,
 )
 @root_option
 @json_option

@@ -6,7 +6,8 @@
 - The ring assigns the next version by compare-and-set. After a conflict, the values are merged
   again.
 - The response is sent once every reachable member has reported its result.
-- A group without members accepts any document. Members validate the document when they start.
+- A group without members accepts any document without nan or inf. Members validate the document
+  when they start.
 
 A *document* is one version of a group's configuration, stored in the ring (the cluster of
 supervisors). A document reaches the members either all at once or in batches, through a rollout.

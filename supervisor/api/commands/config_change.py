@@ -26,6 +26,7 @@ from supervisor.base.text import flatten_table
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.template_rendering.release import refuse_non_finite
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,6 +74,7 @@ def compose_document(
         )
     version = edit.version if edit.version is not None else current_version + 1
     document = apply_edit(edit, current_document, version)
+    refuse_non_finite(document.parse_table(group), str(group))
     if not edit.privileged:
         refuse_new_references(group, current_document, document)
     return document

@@ -11,7 +11,8 @@ from steadlib.limits import RING_GENERATION_MAX
 from steadlib.messages import from_plain
 
 Reply = TypeVar("Reply")
-Duration = Annotated[float, Meta(ge=0, le=10_000_000)]  # In seconds; the limit is four months.
+DURATION_MAX_S = 10_000_000  # Almost four months.
+Duration = Annotated[float, Meta(ge=0, le=DURATION_MAX_S)]  # In seconds.
 Revision = Annotated[int, Meta(ge=0, le=RING_GENERATION_MAX)]
 
 

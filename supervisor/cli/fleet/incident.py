@@ -25,6 +25,7 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.messages import to_plain
 from supervisor.base.text import summarize_names
 from supervisor.cli.options import send
+from supervisor.cli.sections import RequestSeconds
 from supervisor.model.messages.monitoring import (
     AddSilence,
     GetIncidentRules,
@@ -158,21 +159,21 @@ def unsilence(name: str, root: str | None, as_json: bool) -> None:
 @click.option(
     "--group-wait",
     "group_wait_s",
-    type=Seconds(min=0),
+    type=RequestSeconds(min=0),
     metavar="SPAN",
     help="How long to wait for more affected hosts before the first notification [default: 10s].",
 )
 @click.option(
     "--group-interval",
     "group_interval_s",
-    type=Seconds(min=0),
+    type=RequestSeconds(min=0),
     metavar="SPAN",
     help="Minimum time between notifications about newly affected hosts [default: 5m].",
 )
 @click.option(
     "--repeat-interval",
     "repeat_interval_s",
-    type=Seconds(min=0),
+    type=RequestSeconds(min=0),
     metavar="SPAN",
     help="How often to repeat notifications for open incidents; 0 disables repeats [default: 4h].",
 )

@@ -469,12 +469,7 @@ def merge_and_validate_config(
     Raise ConfigError if the package's schema rejects the configuration or one of its secrets.
     """
     cfg, origins = layered(collect_layers(host, spec, prepared, document))
-    if (key := find_non_finite(cfg)) is not None:
-        raise ConfigError(
-            f"configuration of {spec.service_group}",
-            f"{key}: nan and inf are not supported, because they cannot be represented in JSON or "
-            "sent to other hosts",
-        )
+    refuse_non_finite(cfg, str(spec.service_group))
     refuse_other_groups(cfg, str(spec.service_group))
     build_web_table(spec, prepared, cfg)  # This raises ConfigError if the table is invalid.
     # The `[web]` routing table belongs to Stead, so it is hidden from the package's schema.
@@ -594,6 +589,15 @@ def configure_newest(
         groups.candidates(spec.service_group, min_version, pinned_version),
         lambda document: merge_and_validate_config(host, spec, prepared, document),
     )
+
+
+def refuse_non_finite(cfg: Mapping[str, object], group: str) -> None:
+    if (key := find_non_finite(cfg)) is not None:
+        raise ConfigError(
+            f"configuration of {group}",
+            f"{key}: nan and inf are not supported, because they cannot be represented in JSON or "
+            "sent to other hosts",
+        )
 
 
 def find_non_finite(value: Any, key: str = "") -> str | None:

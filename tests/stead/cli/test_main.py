@@ -384,7 +384,7 @@ def test_a_reader_that_has_ended_gets_no_message(words: str, tmp_path: Path) -> 
             timeout=60,
             check=False,
         )
-    assert (done.returncode, done.stderr) == (1, b"")
+    assert (done.returncode, done.stderr) == (141, b"")
 
 
 def refuse(monkeypatch: pytest.MonkeyPatch, error: BaseException) -> None:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from hart.toml import loads
+from steadlib.errors import FormatError
 from supervisor.cli.config import assignments_to_toml, is_assignment
 
 
@@ -24,3 +27,9 @@ def test_words_become_a_document() -> None:
     assert [
         word for word in ("a=1", "web.toml", "./a=1", "=1", "5", "-") if is_assignment(word)
     ] == ["a=1"]
+
+
+@pytest.mark.parametrize("word", ["name=caf\udce9", '"caf\udce9"=1'])
+def test_a_byte_that_is_not_utf8_is_invalid_input(word: str) -> None:
+    with pytest.raises(FormatError):
+        assignments_to_toml([word])

@@ -8,6 +8,7 @@ import click
 import pytest
 
 import stead
+from steadlib.errors import FormatError
 from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION
 
 # a default that the text has in other words, or a flag that is off
@@ -71,3 +72,11 @@ def test_the_help_of_run_has_its_own_options_and_names_the_others() -> None:
         others - {"--wait", "--no-wait", "-f", "--force", "--with-needs", "--share-with", "--json"}
         <= known
     )
+
+
+@pytest.mark.parametrize("option", ["--run-timeout", "--shutdown-timeout", "--wait"])
+@pytest.mark.parametrize("value", ["200d", "nan"])
+def test_a_duration_out_of_range_names_its_option(option: str, value: str) -> None:
+    with pytest.raises(FormatError) as caught:
+        stead.load("svc load").make_context("load", ["acme/web", f"{option}={value}"])
+    assert caught.value.thing == option
