@@ -41,7 +41,7 @@ class StrictInfo(tarfile.TarInfo):
     def fromtarfile(cls, archive: tarfile.TarFile) -> Self:
         try:
             return super().fromtarfile(archive)
-        except (tarfile.InvalidHeaderError, tarfile.TruncatedHeaderError) as error:
+        except (tarfile.InvalidHeaderError, tarfile.TruncatedHeaderError) as error:  # type: ignore[attr-defined]
             # tarfile would treat this as the end of the archive, and omit the remaining members.
             raise tarfile.ReadError(str(error)) from error
 
