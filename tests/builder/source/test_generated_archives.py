@@ -96,9 +96,9 @@ def test_nothing_outside_the_destination_changes(tmp_path: Path, seed: int, coun
             exit_code, message = error.exit_code, str(error)
         outcomes[exit_code] += 1
         assert describe_outside(top, src / into) == before, number
-        existing = [name for name, _ in walk(src)]
-        for name in existing:
-            assert Path(os.path.realpath(src / name)).is_relative_to(src.resolve()), number
+        existing = dict(walk(src))
+        for link in filter(os.DirEntry.is_symlink, existing.values()):
+            assert Path(os.path.realpath(link)).is_relative_to(src), number
         if exit_code:
             named = message.split("'")[1].rstrip("/")
             is_member = named in {info.name for info in members}
