@@ -1,9 +1,16 @@
 """Operations of an agent that builds."""
 
+from contextlib import closing
 from pathlib import Path
 
+import pytest
+
+from hart.archive.tar_sink import open_tar_sink
 from stead.project.agent.commands import delete_old_builds
-from stead.project.agent_protocol.operations import TidyBuilds
+from stead.project.agent_protocol.operations import Pack, TidyBuilds, Unpack
+from stead.project.ssh_transport.connection import Agent
+from stead.project.steps.build import stream_archive
+from steadlib.errors import FormatError
 
 
 def test_the_last_build_is_kept_although_earlier_ones_are_dated_later(tmp_path: Path) -> None:
@@ -15,3 +22,20 @@ def test_the_last_build_is_kept_although_earlier_ones_are_dated_later(tmp_path: 
         2026,
         *range(2030, 2035),
     ]
+
+
+@pytest.mark.slow
+def test_files_travel_to_an_agent_and_back_even_after_a_refused_upload(tmp_path: Path) -> None:
+    name, content = "ü" * 100, bytes(range(256)) * 20_000
+    (tmp_path / name).write_bytes(content)
+    (copy := tmp_path / "copy").mkdir()
+    remote = str(tmp_path / "remote")
+    with closing(Agent(None, as_root=False)) as agent:
+        with pytest.raises(FormatError):
+            agent.call(Unpack(remote), source=[content])
+        agent.call(Unpack(remote), source=stream_archive(tmp_path, [name]))
+        with open_tar_sink(copy, thing="download") as sink:
+            agent.call(Pack(remote, [name]), sink=sink)
+        with open_tar_sink(copy, thing="empty download") as sink:
+            agent.call(Pack(remote, ["missing"]), sink=sink)
+    assert (copy / name).read_bytes() == content
