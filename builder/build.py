@@ -34,9 +34,8 @@ from builder.inputs.files import describe_missing_files
 from builder.outputs.summary import BuildSummary, OtherFormatSummary
 from builder.plan import checks, plan_sh
 from builder.plan.accepted_version import INCLUDED_ORIGIN
-from builder.plan.folder import Folder, PlanPlace, read_folder, read_text
+from builder.plan.folder import Folder, PlanPlace, locate, read_folder, read_text
 from builder.plan.hooks import prepare_for_packaging
-from builder.plan.location import find_plan
 from builder.plan.model import Plan, cross_check
 from builder.plan.plan_toml import read_build_toml, read_plan
 from builder.runtimes.included import pip
@@ -126,12 +125,12 @@ def found(
     plan.
     """
     try:
-        location = find_plan(context, target)
+        location = _find_plan(context, target)
     except NotFoundError:
         if not context.exists() and len(context.parts) == 1:
             if context.name in list_included_plans():
                 with prepare_included_plan(context.name, options, reporter.note) as folder:
-                    yield find_plan(folder, target)
+                    yield locate(folder, target)
                 return
             if suggestion := suggest_plan(context.name):
                 raise NotFoundError(
@@ -157,6 +156,16 @@ def found(
             yield temporary_location
         return
     yield location
+
+
+def _find_plan(context: Path, target: Target) -> PlanPlace:
+    """Locate a plan, importing application detection only if the directory has none."""
+    try:
+        return locate(context, target)
+    except NotFoundError:
+        from builder.detect.monorepo.plan_location import find_plan
+
+        return find_plan(context, target)
 
 
 def _generate_plan(app_dir: Path, options: Options, reporter: Reporter) -> GeneratedPlan | None:
@@ -421,7 +430,7 @@ def with_included(plan: Plan, options: Options, target: Target, reporter: Report
         return plan
 
     def build_included_plan(folder: Path, options: Options) -> Ident:
-        return build_place(find_plan(folder, target), options, target, reporter).ident
+        return build_place(locate(folder, target), options, target, reporter).ident
 
     def provide(dependency: Ident) -> Ident:
         assert plan.origin is not None

@@ -14,13 +14,13 @@ from typing import Final
 
 from builder.build import choose_origin, load, resolve_deps
 from builder.build_state import Session
+from builder.detect.monorepo.plan_location import find_plan
 from builder.execution.builddir import claimed, remove
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox.isolation import Isolation
 from builder.execution.sandbox.step_cache import get_cache_dir
 from builder.inputs.describe import BuildInputs
-from builder.plan.location import find_plan
 from builder.steps.isolate import run_isolated
 from builder.steps.plan_sources import prepare_sources
 from builder.steps.plan_steps import get_shell_command

@@ -29,7 +29,6 @@ MOVED: Final[dict[str, str]] = {
     "builder.detect.java": "builder.detect.languages.java",
     "builder.detect.javascript": "builder.detect",
     "builder.detect.javascript.deno": "builder.detect.deno",
-    "builder.detect.monorepo.plan_location": "builder.plan.location",
     "builder.detect.monorepo.surroundings": "builder.detect.monorepo.workspace_search",
     "builder.detect.native": "builder.detect.languages.native",
     "builder.detect.node": "builder.detect.languages.node",

@@ -13,9 +13,9 @@ import click
 
 from builder.cli.plan_update import update_plan
 from builder.detect.folder_plan import generate_locked_plan
+from builder.detect.monorepo.plan_location import get_plan_directory
 from builder.detect.plan_text import GeneratedPlan
 from builder.plan.folder import PlanPlace, read_text
-from builder.plan.location import get_plan_directory
 from builder.plan.render import build_example_context, read_mock, render
 from builder.plan.template import starter
 from builder.source.scheme import FetchContext

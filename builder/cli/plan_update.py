@@ -12,9 +12,9 @@ from builder.detect.monorepo.former_plan import (
     FormerPlan,
     merge_former_values,
 )
+from builder.detect.monorepo.plan_location import find_plan, get_plan_directory
 from builder.detect.plan_text import GeneratedPlan
 from builder.plan.folder import read_text
-from builder.plan.location import find_plan, get_plan_directory
 from builder.plan.marker import MARKER
 from builder.plan.plan_toml import read_plan
 from hart.target import host_target

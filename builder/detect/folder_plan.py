@@ -17,11 +17,11 @@ from builder.detect.application import TrialResult
 from builder.detect.configuration.other_processes import find_other_processes
 from builder.detect.kinds import detect, reject_unrecognized
 from builder.detect.monorepo.former_plan import FormerPlan
+from builder.detect.monorepo.plan_location import derive_package_name
 from builder.detect.monorepo.workspace_search import read_application
 from builder.detect.plan_text import GeneratedPlan, render_plan
 from builder.detect.runtime_version import LANGUAGES
 from builder.plan.folder import PlanPlace
-from builder.plan.location import derive_package_name
 from builder.plan.marker import render_marker
 from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import SteadError

@@ -81,7 +81,8 @@ class BuildInputs:
         if after.unknown != before.unknown:
             return [after.unknown]
         # An edit counts even if it was undone, except where steps rewrite their own output.
-        writable = self.scope.working_dirs
+        is_read_only = self.is_sandboxed and self._plan.build.network is not None
+        writable = set() if is_read_only else self.scope.working_dirs
         application = resolve(self._place.application)
         return changes or [
             f"file {name}"

@@ -19,11 +19,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from builder.build import load
+from builder.detect.monorepo.plan_location import find_plan
 from builder.execution.options import Options
 from builder.execution.process import interruptible
 from builder.execution.reporter import Reporter
 from builder.plan.folder import PlanPlace
-from builder.plan.location import find_plan
 from builder.plan_test.package import get_test_artifact
 from builder.plan_test.rendered import check_rendered
 from builder.plan_test.suites import (

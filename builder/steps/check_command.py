@@ -7,10 +7,10 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from builder.detect.monorepo.plan_location import find_plan
 from builder.plan import checks
 from builder.plan.checks import PlanFinding, Severity
 from builder.plan.folder import PlanPlace, read_folder, read_text, source_file
-from builder.plan.location import find_plan
 from builder.plan.model import Plan
 from builder.plan.plan_toml import read_build_toml, read_plan
 from builder.plan.source import Scheme

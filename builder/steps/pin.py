@@ -15,11 +15,11 @@ from pathlib import Path, PurePosixPath
 
 from builder.detect.application import Detected
 from builder.detect.kinds import detect
+from builder.detect.monorepo.plan_location import find_plan
 from builder.detect.monorepo.workspace_search import read_application
 from builder.detect.version_requirement import convert_requirement
 from builder.plan.accepted_version import INCLUDED_ORIGIN, satisfies
 from builder.plan.folder import read_text
-from builder.plan.location import find_plan
 from builder.plan.lock_kinds import KINDS, kind_of
 from builder.plan.model import Plan
 from builder.plan.pinned_text import use_lock

@@ -495,7 +495,7 @@ def test_a_package_in_both_formats_has_one_name_in_the_results(workshop: Worksho
     the other lies beside it.
     """
     folder = workshop.plan(TINY)
-    built = workshop.build(folder, if_changed=True)
+    built = workshop.build(folder, if_changed=True, release=None)
     results = workshop.options.results
     assert [path.name for path in results.glob("*.hart")] == [built.result.name]
     assert built.result.read_bytes().startswith(b"HART-1\n")
@@ -504,8 +504,8 @@ def test_a_package_in_both_formats_has_one_name_in_the_results(workshop: Worksho
     assert other.result.read_bytes().startswith(b"HART-2\n")
     assert f"pkg_blake2bsum={checksum(built.result)}\n" in (results / "last_build.env").read_text()
     other.result.unlink()
-    again = workshop.build(folder, if_changed=True)
+    again = workshop.build(folder, if_changed=True, release=None)
     assert (again.reused, again.artifact) == (True, built.artifact)
     assert other.result.is_file()
     (workshop.root.artifacts / "stead" / built.result.name).write_bytes(b"damaged")
-    assert not workshop.build(folder, if_changed=True, release="20260102030406").reused
+    assert not workshop.build(folder, if_changed=True, release=None).reused

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from builder.cli.plan import plan_init
 from builder.cli.plan_check import plan_check
 from builder.cli.plan_pin import plan_pin
-from builder.plan.location import find_plan
+from builder.detect.monorepo.plan_location import find_plan
 from hart.target import host_target
 from steadlib.errors import NotFoundError
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from builder.detect.folder_plan import generate_plan
+from builder.detect.monorepo.plan_location import get_plan_directory
 from builder.detect.plan_text import GeneratedPlan
 from builder.detect.workspace import is_member, parse_pnpm_patterns
-from builder.plan.location import get_plan_directory
 from builder.plan.plan_toml import read_plan
 from steadlib.errors import PlanError
 

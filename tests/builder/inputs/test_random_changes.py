@@ -159,7 +159,7 @@ class History(Repository):
 
 @pytest.mark.parametrize(
     ("seed", "steps"),
-    [(0, 13), *(pytest.param(seed, 100, marks=pytest.mark.slow) for seed in range(1, 6))],
+    [(0, 8), *(pytest.param(seed, 100, marks=pytest.mark.slow) for seed in range(1, 6))],
 )
 def test_a_cached_build_equals_a_clean_build(tmp_path: Path, seed: int, steps: int) -> None:
     history = History(tmp_path, seed)

@@ -15,8 +15,8 @@ from builder.cli.plan import (
     show_written,
     write_missing,
 )
+from builder.detect.monorepo.plan_location import get_plan_directory
 from builder.execution.reporter import Reporter
-from builder.plan.location import get_plan_directory
 from hart.archive.package_format import PackageFormat
 from hart.keys.cache import KeyKind, generate_signing_pair
 from stead.project.agent.workers.process import serve
