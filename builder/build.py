@@ -38,13 +38,6 @@ from builder.plan.folder import Folder, PlanPlace, locate, read_folder, read_tex
 from builder.plan.hooks import prepare_for_packaging
 from builder.plan.model import Plan, cross_check
 from builder.plan.plan_toml import read_build_toml, read_plan
-from builder.runtimes.included import pip
-from builder.runtimes.included.provide import (
-    list_included_plans,
-    prepare_included_plan,
-    provide_included_package,
-    suggest_plan,
-)
 from builder.source import cache, folder
 from builder.source.scheme import FetchContext
 from builder.steps import buildcache, plan_sh_steps, plan_steps
@@ -128,11 +121,13 @@ def found(
         location = _find_plan(context, target)
     except NotFoundError:
         if not context.exists() and len(context.parts) == 1:
-            if context.name in list_included_plans():
-                with prepare_included_plan(context.name, options, reporter.note) as folder:
+            from builder.runtimes.included import provide
+
+            if context.name in provide.list_included_plans():
+                with provide.prepare_included_plan(context.name, options, reporter.note) as folder:
                     yield locate(folder, target)
                 return
-            if suggestion := suggest_plan(context.name):
+            if suggestion := provide.suggest_plan(context.name):
                 raise NotFoundError(
                     context.name,
                     "is not a directory or the name of a plan included with Stead",
@@ -428,6 +423,10 @@ def with_included(plan: Plan, options: Options, target: Target, reporter: Report
         dependency.origin == INCLUDED_ORIGIN for dependency in (*plan.build_deps, *plan.deps)
     ):
         return plan
+
+    # These modules load the download clients, which most plans do not need.
+    from builder.runtimes.included import pip
+    from builder.runtimes.included.provide import provide_included_package
 
     def build_included_plan(folder: Path, options: Options) -> Ident:
         return build_place(locate(folder, target), options, target, reporter).ident

@@ -12,6 +12,7 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
+from builder.plan.source import Pin
 from builder.source.file_copy import copy_file
 from steadlib.files import (
     choose_temporary_path,
@@ -52,6 +53,22 @@ class SourceCache:
     def _get_location_marker(self, sha256: str, location: str) -> Path:
         location_hash = hashlib.sha256(os.fsencode(location)).hexdigest()
         return self.path_for(sha256).with_suffix(f".from-{location_hash}")
+
+    def get_commit_checksum(self, pin: Pin) -> str | None:
+        """Return the checksum of a Git commit's archive, or None if it has not been fetched."""
+        try:
+            return self._get_commit_record(pin).read_text("ascii")
+        except (OSError, UnicodeDecodeError):
+            return None
+
+    def record_commit_checksum(self, pin: Pin, sha256: str) -> None:
+        path = self._get_commit_record(pin)
+        make_dirs(path.parent)
+        write_atomic(path, sha256.encode())
+
+    def _get_commit_record(self, pin: Pin) -> Path:
+        suffix = "-submodules" if pin.submodules else ""
+        return self.path / "git" / f"{pin.commit}{suffix}"
 
     def import_loose_file(self, name: str, sha256: str) -> Path | None:
         """Import a file that the user or Habitat saved in the cache directory as `name`.

@@ -21,7 +21,6 @@ from importlib import import_module
 from pathlib import Path
 
 from builder.plan.source import SOURCE_TYPES, Pin, Scheme, Source
-from builder.source import git
 from builder.source.cache import SourceCache
 from builder.source.scheme import FetchContext, FetchedFile, Fetcher
 from steadlib.errors import NotFoundError, PlanError, SteadError, TrustError, UnavailableError
@@ -79,7 +78,7 @@ def _find_in_cache(
 ) -> CachedSource | None:
     """Return the cached file of a pin, or of an alternate with the same checksum, or None."""
     # A Git pin has a commit instead of a checksum, so the checksum is recorded when fetching.
-    sha256 = pin.sha256 or git.read_recorded_checksum(pin, context.cache)
+    sha256 = pin.sha256 or cache.get_commit_checksum(pin)
     if sha256 is None or pin.scheme is Scheme.FILE:  # A local file can change at any time.
         return None
     for candidate in source.pins:
@@ -124,7 +123,7 @@ def fetch_from_pin(
         fetched = fetch(pin, work_dir, context)
         sha256 = cache_and_verify(pin, fetched, cache, context)
         if pin.scheme is Scheme.GIT:
-            git.record_checksum(pin, context.cache, sha256)
+            cache.record_commit_checksum(pin, sha256)
     finally:
         shutil.rmtree(work_dir, ignore_errors=True)
     return CachedSource(

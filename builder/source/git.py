@@ -27,7 +27,7 @@ from builder.source.https import resolve_and_validate
 from builder.source.scheme import FetchContext, FetchedFile
 from builder.source.tool import extract_error, run_tool
 from steadlib.errors import DeniedError, LimitError, NotFoundError, PlanError, UnavailableError
-from steadlib.files import make_dirs, translate_os_errors, write_atomic
+from steadlib.files import make_dirs, translate_os_errors
 from steadlib.http.network_error import ProxyError
 from steadlib.http.proxy import choose_proxy
 from steadlib.recovery import Recovery
@@ -256,23 +256,3 @@ class Repository:
         return run_tool(
             ["git", *settings, *argv], cwd=self.path, environ=environ, install=INSTALL_HINT
         )
-
-
-def read_recorded_checksum(pin: Pin, cache: Path) -> str | None:
-    """Return the checksum of a commit's archive, or None if it has not been fetched before."""
-    try:
-        return checksum_record_path(pin, cache).read_text("ascii")
-    except (OSError, UnicodeDecodeError):
-        return None
-
-
-def record_checksum(pin: Pin, cache: Path, sha256: str) -> None:
-    """Record the SHA-256 checksum of a commit's archive."""
-    path = checksum_record_path(pin, cache)
-    make_dirs(path.parent)
-    write_atomic(path, sha256.encode())
-
-
-def checksum_record_path(pin: Pin, cache: Path) -> Path:
-    suffix = "-submodules" if pin.submodules else ""
-    return cache / "git" / f"{pin.commit}{suffix}"

@@ -290,6 +290,7 @@ def build_base_environment(
         "PATH": environ.get("PATH") or HOST_PATH,
         "HOME": str(work / "home"),
         "TMPDIR": str(work / "tmp"),
+        "GIT_CEILING_DIRECTORIES": str(work),  # See `build_environment`.
         **REPRODUCIBILITY_VARIABLES,
         "SOURCE_DATE_EPOCH": str(release_to_epoch(release)),
         "PLAN_CONTEXT": str(location.directory),

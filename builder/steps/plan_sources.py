@@ -105,14 +105,17 @@ def link_packages(lock: LockSource, session: Session, log: Tee) -> Path:
         lock, session.plan_location.application, create_fetch_context(session, log), log.line
     )
     link = session.host_paths.sources / lock_kind
-    if link.is_symlink():
+    if link.exists():
         raise ConflictError(
             f"lock file {lock.path}",
             f"the plan already has a lock file for {lock_kind}",
             next="remove one of the two lock files from the plan",
         )
     with translate_os_errors(link):
-        link.symlink_to(package_dir)
+        if session.sandbox is None:  # Only the sandbox keeps the steps from changing the cache.
+            shutil.copytree(package_dir, link, symlinks=True, copy_function=copy_with_status)
+        else:
+            link.symlink_to(package_dir)
         if (package_dir / locked.LISTING_FILE).is_file():
             link.with_suffix(".txt").symlink_to(package_dir / locked.LISTING_FILE)
     return package_dir

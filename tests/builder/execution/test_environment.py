@@ -6,6 +6,8 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from builder.execution.deps import ResolvedDependencies
 from builder.execution.environment import (
     BuildPaths,
@@ -19,6 +21,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from hart.metafiles import Metadata
 from hart.target import Target
+from tests.builder.workshop import Workshop
 
 
 def package(text: str, place: str, **metadata: Any) -> InstalledPackage:
@@ -106,3 +109,26 @@ def test_pkg_path_for_finds_direct_dependencies_by_any_part_of_the_ident() -> No
     assert ask("gcc") == (0, str(GCC.path))
     assert ask("lib")[0] == 1
     assert ask("bash")[0] == 1
+
+
+APPLY_PATCH = 'echo faulty >code; git apply "$plan_dir/fix.patch"; mkdir -p "$out"; cp code "$out/"'
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("plan.toml", f"[package]\nname = 'a'\nversion = '1'\n[steps]\ninstall = '{APPLY_PATCH}'"),
+        (
+            "plan.sh",
+            "pkg_name=a\npkg_version=1\ndo_build() { :; }\n"
+            f'do_install() {{ cd "$HAB_CACHE_SRC_PATH"; {APPLY_PATCH}; }}',
+        ),
+    ],
+    ids=["toml", "shell"],
+)
+def test_git_applies_a_patch_when_the_root_is_inside_a_checkout(tmp_path, file, text):
+    subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
+    workshop = Workshop(tmp_path)
+    patch = "diff --git a/code b/code\n--- a/code\n+++ b/code\n@@ -1 +1 @@\n-faulty\n+fixed\n"
+    built = workshop.build(workshop.plan(text, file=file, fix_dot_patch=patch), sandbox=False)
+    assert (workshop.install(built).path / "code").read_text() == "fixed\n"
