@@ -25,7 +25,7 @@ from steadlib.limits import PLAN_FILES_MAX
 SCRIPT_ENDINGS: Final = (
     ".sh", ".bash", ".mk", "akefile", ".cmake", "CMakeLists.txt", "meson.build", ".gradle", ".kts",
     "Cargo.toml", "go.mod", "go.work", "package.json", "pom.xml", "pyproject.toml", "Gemfile",
-    "requirements.txt", "setup.py", "build.rs", "configure",
+    "requirements.txt", "build.rs", "configure",
 )  # fmt: skip
 # Source code is searched only for relative paths, as in `#include "../lib/x.h"`.
 CODE_ENDINGS: Final = (

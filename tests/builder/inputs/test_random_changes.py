@@ -103,6 +103,8 @@ class History(Repository):
                 path.unlink()
             case "chmod":
                 path.chmod(self.random.choice([0o600, 0o644, 0o755]))
+            case _:  # Git would not keep an empty directory.
+                pass
 
     def change(self, change: str, plan: str, step: int) -> None:
         options = replace(self.options, release=None, now_s=self.options.now_s + 10)
