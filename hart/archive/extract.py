@@ -420,3 +420,9 @@ def refusing(thing: str, into: Path) -> Iterator[None]:
                     "type",
                 ) from error
             raise
+
+
+def is_regular(name: str, directory: int) -> bool:
+    """Return whether a name is a regular file. This is a released name of this module."""
+    with Directories(".", directory) as tree:
+        return stat.S_ISREG(tree.get_mode((name,)))
