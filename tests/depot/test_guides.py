@@ -36,7 +36,9 @@ stead() {
         *) env stead "$@" ;;
     esac
 }
-create_token() { stead depot token create --account "$1" --scope admin --data /var/lib/stead-depot; }
+create_token() {
+    stead depot token create --account "$1" --scope admin --data /var/lib/stead-depot
+}
 build() {
     mkdir -p web
     printf '[package]\nname = "web"\nversion = "%s"\n' "$1" > web/plan.toml

@@ -68,6 +68,7 @@ async def test_programs_see_that_the_release_is_not_in_the_channel(tmp_path: Pat
         assert done == {
             "package": NEW,
             "target": "x86_64-linux",
+            "targets": ["x86_64-linux"],
             "channel": "stable",
             "promoted": False,
             "in_channel": False,

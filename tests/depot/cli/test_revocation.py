@@ -104,6 +104,7 @@ async def test_a_revocation_is_finished_after_an_interruption_at_each_step(tmp_p
     assert 4 * len(CHANNELS) < step < 99
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("option", [None, "--renew", "--after-restore"])
 async def test_an_unpublished_revocation_does_not_block_the_machine(
     tmp_path: Path, option: str | None
@@ -138,6 +139,7 @@ async def test_a_state_of_the_thief_is_not_endorsed(tmp_path: Path, copies_id: b
             channel_state.check(await fetch_state(acme, "next"), seen_by_host, wall_us(), "")
 
 
+@pytest.mark.slow
 async def test_a_new_machine_signs_only_the_states_that_were_reviewed(tmp_path: Path) -> None:
     async with signed_with_old_key(tmp_path) as acme:
         acme.laptop = acme.computer("replacement")

@@ -6,13 +6,14 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from aiohttp import test_utils, web
 
 from depot import routes
 from depot.server.mirror import upstream
 from tests.depot.conformance.artifacts import artifact, ident
 from tests.depot.conformance.line import Line
 from tests.depot.conformance.running_depot import parts, running_depot
-from tests.depot.server.mirror.test_upstream import newest, publish
+from tests.depot.server.mirror.test_upstream import newest, publish, two
 
 
 @pytest.mark.asyncio
@@ -52,3 +53,22 @@ async def test_a_mirror_serves_what_it_has_and_refreshes_in_the_background(
             ):
                 await asyncio.sleep(0.01)
         await line.cut()
+
+
+@pytest.mark.asyncio
+async def test_a_mirror_does_not_make_hosts_wait_while_it_is_throttled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def throttle(_request: web.BaseRequest) -> web.Response:
+        return web.Response(status=429, headers={"Retry-After": "60"})
+
+    monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
+    async with two(tmp_path) as (first, token, mirror):
+        await publish(first, token, artifact(tmp_path / "w"))
+        assert await newest(mirror) == "1.0"
+    async with (
+        asyncio.timeout(15),
+        test_utils.RawTestServer(throttle) as server,
+        running_depot(tmp_path / "second", upstream=f"http://127.0.0.1:{server.port}") as mirror,
+    ):
+        assert await newest(mirror) == "1.0"

@@ -28,6 +28,7 @@ pytestmark = pytest.mark.asyncio
 @pytest.fixture(autouse=True)
 def _ask_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream, "RECHECK_INTERVAL_S", 0.0)
+    monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 60.0)  # A busy machine is not a hung upstream.
 
 
 @asynccontextmanager
