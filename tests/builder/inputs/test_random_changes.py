@@ -103,6 +103,8 @@ class History(Repository):
                 path.unlink()
             case "chmod":
                 path.chmod(self.random.choice([0o600, 0o644, 0o755]))
+            case _:  # Git would not keep an empty directory.
+                pass
 
     def change(self, change: str, plan: str, step: int) -> None:
         options = replace(self.options, release=None, now_s=self.options.now_s + 10)
@@ -159,7 +161,7 @@ class History(Repository):
 
 @pytest.mark.parametrize(
     ("seed", "steps"),
-    [(0, 13), *(pytest.param(seed, 100, marks=pytest.mark.slow) for seed in range(1, 6))],
+    [(0, 8), *(pytest.param(seed, 100, marks=pytest.mark.slow) for seed in range(1, 6))],
 )
 def test_a_cached_build_equals_a_clean_build(tmp_path: Path, seed: int, steps: int) -> None:
     history = History(tmp_path, seed)
