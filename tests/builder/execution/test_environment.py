@@ -120,8 +120,10 @@ APPLY_PATCH = 'echo faulty >code; git apply "$plan_dir/fix.patch"; mkdir -p "$ou
         ("plan.toml", f"[package]\nname = 'a'\nversion = '1'\n[steps]\ninstall = '{APPLY_PATCH}'"),
         (
             "plan.sh",
-            "pkg_name=a\npkg_version=1\ndo_build() { :; }\n"
-            f'do_install() {{ cd "$HAB_CACHE_SRC_PATH"; {APPLY_PATCH}; }}',
+            (
+                "pkg_name=a\npkg_version=1\ndo_build() { :; }\n"
+                f'do_install() {{ cd "$HAB_CACHE_SRC_PATH"; {APPLY_PATCH}; }}'
+            ),
         ),
     ],
     ids=["toml", "shell"],

@@ -216,4 +216,5 @@ def test_building_a_plan_loads_neither_detection_nor_the_depot_client(
         text=True,
     ).split()
     assert list(repository.root.artifacts.glob("*.hart"))
-    assert not {"builder.detect", "yaml", "aiohttp", "depot.client.api"}.intersection(modules)
+    slow_imports = {"builder.detect", "yaml", "aiohttp", "http.client", "depot.client.api"}
+    assert not slow_imports.intersection(modules)
