@@ -8,7 +8,8 @@ which is the package server, or from the artifact cache if no depot is configure
 A build dependency that is still missing can be satisfied by a tool on the host. For build
 dependencies in the `host` origin, the depot is queried only if the host lacks the tool.
 
-The runtime dependencies may contain only one release of each package.
+The runtime dependencies may contain only one release of each package, and none whose signing key is
+revoked.
 """
 
 from __future__ import annotations
@@ -21,9 +22,12 @@ from dataclasses import dataclass
 from builder.execution.host_tools.equivalents import HOST_ORIGIN, HOST_TOOL_ORIGINS, program
 from builder.execution.host_tools.host_packages import HostPackage, find_host_packages
 from builder.execution.options import Options
+from hart.artifact import read_header
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
-from steadlib.errors import ConflictError, NotFoundError, SteadError
+from hart.keys.cache import KeyCache
+from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError, TrustError
+from steadlib.files import translate_os_errors
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,7 +67,8 @@ def resolve(
     `known` lists the host-provided build dependencies that an earlier call found.
 
     Raise NotFoundError if a dependency is unavailable. Raise ConflictError if two releases of one
-    package are required, or if a runtime dependency is needed for another architecture.
+    package are required, or if a runtime dependency is needed for another architecture. Raise
+    TrustError if a revoked key signed a runtime dependency.
     """
     if not build_deps and not runtime_deps:
         return ResolvedDependencies(build=(), run=(), build_closure=(), run_closure=())
@@ -107,7 +112,29 @@ def resolve(
         ),
     )
     check_single_release(resolved.run_closure)
+    for package in resolved.run_closure:
+        if is_revoked(package, options.keys):
+            raise TrustError(
+                f"dependency {package.ident}",
+                "is signed with a revoked key, so hosts would refuse the new package",
+                next="build or download a newer release of it and of the dependencies that use it, "
+                "and install them with: stead pkg install",
+            )
     return resolved
+
+
+def is_revoked(package: InstalledPackage, keys: KeyCache) -> bool:
+    """Return whether a revoked key signed an installed package's file list."""
+    revoked_keys = keys.revoked(package.ident.origin)
+    if not revoked_keys:
+        return False
+    file_list = package.path / "FILES"
+    with translate_os_errors(file_list):
+        try:
+            with file_list.open("rb") as stream:
+                return read_header(stream).key in revoked_keys
+        except (FileNotFoundError, FormatError):  # Old Habitat packages have no signed list.
+            return False
 
 
 def prefer_built_release(dependency: Ident, built: Iterable[Ident]) -> Ident:

@@ -297,7 +297,9 @@ def build_success_result(
 def list_trusted_keys(keys: KeyCache) -> tuple[PublicSigningKey, ...]:
     """Return the public signing keys that this host trusts."""
     return tuple(
-        keys.public(entry.key) for entry in keys.list() if entry.kind is KeyKind.SIGNING_PUBLIC
+        keys.public(entry.key)
+        for entry in keys.list()
+        if entry.kind is KeyKind.SIGNING_PUBLIC and entry.key not in keys.revoked(entry.key.name)
     )
 
 

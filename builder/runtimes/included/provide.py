@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
-from builder.execution.deps import install
+from builder.execution.deps import install, is_revoked
 from builder.execution.options import Options
 from builder.plan.accepted_version import INCLUDED_ORIGIN, satisfies
 from builder.plan.plan_toml import read_plan
@@ -31,7 +31,7 @@ from builder.source.scheme import FetchContext
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
-from steadlib.errors import ConflictError, NotFoundError, UnavailableError
+from steadlib.errors import ConflictError, NotFoundError, TrustError, UnavailableError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.spelling import find_nearest
 
@@ -86,11 +86,11 @@ def provide_included_package(
     tree = InstalledTree(options.root)
     family = Ident(origin, dependency.name)
     check_name_conflict(tree, family, dependency)
-    if existing := find_installed(tree, family, dependency, needs_pip=needs_pip):
+    if existing := find_installed(options, family, dependency, needs_pip=needs_pip):
         return existing
     # Other plans in a workspace may need the same package concurrently.
     with lock_package(options, dependency.name):
-        if existing := find_installed(tree, family, dependency, needs_pip=needs_pip):
+        if existing := find_installed(options, family, dependency, needs_pip=needs_pip):
             return existing
         try:
             return download_or_build(
@@ -127,7 +127,7 @@ def download_or_build(
         program = choose_version(dependency, options, report)
     except (NotFoundError, UnavailableError):
         if try_install(family, tree, options, report):
-            existing = find_installed(tree, family, dependency, needs_pip=needs_pip)
+            existing = find_installed(options, family, dependency, needs_pip=needs_pip)
             if existing:
                 return existing
         raise
@@ -150,10 +150,19 @@ def try_install(
     """Try to install a package from the depot or the artifact cache. Return True on success."""
     # `install` returns the packages that it could not find.
     try:
-        return not install([ident], tree, options, tree.target, report)
+        is_missing = bool(install([ident], tree, options, tree.target, report))
     except UnavailableError as error:
+        if options.depot_url is None:
+            raise
         report(f"{error.cause}: looking for {ident} on this host")
-        return not install([ident], tree, replace(options, depot_url=None), tree.target, report)
+        return try_install(ident, tree, replace(options, depot_url=None), report)
+    except TrustError as error:
+        if not options.keys.revoked(ident.origin):
+            raise
+        # Releases from before a revocation remain in caches, and a new build replaces them.
+        report(f"not using the existing {ident}: {error.cause}")
+        return False
+    return not is_missing and not is_revoked(tree.get(ident), options.keys)
 
 
 @contextmanager
@@ -201,10 +210,12 @@ def check_name_conflict(tree: InstalledTree, family: Ident, dependency: Ident) -
 
 
 def find_installed(
-    tree: InstalledTree, family: Ident, dependency: Ident, *, needs_pip: bool
+    options: Options, family: Ident, dependency: Ident, *, needs_pip: bool
 ) -> Ident | None:
-    """Return the newest installed release that has a matching version, and pip if needed."""
-    for package in reversed(tree.list(family)):
+    """Return the newest installed release with a matching version, valid key and pip if needed."""
+    for package in reversed(InstalledTree(options.root).list(family)):
+        if is_revoked(package, options.keys):
+            continue
         if not satisfies(str(package.ident.version), dependency.version):
             continue
         if not needs_pip or pip.is_in_package(package.path):

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from builder.workspace.cluster import list_trusted_keys
+from hart.keys.cache import KeyCache, generate_signing_pair
 from tests.builder.workspace.workspace import STEAD, Workspace
 from tests.waiting import until
 
@@ -120,3 +122,11 @@ def test_a_cluster_builds_the_same_packages_without_the_key(
     assert {name: entry["sha256"] for name, entry in there.items()} == {
         name: entry["sha256"] for name, entry in here.items()
     }
+
+
+def test_workers_get_only_the_keys_that_are_not_revoked(tmp_path: Path) -> None:
+    keys = KeyCache(tmp_path)
+    keys.store_pair(generate_signing_pair("acme", "20260101000000"))
+    keys.revoke(keys.latest_secret("acme").key)
+    keys.store_pair(generate_signing_pair("acme", "20260202000000"))
+    assert [key.key for key in list_trusted_keys(keys)] == [keys.latest_secret("acme").key]
