@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import shutil
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -60,11 +62,14 @@ class BuildInputs:
         settings = _read_settings(place, plan, resolved, options)
         settings |= {"purpose": purpose, "sandbox": f"{options.sandbox} {self.is_sandboxed}"}
         search_path = options.environ.get("PATH") or HOST_PATH
-        tools = read_tool_versions(read_steps(place, plan), search_path, options.root)
+        steps = read_steps(place, plan)
+        settings |= _stamp_programs(steps, search_path)
+        tools = read_tool_versions(steps, search_path, options.root)
         tools |= {str(tool.declared_ident): tool.identity for tool in resolved.host_tools}
         self.description = self._refresh(
             Description(files={}, settings=settings, tools=tools, unknown=self.scope.unknown)
         )
+        self._expected = self.description  # This includes the build's own corrections.
 
     def mark_unknown(self, reason: str) -> None:
         """Keep this build out of the cache."""
@@ -72,7 +77,7 @@ class BuildInputs:
 
     def list_edits(self) -> list[str]:
         """Return the inputs that have changed since the build started."""
-        before = self.description
+        before = self._expected
         try:
             after = self._refresh(before)
         except SteadError as error:
@@ -93,11 +98,16 @@ class BuildInputs:
 
     @contextmanager
     def updating_after_correction(self) -> Iterator[None]:
-        """Update the description after a block in which the build itself corrects the plan."""
+        """Update the description after a block in which the build itself corrects the plan.
+
+        A temporary plan keeps its key, because the next build generates the uncorrected plan again.
+        """
         is_unchanged = not self.list_edits()
         yield
         if is_unchanged:
-            self.description = self._refresh(self.description)
+            self._expected = self._refresh(self.description)
+            if not self._place.detected:
+                self.description = self._expected
 
     def _refresh(self, previous: Description) -> Description:
         """Return a description with the current state of the files and of Git."""
@@ -154,6 +164,17 @@ class BuildInputs:
         if path.is_relative_to(self.scope.project):
             return os.path.relpath(path, application)
         return name
+
+
+def _stamp_programs(steps: str, search_path: str) -> dict[str, str]:
+    """Return the size and modification time of each host program whose name the steps contain."""
+    stamps = {}
+    for word in set(re.findall(r"[\w.+-]+", steps)):
+        if program := shutil.which(word, path=search_path):
+            with suppress(OSError):
+                status = Path(program).stat()
+                stamps[f"host program {word}"] = f"{status.st_size} {status.st_mtime_ns}"
+    return stamps
 
 
 def _read_settings(

@@ -1,7 +1,8 @@
 """Find the files and directories that a build may read, without running its steps.
 
 These are the plan's own directories, the targets of their symlinks, and the paths that the steps
-mention, either directly or in the scripts that they can reach.
+mention, either directly or in the scripts that they can reach. A program that runs in the project
+may read everything that the sandbox shows.
 """
 
 from __future__ import annotations
@@ -15,7 +16,13 @@ from typing import Final
 
 from builder.execution.sandbox.host import find_home_dirs, find_project_root
 from builder.execution.sandbox.view import SYSTEM_DIRS, is_under
-from builder.inputs.core.references import PLAN_VARIABLES, find_references, find_relative_paths
+from builder.inputs.core.commands import Commands, classify_commands
+from builder.inputs.core.references import (
+    ANCHORED,
+    PLAN_VARIABLES,
+    find_references,
+    find_relative_paths,
+)
 from builder.plan.folder import NOT_OF_THE_PLAN, PlanPlace, read_text
 from builder.plan.model import Plan
 from builder.source.folder import PROJECT_FILE, FileFilter, list_git_files
@@ -133,11 +140,13 @@ class _Search:
         self.plan_dir = resolve(place.directory)
         self.context = resolve(place.context)
         self.pending: list[Path] = []
+        self.commands: list[Commands] = []  # One entry for each script, starting with the steps.
         self.seen = {self.plan_dir / place.file.name}
 
     def run(self) -> None:
         scope = self.scope
-        if self.place.is_shell and not self.plan.sources:
+        starts_in_project = self.place.is_shell and not self.plan.sources
+        if starts_in_project:
             scope.working_dirs.add(self.context)
             self.pending.append(self.context)
         self.search_script(
@@ -146,19 +155,40 @@ class _Search:
         for path in walk_tree(scope.own, scope.outputs):
             if path.is_symlink():
                 self.add(path)
-        # The steps run on copies of these files, from which only variables lead to the project.
-        for source in self.plan.folders:
-            for path in walk_filtered(resolve(self.place.application / source.path), scope.outputs):
-                if path.is_symlink():
-                    scope.links.add(resolve(path))
-                if path.name.endswith(SCRIPT_ENDINGS) or not path.suffix:
-                    script = _read_script(path)
-                    if "plan_dir" in script or "context_dir" in script:
-                        self.search_script(script, None)
+        self.search_folder_sources()
+        commands = list(self.commands)
         while self.pending:
             top = self.pending.pop()
             for path in sorted(walk_tree(top, scope.outputs)):
                 self.search_file(path, is_named=path == top)
+        if any(script.runs_script for script in commands):  # Otherwise, scripts are only copied.
+            commands = self.commands
+        is_in_project = starts_in_project or any(script.enters_project for script in commands)
+        if is_in_project and any(script.runs_program for script in commands):
+            self.add_visible_files()
+
+    def search_folder_sources(self) -> None:
+        """Search files that run as copies, from which only variables lead to the project."""
+        scope = self.scope
+        for source in self.plan.folders:
+            for path in walk_filtered(resolve(self.place.application / source.path), scope.outputs):
+                if path.is_symlink():
+                    scope.links.add(resolve(path))
+                if path.name.endswith((*SCRIPT_ENDINGS, *CODE_ENDINGS)) or not path.suffix:
+                    script = _read_script(path)
+                    if ("plan_dir" in script or "context_dir" in script) and ANCHORED.search(
+                        script
+                    ):
+                        self.search_script(script, None)
+
+    def add_visible_files(self) -> None:
+        """Add the part of the project that the sandbox shows to the steps."""
+        scope = self.scope
+        application = resolve(self.place.application)
+        if self.plan.build.network is None or application == scope.project:
+            scope.reads_project = scope.reads_git = True
+        else:
+            scope.named.add(application)
 
     def search_file(self, path: Path, *, is_named: bool) -> None:
         if path in self.seen and not is_named:
@@ -185,6 +215,7 @@ class _Search:
         """
         scope = self.scope
         references = find_references(script)
+        self.commands.append(classify_commands(script))
         bases = {directory} if directory else set()
         has_download = self.place.is_shell and bool(self.plan.sources)
         for variable, name in sorted(references.anchored):

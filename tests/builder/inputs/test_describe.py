@@ -9,7 +9,9 @@ import pytest
 
 from builder.build import build, key_of, load, resolve_deps
 from builder.execution.reporter import Reporter
+from builder.inputs.describe import BuildInputs
 from builder.plan.folder import locate
+from builder.plan.plan_toml import read_plan
 from hart.keys.cache import generate_signing_pair
 from steadlib.cli.console import collect_warnings
 from steadlib.errors import NotFoundError, PlanError
@@ -218,3 +220,19 @@ def test_building_a_plan_loads_neither_detection_nor_the_depot_client(
     assert list(repository.root.artifacts.glob("*.hart"))
     slow_imports = {"builder.detect", "yaml", "aiohttp", "http.client", "depot.client.api"}
     assert not slow_imports.intersection(modules)
+
+
+def test_a_generated_plan_keeps_its_key_when_the_build_corrects_it(repository: Repository) -> None:
+    """The next build generates the uncorrected plan again, and must find the package."""
+    options = repository.options
+    place = locate(repository.plan(FOLDER), options.target)
+    place = replace(place, detected=repository.top / "app")
+    plan = read_plan(FOLDER, thing="plan")
+    resolved = resolve_deps(plan, options, options.target, Reporter())
+    inputs = BuildInputs(place, plan, resolved, options)
+    key = inputs.description.key
+    with inputs.updating_after_correction():
+        place.file.write_text(f"{FOLDER}# corrected\n")
+    assert (inputs.description.key, inputs.list_edits()) == (key, [])
+    repository.write("app/src/main", "second")
+    assert inputs.list_edits()

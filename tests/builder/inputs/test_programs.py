@@ -1,0 +1,80 @@
+"""A program that runs in the project may read every file that the sandbox shows."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.builder.inputs.repository import Repository
+from tests.builder.inputs.test_describe import FOLDER, SHELL, TOML, compute_key, write_plan
+
+STRICT = f"{FOLDER}[build]\nnetwork = false\n"
+
+
+@pytest.fixture
+def repository(tmp_path: Path) -> Repository:
+    repository = Repository(tmp_path)
+    repository.write(".gitignore", "*.ignored\n")
+    repository.write("app/src/main.py", "")
+    repository.write("app/build.sh", 'cd "$(dirname "$0")"\npython3 src/main.py\n')
+    repository.write("app/Makefile", "all:\n\tcargo build\n")
+    return repository
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("head", "script", "is_input"),
+    [
+        (TOML, "python3 $context_dir/src/main.py", True),
+        (TOML, '"${context_dir}/src/main.py"', True),
+        (TOML, 'echo "a $(python3 "$context_dir/src/main.py")"', True),
+        (TOML, "python3 \\\n $context_dir/src/main.py", True),
+        (TOML, "PYTHONPATH=$context_dir/src python3 -m main", True),
+        (TOML, "cd $context_dir/src && if CI=1 npm test; then :; fi", True),
+        (TOML, "cd $context_dir/src; sh -c 'npm test'", True),
+        (TOML, "d=$context_dir/src; cp $(dirname $d)/x .", True),
+        (TOML, "sh $context_dir/build.sh", True),
+        (TOML, "make -C $context_dir", True),
+        (SHELL, "cargo build", True),
+        (SHELL, "true # it's\ncargo build # it's", True),
+        (SHELL, 'mkdir -p "${pkg_prefix}/a" 2>&1; cp build.sh $pkg_prefix; echo "a; b"', False),
+        (SHELL, "list=(\na\nb\n)\ncat >x <<EOF\nexec $(pkg_path_for a)/b\nEOF", False),
+        (FOLDER, 'npm test && cp "$context_dir/build.sh" $out', False),
+        (FOLDER, 'v=$(cat $plan_dir/v); patch -p1 <"$plan_dir/x"; ./configure; make', False),
+        (STRICT, "python3 $context_dir/src/main.py", False),
+    ],
+)
+def test_the_project_is_an_input_of_a_program_that_runs_in_it(
+    repository: Repository, head: str, script: str, is_input: bool
+) -> None:
+    write_plan(repository, head, script)
+    repository.commit()
+    first = compute_key(repository)
+    repository.write("lib/x", "")
+    second = compute_key(repository)
+    repository.git("tag", "v2")
+    assert first is not None
+    assert len({first, second, compute_key(repository)}) == (3 if is_input else 1)
+    assert bool(repository.select("HEAD")) == is_input
+
+
+@pytest.mark.parametrize(
+    ("script", "code"),
+    [("python3 $context_dir/src/main.py", ""), ("python3 main.py", 'os.environ["context_dir"]')],
+)
+def test_a_program_may_read_the_ignored_files_of_its_application(
+    repository: Repository, script: str, code: str
+) -> None:
+    write_plan(repository, STRICT, script)
+    repository.write("app/src/main.py", code)
+    key = compute_key(repository)
+    repository.write("app/local.ignored", "")
+    assert compute_key(repository) != key
+
+
+def test_a_program_on_the_search_path_is_an_input(repository: Repository) -> None:
+    write_plan(repository, TOML, "generate >$out/x")
+    keys = set()
+    for text in ("echo 1", "echo 22"):
+        repository.write("bin/generate", text).chmod(0o755)
+        keys.add(compute_key(repository, environ={"PATH": f"{repository.top}/bin:/usr/bin"}))
+    assert len(keys) == 2
