@@ -19,11 +19,11 @@ from builder.execution.builddir import claimed, remove
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox.isolation import Isolation
-from builder.execution.sandbox.step_cache import get_cache_dir
 from builder.inputs.describe import BuildInputs
 from builder.steps.isolate import run_isolated
 from builder.steps.plan_sources import prepare_sources
 from builder.steps.plan_steps import get_shell_command
+from builder.steps.step_cache import get_cache_dir
 from hart.ident import Ident
 from hart.keys.format import generate_signing_pair
 from hart.target import host_target

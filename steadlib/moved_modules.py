@@ -57,6 +57,7 @@ MOVED: Final[dict[str, str]] = {
     "builder.execution.host_tools.provided": "builder.execution.host_tools.host_packages",
     "builder.execution.host_tools.wanted": "builder.execution.host_tools.equivalents",
     "builder.execution.sandbox.of_build": "builder.execution.sandbox.build_sandbox",
+    "builder.execution.sandbox.step_cache": "builder.steps.step_cache",
     "builder.export.ar": "builder.export.deb",
     "builder.hooks": "builder.plan.hooks",
     "builder.isolate": "builder.steps.isolate",

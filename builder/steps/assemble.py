@@ -27,7 +27,6 @@ from builder.execution.cross_compilation.binaries import describe_foreign_binari
 from builder.execution.environment import release_to_epoch
 from builder.execution.options import Options
 from builder.execution.reporter import WARNING_PREFIX
-from builder.execution.sandbox.step_cache import StepCache
 from builder.outputs.archive import write_package
 from builder.outputs.attestations import record
 from builder.outputs.attestations.checksums import Checksums, compute_checksums
@@ -42,6 +41,7 @@ from builder.runtimes.shared_libraries.programs import MACHINES
 from builder.source.file_copy import copy_file
 from builder.steps.secret_removal.private_files import remove_private_files
 from builder.steps.secret_removal.redact_copies import redact_copies
+from builder.steps.step_cache import StepCache
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.members import DEFAULT as INSTALL_LIMITS
 from hart.archive.members import service_of

@@ -28,8 +28,8 @@ from builder.execution.sandbox.passed_variables import (
     select_passed_variables,
 )
 from builder.execution.sandbox.refusals import FILE_TEST, find_tested_hidden_path
-from builder.execution.sandbox.step_cache import StepCache, lock_step_cache
 from builder.plan.tool_caches import paths as get_cached_paths
+from builder.steps.step_cache import StepCache, lock_step_cache
 from steadlib.errors import SteadError
 from steadlib.files import make_dirs, translate_os_errors
 

@@ -44,7 +44,6 @@ def sh(workshop: Workshop, text: str, *, name: str = "plan", **files: str) -> Pa
 
 def cached_source(workshop: Workshop) -> str:
     """A C project in the source cache, as if it had been downloaded before; its sha256."""
-    from builder.source.cache import SourceCache
 
     base = workshop.base / "tarball"
     archive, sha256 = c_project(base)
@@ -58,7 +57,8 @@ def cached_source(workshop: Workshop) -> str:
     (configure / "configure").chmod(0o755)
     subprocess.run(["tar", "-czf", archive, "-C", base, "hello-1.0"], check=True)
     sha256 = hashlib.sha256(archive.read_bytes()).hexdigest()
-    SourceCache(workshop.root.sources).add(archive, "hello-1.0.tar.gz")
+    workshop.root.sources.mkdir(parents=True, exist_ok=True)
+    archive.rename(workshop.root.sources / "hello-1.0.tar.gz")
     return sha256
 
 
