@@ -1,8 +1,8 @@
 """Queue documents that are waiting to be written to disk.
 
-Only the last few versions of each document are queued, so that a slow disk cannot cause unbounded
-memory growth. A version is skipped only if it was superseded before it could be written. A restart
-relies on the newest version and the one before it.
+The queue holds the versions that the ring retains, whatever their order of arrival, so a slow disk
+cannot cause unbounded memory growth. The newest version of every document is written before any
+history, because a restart needs it most.
 
 This module performs no I/O and only waits on an asyncio event.
 """
@@ -10,36 +10,48 @@ This module performs no I/O and only waits on an asyncio event.
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from collections.abc import Iterator
 
 from supervisor.gossip.messages import Record
-
-MAX_QUEUED_VERSIONS: Final = 2  # The maximum number of queued versions per document.
+from supervisor.gossip.record_types import classify_key
+from supervisor.gossip.records.records import StoredVersion, content_hash, merge_versions
 
 
 class Backlog:
-    """A queue of unwritten documents, served in order of arrival."""
+    """A queue of unwritten documents, which take turns."""
 
     def __init__(self) -> None:
-        self._waiting: dict[str, list[Record]] = {}
+        self._waiting: dict[str, tuple[StoredVersion, ...]] = {}  # The highest version is first.
         self._not_empty = asyncio.Event()
 
     def __len__(self) -> int:
         return sum(map(len, self._waiting.values()))
 
+    def __iter__(self) -> Iterator[Record]:
+        return (version.record for versions in self._waiting.values() for version in versions)
+
     def put(self, record: Record) -> None:
-        waiting = self._waiting.setdefault(record.key, [])
-        waiting.append(record)
-        del waiting[:-MAX_QUEUED_VERSIONS]
+        key_info = classify_key(record.key)
+        assert key_info is not None, record.key
+        version = StoredVersion(record.version, content_hash(record), record)
+        self._waiting[record.key] = merge_versions(
+            (version, *self._waiting.get(record.key, ())), key_info.record_type.versions_kept
+        )
         self._not_empty.set()
 
     async def get(self) -> Record:
-        """Wait for and return the next record. A document's versions come oldest first."""
+        """Wait for and return the next record."""
         while not self._waiting:
             self._not_empty.clear()
             await self._not_empty.wait()
-        key, waiting = next(iter(self._waiting.items()))
-        record = waiting.pop(0)
-        if not waiting:
-            del self._waiting[key]
-        return record
+        return self._take_next()
+
+    def take_all(self) -> list[Record]:
+        return [self._take_next() for _ in range(len(self))]
+
+    def _take_next(self) -> Record:
+        key = next(iter(self._waiting))
+        newest, *older = self._waiting.pop(key)
+        if older:
+            self._waiting[key] = tuple(older)
+        return newest.record

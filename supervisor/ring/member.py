@@ -168,6 +168,7 @@ class Ring:
         # Facts and documents.
         self._publish_errors: list[str] = []  # The reasons why some facts could not be published.
         self._write_queue = Backlog()
+        self._failed_writes = Backlog()  # These are queued again at the next periodic check.
         # A queued document that this host has already saved to disk, because it was committed
         # locally.
         self._last_committed: Record | None = None
@@ -413,7 +414,7 @@ class Ring:
         return self.driver.drops if self.driver is not None else {}
 
     async def close(self) -> None:
-        """Announce the departure and close the sockets."""
+        """Announce the departure, close the sockets and save what is not on disk yet."""
         if self._discovery_task is not None:
             self._discovery_task.cancel()
         if self.driver is not None:
@@ -421,6 +422,11 @@ class Ring:
             driver, self.driver = self.driver, None
             await driver.close()
         self._save_members()
+        # The records stay queued, because a host that has left the ring may keep running.
+        for record in (*self._write_queue, *self._failed_writes):
+            self._record_disk_result(
+                await asyncio.to_thread(capture_storage_error, self.store.write, record)
+            )
 
     # --- Commands
 
@@ -659,6 +665,8 @@ class Ring:
                     capture_storage_error, self.store.write, record
                 )
             self._record_disk_result(disk_error)
+            if disk_error:
+                self._failed_writes.put(record)
             if record == self.records.get(DOCUMENT_KEY):  # This is the current ring key document.
                 has_new_fact = await self.keychain.update_cache(record, stored=not disk_error)
                 if has_new_fact:
@@ -678,6 +686,8 @@ class Ring:
             self._refresh_address()
             self.keychain.report_unknown_keys(self.node.counters.get("refused key", 0))
             self._check_alone()
+            for record in self._failed_writes.take_all():
+                self._write_queue.put(record)
             has_first_peer = not self._has_saved_members and bool(self.list_peers())
             save_interval_s = SAVE_MIN_INTERVAL_S if self._has_unsaved_changes else RING_SAVE_S
             if not has_first_peer and clock.now() - self._saved_at < save_interval_s:
@@ -690,9 +700,6 @@ class Ring:
                     capture_storage_error, self.store.save_members, announcements
                 )
                 self._record_disk_result(disk_error)
-            # Retry a key document that could not be saved.
-            if self.keychain.unsaved_document is not None:
-                self._write_queue.put(self.keychain.unsaved_document)
 
     @property
     def _own_addresses(self) -> set[Address]:

@@ -5,6 +5,7 @@ and who is told that there is none.
 from __future__ import annotations
 
 import asyncio
+import random
 import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -15,6 +16,7 @@ import pytest
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import StorageError
+from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY
 from supervisor.gossip.keys.keyring import Keyring
 from supervisor.gossip.messages import (
@@ -22,6 +24,7 @@ from supervisor.gossip.messages import (
     MemberChanged,
     MemberHealth,
     Record,
+    RecordAccepted,
     RecordVersion,
 )
 from supervisor.gossip.records.disk_store import RingStore
@@ -311,19 +314,48 @@ async def test_an_identity_that_is_another_s_is_given_up_when_the_disk_takes_it(
         await a.ring.close()
 
 
+CONFIG_KEY = "group/a.default/config"
+
+
+def make_record(revision, key=CONFIG_KEY):
+    version = RecordVersion(revision, 0)
+    return Record(key=key, version=version, author=bytes(32), body=b"x", signature=bytes(64))
+
+
 @pytest.mark.asyncio
-async def test_a_disk_that_is_slower_than_the_ring_costs_no_memory() -> None:
-    """Of each document the newest body waits, and the one before it; documents take turns."""
+@pytest.mark.parametrize("seed", range(3))
+async def test_a_slow_disk_gets_exactly_the_retained_revisions_in_any_order_of_arrival(seed):
     backlog = Backlog()
+    for revision in random.Random(seed).sample(range(1, 101), 100):
+        backlog.put(make_record(revision))
+    backlog.put(make_record(7, "group/b.default/config"))
+    revisions = [(await backlog.get()).version.major for _ in range(len(backlog))]
+    assert revisions == [100, 7, *range(99, 100 - RING_CONFIG_KEPT, -1)]
 
-    def body(key: str, number: int) -> Record:
-        return Record(
-            key=key, version=RecordVersion(number, 0), author=bytes(32), body=b"x", signature=b""
-        )
 
-    for number in range(1000):
-        backlog.put(body("group/a.default/config", number))
-    backlog.put(body("group/b.default/config", 1))
-    assert len(backlog) == 3
-    got = [await backlog.get() for _ in range(3)]
-    assert [each.version.major for each in got] == [998, 999, 1]
+def list_stored_revisions(host):
+    documents = host.store.load().documents
+    return [record.version.major for record in documents if record.key == CONFIG_KEY]
+
+
+@pytest.mark.asyncio
+async def test_a_host_that_stops_right_after_joining_has_stored_the_history(tmp_path):
+    async with group() as tasks:
+        host = await Inside(tmp_path, tasks).start()
+        host.ring.driver.execute_effects([RecordAccepted(make_record(n)) for n in (4, 3, 2, 1)])
+        await host.ring.close()
+    await asyncio.get_running_loop().shutdown_default_executor()
+    assert list_stored_revisions(host) == [1, 2, 3, 4]
+
+
+@pytest.mark.asyncio
+async def test_a_document_that_arrived_during_a_disk_failure_is_stored_afterwards(tmp_path):
+    async with group() as tasks:
+        host = await Inside(tmp_path, tasks).start()
+        obstacle = host.store.path / "documents"
+        obstacle.touch()
+        host.ring.driver.execute_effects([RecordAccepted(make_record(1))])
+        await until_async("the write has failed", lambda: host.ring.last_disk_error)
+        obstacle.unlink()
+        await until_async("the document is stored", lambda: list_stored_revisions(host) == [1])
+        await host.ring.close()
