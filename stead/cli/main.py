@@ -3,7 +3,9 @@
 steadlib/errors.py defines the errors and their exit codes.
 """
 
+import atexit
 import errno
+import gc
 import io
 import sys
 from contextlib import suppress
@@ -37,6 +39,8 @@ FILE_SYSTEM_ERRNOS: Final = (
 def main(argv: list[str] | None = None) -> NoReturn:
     """Run the command line and exit. `argv` does not include the program's name."""
     escape_unprintable_output()
+    # Collecting all modules as garbage at exit would take a sixth of a short command's time.
+    atexit.register(gc.freeze)
     try:
         exit_code = run(sys.argv[1:] if argv is None else argv)
     except SteadError as error:
