@@ -22,7 +22,6 @@ from types import TracebackType
 from typing import Final, Self, TypeVar
 from weakref import WeakValueDictionary
 
-from depot import channel_state
 from depot.channels import UNSTABLE
 from depot.client import lifecycle
 from depot.client.api import Depot
@@ -30,16 +29,15 @@ from depot.client.requests import ClientSettings
 from depot.client.responses import Notice, RemotePackage
 from depot.client.retry import Backoff
 from depot.server.access import UPSTREAM_ACCOUNT, UPSTREAM_FALLBACK_ACCOUNT, StoredToken
-from depot.server.database import trust_records
 from depot.server.database.catalog import DepotAccount
 from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.log import log
 from depot.server.mirror import upstream_offers
 from depot.server.mirror.refreshes import Refreshes
+from depot.server.mirror.signed_states import StateCopier
 from depot.server.publish import UploadParameters, UploadReceiver
 from depot.server.request import UpstreamQuery
 from depot.server.store import Store
-from hart.artifact import FORMAT
 from hart.ident import Ident
 from hart.keys.cache import PublicSigningKey, parse_key
 from hart.target import Target
@@ -79,6 +77,13 @@ class Upstream:
         self._account: str | None = None
         self._lookup_times = dict[tuple[str, ...], float]()
         self._refreshes = Refreshes()
+        self._states = StateCopier(
+            client=self._stead_client,
+            store=store,
+            refreshes=self._refreshes,
+            write=self._write,
+            fetch_with_dependencies=self._fetch_with_dependencies,
+        )
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def __aenter__(self) -> Self:
@@ -102,7 +107,7 @@ class Upstream:
         origin = await self._store.read(lambda reader: reader.get_origin(query.origin))
         if origin is not None and origin.owner != await self._get_owner():
             return False
-        release = await self._store.read(lambda reader: upstream_offers.find_local(reader, query))
+        release = await self._find_local(query)
         if query.wait_s and release is not None and str(release) != query.known_ident:
             # The mirror already has a response to this long poll, which only needs to be confirmed.
             query = replace(query, wait_s=SHORTEST_POLL_S)
@@ -114,13 +119,16 @@ class Upstream:
         )
         return has_waited is None or has_waited
 
+    async def _find_local(self, query: UpstreamQuery) -> Ident | None:
+        return await self._store.read(lambda reader: upstream_offers.find_local(reader, query))
+
     async def _refresh(self, query: UpstreamQuery) -> bool:
         try:
             if not await self._sync_origin(query.origin):
                 return False
             if query.ident is None:
                 if not self._should_skip_lookup("state", query.origin, query.channel):
-                    await self._sync_channel_state(query.origin, query.channel)
+                    await self._states.sync(query.origin, query.channel, REFRESH_WAIT_S)
                 return False
             if query.ident.is_full:
                 await self._fetch_release(query.ident, query)
@@ -227,7 +235,7 @@ class Upstream:
             if changed_notices:
                 await self._apply_notice_changes(changed_notices)
             for channel in remote.revoked_in:
-                await self._sync_channel_state(origin, channel)
+                await self._states.sync_withdrawals(origin, channel)
         except SteadError as error:
             log("upstream.failed", thing=error.thing, cause=error.cause)
 
@@ -261,8 +269,14 @@ class Upstream:
             wait_s=query.wait_s,
         )
         newest_ident = None if remote_package is None else remote_package.ident
+        # The previous state may not list a package that is new to the mirror.
+        is_new = remote_package is not None and await self._find_local(query) is None
         if remote_package is not None:
             await self._publish(remote_package, client)
+        try:
+            await self._states.sync(query.origin, channel, None if is_new else REFRESH_WAIT_S)
+        except SteadError as error:
+            log("upstream.failed", thing=error.thing, cause=error.cause)
         if channel == UNSTABLE:
             await self._yank_withdrawn_releases(package_ident, query.target, newest_ident)
         await self._write(
@@ -270,7 +284,6 @@ class Upstream:
                 writer, package_ident, channel, query.target, newest_ident
             )
         )
-        await self._sync_channel_state(package_ident.origin, channel)
         return bool(query.wait_s)
 
     async def _yank_withdrawn_releases(
@@ -308,33 +321,25 @@ class Upstream:
                 return True
         return False
 
-    async def _sync_channel_state(self, origin: str, channel: str) -> None:
-        """Mirror a channel's signed state unmodified, so that hosts can verify it."""
-        data = (
-            None if channel == UNSTABLE else await self._stead_client.channel_state(origin, channel)
-        )
-        local_state = await self._store.read(
-            lambda reader: trust_records.get_stored_state(reader, origin, channel)
-        )
-        if data is None:
-            return
-        local_version = None
-        if local_state is not None:
-            local_version, local_text = local_state
-            if local_text == data.decode():
-                return
-        keys = await self._store.read(lambda reader: trust_records.load_origin_keys(reader, origin))
-        state = channel_state.read(data, origin, channel, keys)
-        if local_version is None or state.version >= local_version:
-            await self._write(lambda writer: trust_records.store_state(writer, state, data))
+    async def _fetch_with_dependencies(self, query: UpstreamQuery) -> None:
+        """Fetch what the mirror lacks of a release and its runtime dependencies."""
+        ident = query.ident
+        assert ident is not None
+        if await self._find_local(query) is None:
+            await self._download_release(ident, query)
+        package = await self._store.read(lambda reader: reader.get_package(ident, query.target))
+        for dependency in map(Ident.parse, package.artifact.tdeps if package else ()):
+            is_missing = await self._find_local(replace(query, ident=dependency)) is None
+            if is_missing and await self._sync_origin(dependency.origin):
+                await self._download_release(dependency, query)
 
     async def _fetch_release(self, ident: Ident, query: UpstreamQuery) -> None:
         """Fetch a release unless it is already stored in a format the client supports."""
-        existing = await self._store.read(lambda reader: reader.get_package(ident, query.target))
-        if existing is not None and (query.accepts_stead_format or existing.get_file(FORMAT)):
-            return
-        if self._should_skip_lookup(str(ident), query.target, str(query.accepts_stead_format)):
-            return
+        lookup_key = (str(ident), query.target, str(query.accepts_stead_format))
+        if await self._find_local(query) is None and not self._should_skip_lookup(*lookup_key):
+            await self._download_release(ident, query)
+
+    async def _download_release(self, ident: Ident, query: UpstreamQuery) -> None:
         client = self._stead_client if query.accepts_stead_format else self._habitat_client
         remote_package = await client.package(ident, target=query.target)
         if remote_package is not None:

@@ -1,0 +1,103 @@
+"""A mirror can serve the releases that its signed states make hosts select."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from depot import routes
+from depot.client.api import Depot
+from depot.server.database.trust_records import get_revoked_keys
+from depot.server.mirror import upstream
+from steadlib.errors import TrustError, UnavailableError
+from tests.depot.cli.test_revocation import GOOD
+from tests.depot.cli.test_trust import NEW, OLD, Company, company
+from tests.depot.conformance.line import Line
+from tests.depot.conformance.running_depot import running_depot
+
+pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
+
+
+@asynccontextmanager
+async def mirrored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[tuple[Company, Company, Line]]:
+    """Yield an upstream, a mirror that has web 1.0 of a signed channel, and their connection."""
+    monkeypatch.setattr(upstream, "RECHECK_INTERVAL_S", 0.0)
+    monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 60.0)
+    async with company(tmp_path) as acme:
+        await acme.laptop.run("origin sign", "acme", "stable")
+        await acme.publish("1.0")
+        line = Line(int(acme.depot.url.rpartition(":")[2]))
+        await line.connect()
+        try:
+            url = f"http://127.0.0.1:{line.port}"
+            async with running_depot(tmp_path / "mirror", upstream=url) as depot:
+                mirror = Company(tmp_path / "site", depot, "")
+                assert await mirror.computer("first").newest() == "1.0"
+                async with asyncio.timeout(15):
+                    yield acme, mirror, line
+        finally:
+            await line.cut()
+
+
+def break_downloads(monkeypatch: pytest.MonkeyPatch, *, hangs: bool) -> asyncio.Event:
+    """Make each download of a version 2.0 hang or fail. Return an event for the first attempt."""
+    download_record, attempted = Depot.download_record, asyncio.Event()
+
+    async def download(depot: Depot, record: Any, **options: Any) -> Path:
+        if record.ident.version != "2.0":
+            return await download_record(depot, record, **options)
+        attempted.set()
+        if hangs:
+            await asyncio.Event().wait()
+        raise UnavailableError("storage", "is not responding")
+
+    monkeypatch.setattr(Depot, "download_record", download)
+    return attempted
+
+
+async def test_a_state_arrives_with_the_releases_of_other_packages(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Their dependencies arrive too."""
+    async with mirrored(tmp_path, monkeypatch) as (acme, mirror, line):
+        library = (await acme.publish("1.0", name="library", channel=None)).ident
+        await acme.publish("2.0", deps=(library,), tdeps=(library,))
+        await acme.publish("1.0", name="other")
+        await mirror.computer("first").run("pkg install", "acme/other")
+        monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.05)
+        async with line.silent():
+            assert await mirror.computer("new").newest() == "2.0"
+
+
+async def test_a_hanging_download_delays_a_release_but_not_a_revocation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with mirrored(tmp_path, monkeypatch) as (acme, mirror, _):
+        await acme.publish("2.0", key=NEW)
+        break_downloads(monkeypatch, hangs=True)
+        monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 0.2)
+        assert await mirror.computer("new").newest() == "1.0"
+
+        await acme.laptop.run("origin key revoke", OLD.key)
+        while not await mirror.depot.store.read(lambda reader: get_revoked_keys(reader, "acme")):
+            await mirror.depot.ask(routes.KEY_LATEST, origin="acme")
+        with pytest.raises(TrustError):
+            await mirror.computer("last").run("pkg install", GOOD, "--fetch-keys")
+
+
+async def test_a_release_that_cannot_be_downloaded_does_not_freeze_the_channel(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with mirrored(tmp_path, monkeypatch) as (acme, mirror, _):
+        await acme.publish("2.0")
+        await acme.publish("1.0", name="other")
+        attempted = break_downloads(monkeypatch, hangs=False)
+        await mirror.computer("first").run("pkg install", "acme/other")
+        assert attempted.is_set()
