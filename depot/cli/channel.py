@@ -150,7 +150,7 @@ def approvals(origin: str, channel: str | None, limit: int, *, as_json: bool, **
         ]
     show_rows(
         rows,
-        ("package", "channel", "missing"),
+        ("package", "channel", "missing", "target"),
         as_json=as_json,
         empty_message=f"no releases of {origin} are waiting for approval",
     )

@@ -24,7 +24,14 @@ from hart.ident import Ident
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_rows, warn
 from steadlib.cli.options import json_option
-from steadlib.errors import DeniedError, FormatError, InputError, NotFoundError, SteadError
+from steadlib.errors import (
+    ConflictError,
+    DeniedError,
+    FormatError,
+    InputError,
+    NotFoundError,
+    SteadError,
+)
 
 
 @declare.command("pkg promote", "Promote a published package to a channel", affects_others=True)
@@ -60,13 +67,26 @@ def promote(
         )
         if create_channel:
             await depot.create_channel(release.origin, channel)
+        promoted: list[str] = []
+        pending = ""
+        refusal = None
         for name in targets:
-            if pending := await _promote(depot, release, channel, name, all_targets=not target):
-                return targets, pending
-        await _finish_change(depot, release, channel, targets, others, is_in_channel=True)
-        for name in targets:
+            try:
+                if reason := await _promote(depot, release, channel, name, all_targets=not target):
+                    pending = reason
+                else:
+                    promoted.append(name)
+            except ConflictError as error:
+                refusal = error
+        if promoted:  # An older depot can promote some targets and refuse the others.
+            others += [name for name in targets if name not in promoted]
+            await _finish_change(depot, release, channel, promoted, others, is_in_channel=True)
+        # A depot that has just approved all targets at once refuses the repeated approval.
+        if refusal is not None and not pending:
+            raise refusal
+        for name in promoted:
             await warn_if_not_newest(depot, release, channel, name, {release})
-        return targets, ""
+        return targets, pending
 
     targets, pending_reason = run_with_depot(create_depot_client(url, auth), promote_release)
     _report_channel_change(

@@ -88,6 +88,26 @@ async def test_a_promotion_is_approved_and_reverted_as_a_whole(tmp_path: Path) -
         assert not await find_stable_targets(acme)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("arguments", "expected"), [([], {OWN, OTHER}), ([OWN], {OWN})])
+async def test_an_older_depot_gets_an_approval_for_each_target(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: list[str], expected: set[str]
+) -> None:
+    """A target that enters the channel is signed, even if another one still needs approval."""
+    async with two_targets(tmp_path) as acme:
+        bob = acme.computer("bob")
+        bob.env["STEAD_TOKEN"] = await acme.depot.token("bob")
+        await acme.laptop.run("origin invite", "acme", "bob", "--role", "maintainer", "--join")
+        await acme.laptop.run("channel protect", "acme", "stable")
+        await acme.laptop.run("origin sign", "acme", "stable")
+        monkeypatch.setattr(RequestContext, "query_flag", lambda *_: False)
+        await bob.run("pkg promote", WEB, "stable", *arguments)
+        pending = await bob.run("channel approvals", "acme")
+        await acme.laptop.run("pkg promote", WEB, "stable")
+        assert await find_stable_targets(acme) == await find_signed_targets(acme) == expected
+        assert all(target in pending for target in expected)
+
+
 async def test_buttons_change_all_targets_and_habitats_routes_change_one(tmp_path: Path) -> None:
     async with two_targets(tmp_path) as acme:
         for action, route, after_route, after_button in (
