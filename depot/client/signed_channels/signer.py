@@ -31,9 +31,9 @@ from depot.client.signed_channels.follower import ChannelTrust, wall_us
 from depot.client.signed_channels.suspect_states import Review, choose_predecessor
 from hart.ident import Ident
 from hart.keys.cache import KeyCache
-from hart.keys.format import SecretSigningKey
+from hart.keys.format import KeyName, PublicSigningKey, SecretSigningKey
 from hart.target import Target
-from steadlib.errors import ErrorCode, SteadError, TrustError
+from steadlib.errors import ErrorCode, NotFoundError, SteadError, TrustError
 
 # A function that takes the latest state and the current time in microseconds. It returns the next
 # state, or None to leave the state unchanged.
@@ -72,13 +72,14 @@ class ChannelSigner:
             keys.path / "channels" / directory_name, keys, now_us, optional=True, strict=True
         )
 
-    def get_signing_key(self) -> SecretSigningKey:
+    def get_signing_key(self, revoked: frozenset[KeyName] = frozenset()) -> SecretSigningKey:
         """Return the origin's newest secret key.
 
-        Raise NotFoundError if there is none, and TrustError if it has been revoked.
+        Raise NotFoundError if there is none, and TrustError if it is in `revoked` or this machine
+        knows of its revocation.
         """
         secret_key = self._keys.latest_secret(self.origin)
-        if secret_key.key in self._keys.revoked(self.origin):
+        if secret_key.key in revoked | self._keys.revoked(self.origin):
             advice = (
                 f"stead origin key generate {self.origin} && stead origin key upload {self.origin}"
             )
@@ -126,10 +127,21 @@ class ChannelSigner:
         data = await self._depot.channel_state(self.origin, self.channel) if revoked else None
         if data is None:
             return None
-        state = channel_state.read(data, self.origin, self.channel, self._keys.public_ever)
+        state = channel_state.read(data, self.origin, self.channel, self._get_state_key)
         if state.key not in revoked:
             return None
         return state, hashlib.blake2b(data, digest_size=16).hexdigest()
+
+    def _get_state_key(self, key: KeyName) -> PublicSigningKey:
+        """Return the key that signed a state. An unknown key may have been added by a thief."""
+        try:
+            return self._keys.public_ever(key)
+        except NotFoundError as error:
+            error.next = (
+                f"if a member of {key.name} created this key: stead origin key download {key.name} "
+                f"{key.revision}; otherwise: stead origin key revoke {key}"
+            )
+            raise
 
     async def fetch_depot_state(self) -> ChannelState | None:
         """Return the depot's state, even if it is older than the locally stored one."""
@@ -173,7 +185,7 @@ class ChannelSigner:
     async def send(self, state: ChannelState) -> ChannelState | None:
         """Sign, upload and return a state. Return None if another client signed first."""
         state = replace(state, revoked=state.revoked | self._keys.revoked(self.origin))
-        data = channel_state.sign(state, self.get_signing_key())
+        data = channel_state.sign(state, self.get_signing_key(state.revoked))
         if not await self._depot.send_channel_state(self.origin, self.channel, data):
             return None
         self._verifier.state_store.save(state, data)
@@ -186,13 +198,24 @@ class ChannelSigner:
 
         Nothing is signed if the channel has no signed state or `change` returns None.
         """
+        refused_version = None
         for _ in range(ATTEMPTS_MAX):
             latest = await self.fetch_verified_state(allow_expired=allow_expired)
             next_state = None if latest is None else change(latest, self._now_us())
             if next_state is None:
                 return latest
+            if next_state.version == refused_version:  # No other client has signed meanwhile.
+                raise TrustError(
+                    f"channel {self.channel} of {self.origin}",
+                    "is protected, and the new state lists a release that it no longer offers",
+                    next=(
+                        "promote or unyank the release, and repeat this command; to find it: "
+                        f"stead channel history {self.origin} {self.channel}"
+                    ),
+                )
             if (sent := await self.send(next_state)) is not None:
                 return sent
+            refused_version = next_state.version
         command = f"stead origin sign {self.origin} {self.channel}"
         raise TrustError(
             f"channel {self.channel} of {self.origin}",

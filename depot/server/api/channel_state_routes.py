@@ -125,6 +125,7 @@ async def upload_state(context: RequestContext) -> web.Response:
                     f"state of channel {channel} of {origin}",
                     f"is not newer than the stored state (version {previous_version})",
                 )
+        _check_version(state, writer.at_us)
         _check_revocations(writer.reader, state)
         _check_approvals(writer.reader, state, previous_document)
         _check_public_part(writer.reader, public_state)
@@ -140,6 +141,18 @@ async def upload_state(context: RequestContext) -> web.Response:
 
     await context.write(store, token)
     return empty_response(201)
+
+
+def _check_version(state: ChannelState, now_us: int) -> None:
+    """Raise FormatError for a version that might leave no room for a successor.
+
+    The limit grows with the clock. A stolen key could sign any fixed limit, and thereby prevent its
+    own revocation.
+    """
+    if state.version > now_us:
+        raise FormatError(
+            f"state of channel {state.channel} of {state.origin}", "has a version that is too high"
+        )
 
 
 def _check_revocations(reader: SqliteReader, state: ChannelState) -> None:

@@ -20,12 +20,13 @@ from hart.evidence.envelope import compact, seal, unseal
 from hart.keys.cache import KeyName, generate_signing_pair
 from hart.target import host_target
 from steadlib.errors import NotFoundError, TrustError
-from tests.depot.cli.test_trust import NEW, OLD, Company, company
+from tests.depot.cli.test_trust import NEW, OLD, Company, Computer, company
 from tests.depot.conformance.artifacts import RELEASE, ident
 
 pytestmark = pytest.mark.asyncio
 CHANNELS = ("next", "stable")
-TRUST = {OLD.key: OLD.public, NEW.key: NEW.public}.__getitem__
+FRESH = generate_signing_pair("acme", "20980101000000", bytes(32))
+TRUST = {key.key: key.public for key in (OLD, NEW, FRESH)}.__getitem__
 GOOD, PLANTED = ident(version="1.0"), ident(version="6.6")
 
 
@@ -179,3 +180,78 @@ async def test_an_origin_cannot_revoke_the_key_of_another(tmp_path: Path) -> Non
         await host.newest()
         assert not host.keys.revoked("corp")
         await acme.laptop.run("origin sign", "acme", "stable")
+
+
+def copy_old_key(acme: Company) -> Computer:
+    """Return another machine that has the old key and the owner's token."""
+    computer = acme.computer("thief")
+    computer.env["STEAD_TOKEN"] = acme.token
+    computer.keys.store_pair(OLD)
+    return computer
+
+
+@pytest.mark.slow
+async def test_the_owner_recovers_after_a_thief_has_revoked_all_other_keys(tmp_path: Path) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        await copy_old_key(acme).run("origin key revoke", NEW.key)
+        host = acme.computer("host")
+        assert await host.newest() == "1.0"
+        with pytest.raises(TrustError) as refusal:
+            await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        assert "stead origin key generate acme" in refusal.value.next
+
+        acme.laptop.keys.store_pair(FRESH)
+        await acme.laptop.run("origin key upload", "acme")
+        await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        await acme.publish("2.0", key=FRESH)
+        for computer in (host, acme.computer("new-host")):
+            assert await computer.newest() == "2.0"
+            assert computer.keys.revoked("acme") == {OLD.key, NEW.key}
+
+
+@pytest.mark.slow
+async def test_the_owner_is_told_to_revoke_a_key_that_the_thief_added(tmp_path: Path) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        thief = copy_old_key(acme)
+        thief.keys.store_pair(FRESH)
+        await thief.run("origin key upload", "acme")
+        await acme.publish("6.6", channel=None, key=FRESH)
+        await thief.run("pkg promote", PLANTED, "stable")
+        with pytest.raises(NotFoundError) as refusal:
+            await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        assert f"stead origin key revoke {FRESH.key}" in refusal.value.next
+
+        await acme.laptop.run("origin key revoke", FRESH.key, "--discard-unknown")
+        for channel in CHANNELS:
+            state = await fetch_state(acme, channel)
+            assert (state.revoked, state.idents) == ({OLD.key, FRESH.key}, {GOOD})
+
+
+@pytest.mark.slow
+async def test_a_release_that_a_thief_demoted_needs_its_approvals_again(tmp_path: Path) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        await acme.laptop.run("channel protect", "acme", "stable")
+        await copy_old_key(acme).run("pkg demote", GOOD, "stable")
+        with pytest.raises(TrustError) as refusal:
+            await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        assert "stead channel history acme stable" in refusal.value.next
+
+        bob = acme.computer("bob")
+        bob.env["STEAD_TOKEN"] = await acme.depot.token("bob")
+        await acme.laptop.run("origin invite", "acme", "bob", "--role", "maintainer", "--join")
+        for computer in (acme.laptop, bob):
+            await computer.run("pkg promote", GOOD, "stable")
+        await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        await assert_revoked(acme)
+
+
+async def test_a_state_cannot_use_up_the_version_numbers(tmp_path: Path) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        last = (await fetch_state(acme)).following(wall_us(), version=2**63 - 1)
+        data = channel_state.sign(last, OLD)
+        response = await acme.depot.ask(
+            routes.CHANNEL_SIGN, token=acme.token, data=data, origin="acme", channel="stable"
+        )
+        await acme.laptop.run("origin key revoke", OLD.key)
+        await assert_revoked(acme)
+        assert response.status == 422
