@@ -1,6 +1,6 @@
 """Apply the rules for source archives, which `hart/archive/tree_writer.py` writes.
 
-The number and total size of the members are limited, and links must stay inside the archive after
+The number and total size of the members are limited, and links must stay inside the sources after
 stripping. Of a file's mode, only the executable bit is kept. Its modification time is preserved,
 because make rebuilds any file that appears older than its prerequisites.
 """
@@ -81,7 +81,8 @@ def unpack(
                 path.unlink()
                 warn(f"{name}: skipped {link.name!r}, a link to the absolute path {link.link!r}")
             else:
-                check_link_target(link, len(path.parent.relative_to(top).parts), name)
+                directory = PurePosixPath(into, path.parent.relative_to(top))
+                check_link_target(link, len(directory.parts), name)
         merge_directories(top, root, name, into)
     return quota.member_count
 
@@ -102,7 +103,7 @@ def find_top_directory(directory: Path) -> Path:
 
 
 def check_link_target(link: Entry, depth: int, archive_name: str) -> None:
-    """Raise FormatError if a relative symlink, `depth` directories deep, leaves the archive.
+    """Raise FormatError if a relative symlink, `depth` directories deep, leaves the sources.
 
     `..` is allowed only at the start of the target. After a component that is itself a symlink,
     `..` would resolve to a different directory than the path suggests.

@@ -200,12 +200,13 @@ def stream_archive(directory: Path, names: Iterable[str]) -> Iterator[bytes]:
     with tarfile.open(fileobj=buffer, mode="w|") as archive:
         for name in names:
             # The filter is needed because a submodule is added as a whole directory.
-            archive.add(
-                directory / name,
-                name,
-                filter=lambda member: None if EXCLUDED_PATH.search(member.name) else member,
-            )
+            archive.add(directory / name, name, filter=_filter_member)
             yield buffer.getvalue()
             buffer.seek(0)
             buffer.truncate()
     yield buffer.getvalue()
+
+
+def _filter_member(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    """Omit excluded paths, and the pipes and devices that the receiver would refuse."""
+    return None if member.isdev() or EXCLUDED_PATH.search(member.name) else member

@@ -334,3 +334,10 @@ def test_a_damaged_header_does_not_end_the_archive_silently(tmp_path: Path) -> N
     path.write_bytes(path.read_bytes().replace(b"second", b"broken"))
     with pytest.raises(FormatError):
         unpack(path, tmp_path / "src", name="a.tar")
+
+
+@pytest.mark.parametrize("strip", [None, 1])
+def test_a_link_may_point_to_a_neighboring_source(tmp_path: Path, strip: int | None) -> None:
+    link = member("top/LICENSE", kind=tarfile.SYMTYPE, link="../LICENSE")
+    unpack(tar(tmp_path / "a.tgz", [(link, b"")]), tmp_path / "src", "lib", name="a", strip=strip)
+    assert (tmp_path / "src/lib/LICENSE").resolve() == tmp_path / "src/LICENSE"

@@ -1,12 +1,14 @@
-"""The plan files that a remote builder sends back."""
+"""The files that a remote builder receives and sends back."""
 
+import os
 from pathlib import Path
 
 import pytest
 
-from stead.project.steps.build import update_plan_files
+from stead.project.steps.build import stream_archive, update_plan_files
 from steadlib.errors import FormatError
 from tests.builder.source.test_unpack import member, tar
+from tests.hart.archive.test_tar_sink import extract
 
 
 def receive(project: Path, files: dict[str, bytes]) -> None:
@@ -31,3 +33,10 @@ def test_nothing_is_written_outside_the_plan(tmp_path: Path, name: str) -> None:
     with pytest.raises(FormatError):
         receive(tmp_path / "app", {name: b"remote"})
     assert not list(tmp_path.rglob("stray"))
+
+
+def test_a_named_pipe_in_the_project_does_not_fail_the_upload(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    (tmp_path / "app.py").touch()
+    extract(b"".join(stream_archive(tmp_path, ["pipe", "app.py"])), tmp_path / "remote")
+    assert [path.name for path in (tmp_path / "remote").iterdir()] == ["app.py"]
