@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from typing import Final
 
 from aiohttp import web
 
@@ -41,6 +42,10 @@ from hart.evidence.envelope import Trust
 from hart.ident import Ident
 from steadlib import limits
 from steadlib.errors import ConflictError, FormatError, NotFoundError, TrustError
+
+# Revocations are permanent. Without this limit per origin, a stolen key could fill the state with
+# invented key names, and leave no room for its own revocation.
+UNPUBLISHED_REVOCATIONS_MAX: Final = 100
 
 
 async def get_state(context: RequestContext) -> web.Response:
@@ -127,6 +132,7 @@ async def upload_state(context: RequestContext) -> web.Response:
                 )
         _check_version(state, writer.at_us)
         _check_revocations(writer.reader, state)
+        _check_unpublished_revocations(writer.reader, state)
         _check_approvals(writer.reader, state, previous_document)
         _check_public_part(writer.reader, public_state)
         store_state(writer, state, data)
@@ -171,6 +177,19 @@ def _check_revocations(reader: SqliteReader, state: ChannelState) -> None:
             f"omits the revocation of {', '.join(map(str, sorted(missing_keys)))}, which the "
             "previous state contains",
             next=advice,
+        )
+
+
+def _check_unpublished_revocations(reader: SqliteReader, state: ChannelState) -> None:
+    """Raise FormatError if the state revokes too many keys that this depot does not have."""
+    revisions = set(reader.list_key_revisions(state.origin))
+    already_revoked = get_revoked_keys(reader, state.origin)
+    unpublished = {key for key in state.revoked | already_revoked if key.revision not in revisions}
+    if unpublished - already_revoked and len(unpublished) > UNPUBLISHED_REVOCATIONS_MAX:
+        raise FormatError(
+            f"state of channel {state.channel} of {state.origin}",
+            f"revokes more than {UNPUBLISHED_REVOCATIONS_MAX} keys that this depot does not have",
+            next="upload the public keys first: stead origin key upload --pubfile FILE",
         )
 
 

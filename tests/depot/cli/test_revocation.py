@@ -255,3 +255,20 @@ async def test_a_state_cannot_use_up_the_version_numbers(tmp_path: Path) -> None
         await acme.laptop.run("origin key revoke", OLD.key)
         await assert_revoked(acme)
         assert response.status == 422
+
+
+async def test_a_state_cannot_be_filled_with_revocations_of_invented_keys(tmp_path: Path) -> None:
+    async with signed_with_old_key(tmp_path) as acme:
+        statuses = []
+        for channel, first_year in zip(CHANNELS, (3000, 4000), strict=True):
+            invented = {KeyName("acme", f"{first_year + n}0101000000") for n in range(100)}
+            state = (await fetch_state(acme, channel)).following(wall_us(), revoked=invented)
+            data = channel_state.sign(state, OLD)
+            response = await acme.depot.ask(
+                routes.CHANNEL_SIGN, token=acme.token, data=data, origin="acme", channel=channel
+            )
+            statuses.append(response.status)
+        assert statuses == [201, 422]
+        await acme.laptop.run("origin key revoke", OLD.key, "--discard-unknown")
+        for channel in CHANNELS:
+            assert OLD.key in (await fetch_state(acme, channel)).revoked
