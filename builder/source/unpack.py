@@ -15,7 +15,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from hart.archive.entry_reader import read_archive
-from hart.archive.tar_reader import MemberKind
+from hart.archive.members import MemberKind
 from hart.archive.tree_writer import Entry, move_tree, open_staging_dir, write_entries
 from steadlib.cli import console
 from steadlib.errors import BuildError, ConflictError, FormatError, LimitError

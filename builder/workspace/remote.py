@@ -24,8 +24,8 @@ from builder.source.folder import WHOLE_DIRECTORY, is_internal_link, select_file
 from builder.workspace.core.task import Result, Step, Task
 from builder.workspace.installed import lock_releases, remove_older
 from builder.workspace.local import LocalWorkers
+from hart.archive.members import MemberKind
 from hart.archive.package_format import PackageFormat
-from hart.archive.tar_reader import MemberKind
 from hart.archive.tree_writer import Entry, write_entries
 from hart.evidence.bundle import beside
 from hart.ident import Ident

@@ -21,8 +21,8 @@ from typing import Any, Final, NamedTuple, NoReturn
 import msgpack
 
 from hart.archive import members
-from hart.archive.members import ArchiveCaps
-from hart.archive.tar_reader import LATEST_MTIME, MemberKind, TarMember
+from hart.archive.members import ArchiveCaps, MemberKind, TarMember
+from hart.archive.tar_reader import LATEST_MTIME
 from hart.archive.zstd import compress, decompress
 from steadlib.errors import FormatError, LimitError
 from steadlib.limits import ARCHIVE_PATH_MAX, FILES_LIST_MAX, METAFILES_MAX, MIB

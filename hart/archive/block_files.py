@@ -22,8 +22,7 @@ from typing import Final
 from hart.archive.archive_index import ArchiveIndex
 from hart.archive.block_reader import BlockContent, Source, block_pieces, demand_end
 from hart.archive.directories import Directories, set_mode_and_mtime, write_all
-from hart.archive.members import Parts
-from hart.archive.tar_reader import MemberKind, TarMember
+from hart.archive.members import MemberKind, Parts, TarMember
 from hart.archive.workers import for_each, workers
 from steadlib.limits import KIB
 

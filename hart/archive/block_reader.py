@@ -21,8 +21,7 @@ from hart.archive.archive_index import (
     PackedBlock,
     length,
 )
-from hart.archive.members import ArchiveCaps
-from hart.archive.tar_reader import TarMember
+from hart.archive.members import ArchiveCaps, TarMember
 from hart.archive.workers import in_order, workers
 from hart.archive.zstd import stream_pieces
 from steadlib.errors import FormatError, TrustError

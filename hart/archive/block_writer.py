@@ -16,7 +16,7 @@ from threading import Event
 from typing import BinaryIO, Final, NamedTuple, Self, TypeAlias
 
 from hart.archive.archive_index import BLOCK, DIGEST, ArchiveIndex, PackedBlock, encode
-from hart.archive.tar_reader import MemberKind, TarMember
+from hart.archive.members import MemberKind, TarMember
 from hart.archive.workers import pool, workers
 from hart.archive.zstd import Compressor, compress
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from hart.archive import members
 from hart.archive.extract import Members
-from hart.archive.tar_reader import MemberKind
+from hart.archive.members import MemberKind
 from hart.ident import Ident
 
 

@@ -8,8 +8,8 @@ from typing import BinaryIO, Final
 
 from hart.archive.archive_index import ArchiveIndex, decode
 from hart.archive.block_reader import BlockReader, stored_index
-from hart.archive.members import DEFAULT
-from hart.archive.tar_reader import MemberKind, TarMember, TarReader
+from hart.archive.members import DEFAULT, MemberKind, TarMember
+from hart.archive.tar_reader import TarReader
 from hart.archive.xz_reader import XzReader
 from hart.file_list import parse_checksums
 

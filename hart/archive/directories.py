@@ -11,8 +11,7 @@ import os
 from pathlib import Path
 from typing import Final, Self
 
-from hart.archive.members import Parts, file_mode
-from hart.archive.tar_reader import TarMember
+from hart.archive.members import Parts, TarMember, file_mode
 
 EXISTING_FILE_FLAGS: Final = os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC
 NEW_FILE_FLAGS: Final = EXISTING_FILE_FLAGS | os.O_CREAT | os.O_EXCL

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Final, Self
 
-from hart.archive.tar_reader import MemberKind
+from hart.archive.members import MemberKind
 from hart.archive.tree_writer import Entry
 from steadlib.errors import FormatError, LimitError
 from steadlib.limits import ARCHIVE_PATH_MAX, COPY_CHUNK_SIZE, MIB

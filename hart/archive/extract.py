@@ -36,10 +36,10 @@ from hart.archive.archive_index import ArchiveIndex, decode
 from hart.archive.block_files import BlockFiles
 from hart.archive.block_reader import BlockReader, stored_index
 from hart.archive.directories import Directories, make_directory, set_mode_and_mtime, write_all
-from hart.archive.members import DEFAULT, ArchiveCaps, Parts
+from hart.archive.members import DEFAULT, ArchiveCaps, MemberKind, Parts, TarMember
 from hart.archive.pack import pack as pack  # noqa: PLC0414  a released name of this module
 from hart.archive.patch_reader import PatchReader
-from hart.archive.tar_reader import MemberKind, TarMember, TarReader
+from hart.archive.tar_reader import TarReader
 from hart.archive.xz_blocks import Block
 from hart.archive.xz_reader import ByteSource, XzReader
 from hart.ident import Ident

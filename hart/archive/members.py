@@ -1,4 +1,4 @@
-"""Validate member names and link targets when reading or writing an archive.
+"""Describe the members of an archive, and validate their names and link targets.
 
 Every member must be under its release's `hab/pkgs/ORIGIN/NAME/VERSION/RELEASE/`. One leading `/` is
 accepted, but `./` is not. Names must be UTF-8 without control characters, and their length and
@@ -20,7 +20,8 @@ import re
 import stat
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from enum import StrEnum
+from typing import Final, NamedTuple
 
 from hart.ident import Ident
 from steadlib import limits
@@ -48,6 +49,28 @@ LINKS = (
 CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")  # The Unicode category Cc.
 
 Parts = tuple[str, ...]  # The components of a path.
+
+
+class MemberKind(StrEnum):
+    FILE = "file"
+    DIRECTORY = "directory"
+    SYMLINK = "symbolic link"
+    HARDLINK = "hard link"
+
+
+class TarMember(NamedTuple):
+    """The metadata of an archive member.
+
+    `name` and `link` are exactly as stored in the archive. `size` is in bytes, and is 0 for
+    anything but a regular file. `mtime` is in seconds.
+    """
+
+    name: str
+    kind: MemberKind
+    size: int
+    mode: int
+    mtime: int
+    link: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

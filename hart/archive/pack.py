@@ -20,8 +20,8 @@ from typing import BinaryIO, Protocol
 from hart.archive import members
 from hart.archive.block_writer import BlockWriter, Examine, ExaminePart
 from hart.archive.compressed_parts import CompressedParts
-from hart.archive.members import DEFAULT
-from hart.archive.tar_reader import LATEST_MTIME, MemberKind
+from hart.archive.members import DEFAULT, MemberKind
+from hart.archive.tar_reader import LATEST_MTIME
 from hart.archive.tar_writer import TarWriter
 from hart.archive.xz_writer import XzWriter
 from hart.ident import Ident

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 from hart.archive.archive_index import BLOCK, ArchiveIndex
-from hart.archive.tar_reader import MemberKind
+from hart.archive.members import MemberKind
 from steadlib.errors import FormatError
 from steadlib.limits import KIB, MIB
 

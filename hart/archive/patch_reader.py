@@ -17,9 +17,8 @@ from pathlib import Path
 
 from hart.archive.archive_index import DIGEST, ArchiveIndex, largest
 from hart.archive.block_reader import BlockContent, BlockReader, Source, unpack_block
-from hart.archive.members import ArchiveCaps
+from hart.archive.members import ArchiveCaps, TarMember
 from hart.archive.patch import OLD_MAX, PARTS_MAX, PATCH_HEAD, Part, decode
-from hart.archive.tar_reader import TarMember
 from hart.archive.workers import in_order, workers
 from hart.archive.zstd import decompress_pieces
 from hart.file_list import parse_checksums

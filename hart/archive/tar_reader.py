@@ -19,11 +19,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from enum import StrEnum
-from typing import NamedTuple
 
 from hart.archive import members
-from hart.archive.members import ArchiveCaps
+from hart.archive.members import ArchiveCaps, MemberKind, TarMember
 from hart.archive.xz_reader import XzReader
 from steadlib.errors import FormatError, LimitError
 from steadlib.limits import ARCHIVE_PATH_MAX, ARCHIVE_PAX_MAX, COPY_CHUNK_SIZE
@@ -56,13 +54,6 @@ PAX_RECORD = re.compile(rb"(?P<length>[1-9][0-9]{0,6}) ")
 OCTAL = re.compile(rb" *(?P<digits>[0-7]*)[ \0]*")
 
 
-class MemberKind(StrEnum):
-    FILE = "file"
-    DIRECTORY = "directory"
-    SYMLINK = "symbolic link"
-    HARDLINK = "hard link"
-
-
 KINDS = {
     b"0": MemberKind.FILE,
     b"\0": MemberKind.FILE,
@@ -77,21 +68,6 @@ REFUSED = {
     b"7": "a contiguous file",
     b"S": "a sparse file",
 }
-
-
-class TarMember(NamedTuple):
-    """The metadata of an archive member.
-
-    `name` and `link` are exactly as stored in the archive. `size` is in bytes, and is 0 for
-    anything but a regular file. `mtime` is in seconds.
-    """
-
-    name: str
-    kind: MemberKind
-    size: int
-    mode: int
-    mtime: int
-    link: str
 
 
 @dataclass(slots=True)

@@ -9,7 +9,8 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from hart.archive.tar_reader import BLOCK, GNU_MAGIC, KINDS, MARK, MARK_AT, MemberKind
+from hart.archive.members import MemberKind
+from hart.archive.tar_reader import BLOCK, GNU_MAGIC, KINDS, MARK, MARK_AT
 from hart.archive.xz_writer import PART, XzWriter
 from steadlib.errors import LimitError
 from steadlib.limits import COPY_CHUNK_SIZE, KIB

@@ -18,8 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hart.archive.directories import NO_DIRECTORY_ERRNOS, Directories, write_all
-from hart.archive.members import Parts
-from hart.archive.tar_reader import MemberKind
+from hart.archive.members import MemberKind, Parts
 from steadlib.errors import ConflictError, FormatError
 from steadlib.files import translate_os_errors
 from steadlib.limits import ARCHIVE_COMPONENT_MAX, ARCHIVE_PATH_MAX

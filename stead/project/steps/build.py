@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from hart.archive.entry_reader import read_tar_stream
-from hart.archive.tar_reader import MemberKind
+from hart.archive.members import MemberKind
 from hart.archive.tree_writer import move_tree, open_staging_dir, write_entries
 from stead.project import commit
 from stead.project.agent_protocol.operations import (

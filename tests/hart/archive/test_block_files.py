@@ -15,7 +15,7 @@ import pytest
 from hart.archive import block_files
 from hart.archive.archive_index import ArchiveIndex, PackedBlock
 from hart.archive.extract import extract
-from hart.archive.tar_reader import MemberKind, TarMember
+from hart.archive.members import MemberKind, TarMember
 from hart.archive.zstd import compress
 from steadlib.errors import FormatError, LimitError, TrustError
 from tests.hart.hostile import HERE, IDENT

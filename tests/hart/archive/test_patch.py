@@ -14,9 +14,9 @@ import pytest
 from depot.server.delivery.patches import generate_patch
 from hart.archive import archive_index, block_writer
 from hart.archive.archive_index import ArchiveIndex
+from hart.archive.members import MemberKind, TarMember
 from hart.archive.pack import pack_blocks
 from hart.archive.patch import MARGIN, OLD_MAX, Part, decode, encode, similar
-from hart.archive.tar_reader import MemberKind, TarMember
 from hart.artifact import sign_blocks
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
