@@ -37,8 +37,8 @@ ROWS = ("build", "default", "changed", "install", "install-habitat", "small")
 PACK_TOOLS = "`tar`, `zstd -3 -T2` and `b2sum`"
 TIME_GOALS = {  # Maps a row to its label on the results page and its maximum ratio.
     "build": (
-        f"Time to build 100 MB in Stead's format relative to {PACK_TOOLS}",
-        1.5,
+        f"Time to build in Stead's format relative to {PACK_TOOLS}",
+        2.0,
     ),
     "default": (
         f"Time for a first build in both formats (the default) relative to {PACK_TOOLS}",
@@ -49,10 +49,12 @@ TIME_GOALS = {  # Maps a row to its label on the results page and its maximum ra
         4.0,
     ),
     "install": (
-        "Time to verify and install 100 MB relative to `zstd -d` and `tar x`, which verify nothing",
-        1.25,
+        "Time to verify and install relative to `zstd -d` and `tar x`, which verify nothing",
+        2.0,
     ),
 }
+# From this size on, Python's startup no longer matters, so `build` and `install` have a lower goal.
+LARGE_SIZE_MB, LARGE_GOAL = 1000, 1.25
 SIZE_GOALS = {
     "build": ("Package size in Stead's format relative to `zstd -3`", 1.02),
     "default": ("Package size in Habitat's format relative to `xz -6`", 1.25),
@@ -224,6 +226,7 @@ class TimeComparison(NamedTuple):
     row: str
     title: str
     pairs: list[Pair]
+    megabytes: int
 
     def __str__(self) -> str:
         ratios = sorted(ours.elapsed_s / theirs.elapsed_s for ours, theirs in self.pairs)
@@ -240,6 +243,8 @@ class TimeComparison(NamedTuple):
 
     def record(self, *, with_goal: bool) -> None:
         name, goal = TIME_GOALS.get(self.row, (self.title, None))
+        if self.megabytes >= LARGE_SIZE_MB and self.row in ("build", "install"):
+            goal = LARGE_GOAL
         ours_s, theirs_s = (
             statistics.median(times.cpu_s for times in side)
             for side in zip(*self.pairs, strict=True)
@@ -315,7 +320,7 @@ def measure(
         def compare(
             row: str, title: str, ours: Callable[[], None], theirs: Callable[[], None]
         ) -> TimeComparison:
-            return TimeComparison(row, title, measure_pairs(bench, ours, theirs, pairs))
+            return TimeComparison(row, title, measure_pairs(bench, ours, theirs, pairs), megabytes)
 
         tree = shlex.quote(str(bench.tree))
         pack = shell(f"tar cf - -C {tree} . | zstd -3 -T2 -qf -o tree.zst; b2sum tree.zst")

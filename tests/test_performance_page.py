@@ -157,7 +157,8 @@ def test_the_disk_benchmark_refuses_an_unsuitable_directory(
 @pytest.mark.parametrize(
     ("name", "filesystem", "directory", "goals"),
     [
-        ("packages", "tmpfs", "/dev/shm", [1.5, 1.02]),
+        ("packages", "tmpfs", "/dev/shm", [2.0, 1.02]),
+        ("packages-large", "tmpfs", "/dev/shm", [1.25, 1.02]),
         ("packages-disk", "xfs", "/var/tmp", [None, None]),
     ],
 )
@@ -167,7 +168,8 @@ def test_package_goals_apply_only_on_tmpfs(
     def measure(_rows, **options):
         assert str(options["directory"]) == directory
         times = packages.Times(1, 1)
-        yield packages.TimeComparison("build", "build", [packages.Pair(times, times)])
+        pairs = [packages.Pair(times, times)]
+        yield packages.TimeComparison("build", "build", pairs, options["megabytes"])
         yield packages.SizeComparison("build", "size", 1, 1)
 
     monkeypatch.setattr(packages, "measure", measure)

@@ -16,15 +16,19 @@ class Program(NamedTuple):
 PROGRAMS: Final = {
     "commands": Program("CLI commands", "benchmarks/commands.py --runs 41"),
     "packages": Program(
-        "Packages on tmpfs", "benchmarks/packages.py build default changed install --pairs 21"
+        "A 100 MB package on tmpfs",
+        "benchmarks/packages.py build default changed install --pairs 11",
+    ),
+    "packages-large": Program(
+        "A 1 GB package on tmpfs", "benchmarks/packages.py build install --pairs 5 --megabytes 1000"
     ),
     "packages-disk": Program(
-        "Packages on a disk",
+        "A 100 MB package on a disk",
         "benchmarks/packages.py build install --pairs 11 --directory /var/tmp --disk",
     ),
     "early-install": Program("Installation from a depot", "benchmarks/early_install.py"),
     "package-memory": Program(
-        "Memory usage for a 300 MB package", "benchmarks/package_memory.py stead"
+        "Memory usage for a 1 GB package", "benchmarks/package_memory.py stead --megabytes 1000"
     ),
     "habitat-memory": Program(
         "Memory usage for a 60 MB package in Habitat's format",
