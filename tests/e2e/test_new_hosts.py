@@ -99,7 +99,7 @@ def test_new_hosts_join_during_and_after_a_failed_rollout(tmp_path: Path, fault:
 
 
 @pytest.mark.parametrize("command", ["deploy skip", "ring depart"])
-def test_a_rollout_ends_when_its_only_host_is_replaced(tmp_path: Path, command: str) -> None:
+def test_a_rollout_continues_when_its_only_host_is_replaced(tmp_path: Path, command: str) -> None:
     with real_depot.depot(tmp_path / "depot") as depot, ExitStack() as stack:
         depot.publish(FIRST)
         ring = Ring(tmp_path, stack, depot)
@@ -116,7 +116,4 @@ def test_a_rollout_ends_when_its_only_host_is_replaced(tmp_path: Path, command: 
         )
 
         new.ask(command, group=GROUP, host=member, member=member)
-        new.until(
-            "the rollout is aborted",
-            lambda: new.ask("deploy status", group=GROUP)["result"] == "aborted",
-        )
+        new.until("the new host is updated", lambda: "start next" in new.notes("web"))

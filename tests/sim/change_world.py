@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from hart.ident import Ident
 from supervisor.cluster.rollout.core.alarms import Alarm, RolloutAlarmReading, find_alarm_blocker
-from supervisor.cluster.rollout.core.closing import build_revision
+from supervisor.cluster.rollout.core.closing import build_handover_revision, build_revision
 from supervisor.cluster.rollout.core.decide import (
     MemberInputs,
     RolloutAction,
@@ -22,7 +22,7 @@ from supervisor.cluster.rollout.core.decide import (
     decide,
 )
 from supervisor.cluster.rollout.core.document import Rollout
-from supervisor.cluster.rollout.core.progress import View
+from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, find_common_state
 from supervisor.cluster.rollout.core.steps import (
     ACTIVE_STEPS,
@@ -342,6 +342,15 @@ class Host:
             ):
                 assert change is not None
                 self.write(build_revision(change, decision, self.id, self.mine, view, wall_s=0.0))
+            case RolloutAction.HAND_OVER:
+                assert change is not None
+                progress = RolloutProgress(change, self.id, self.mine, view)
+                revision = build_handover_revision(
+                    progress, decision, self.candidates(), wall_s=0.0
+                )
+                if revision is None:
+                    return False
+                self.write(revision)
             case RolloutAction.FOLLOW_UP:
                 assert change is not None
                 found = find_common_state(

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -53,8 +53,8 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
 from supervisor.cluster.rollout import freeze
 from supervisor.cluster.rollout.core import status
-from supervisor.cluster.rollout.core.closing import abort_if_orphaned
 from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Mode, Result, Rollout
+from supervisor.cluster.rollout.core.handover import abort_without_members, hand_over
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, find_last_good_state
 from supervisor.cluster.rollout.core.simulation import (
     Injection,
@@ -439,6 +439,9 @@ async def wait_for_rollback(
     host: Host, rollout: Rollout, request: RolloutCommand[RolloutStatus], say: ProgressCallback
 ) -> RolloutStatus:
     """Wait for a rollout like `wait_for_rollout`, but treat a rollback as success."""
+    if not rollout.roster:
+        with suppress(ConflictError):  # A new member has closed the rollout.
+            await host.proposer.write(abort_without_members(rollout, clock.wall()), over=rollout)
     try:
         reply = await wait_for_rollout(host, rollout, request.wait_s, say)
     except ServiceError as error:
@@ -558,17 +561,10 @@ async def skip(host: Host, request: SkipHost, _: ProgressCallback) -> RolloutSta
     group = resolve_group(host, request.group)
     rollout = require_open_rollout(host, group)
     member = find_member(rollout, request.host)
-    if len(rollout.roster) == 1:
-        # Skipping the only member aborts the rollout, provided that the member is unreachable.
-        reachable = {peer.id for peer in host.ring.members if peer.health <= MemberHealth.SUSPECT}
-        if (aborted := abort_if_orphaned(rollout, reachable, clock.wall())) is None:
-            raise ConflictError(
-                f"rollout of {group}",
-                "has no other member to continue with",
-                next=f"stead rollout abort {group}",
-            )
-        return build_status(host, await host.proposer.write(aborted, over=rollout))
     reason = append_reason(host, f"by {format_author(host, request)}", request.why)
+    if len(rollout.roster) == 1:
+        revision = _skip_only_member(host, rollout, member, reason)
+        return build_status(host, await host.proposer.write(revision, over=rollout))
 
     def remove_member(latest: Rollout) -> Rollout:
         if latest.position_of(member) is None:
@@ -576,10 +572,7 @@ async def skip(host: Host, request: SkipHost, _: ProgressCallback) -> RolloutSta
                 f"host {request.host}", f"is no longer part of the rollout of {latest.group}"
             )
         return latest.with_member_skipped(
-            member,
-            reason,
-            absent=host.ring.get_member_health(member)
-            not in (MemberHealth.ALIVE, MemberHealth.SUSPECT),
+            member, reason, absent=not is_member_reachable(host, member)
         )
 
     updated = await host.proposer.write_command(rollout, remove_member)
@@ -587,6 +580,27 @@ async def skip(host: Host, request: SkipHost, _: ProgressCallback) -> RolloutSta
         "change", group.service, updated.command_reason, group=str(group), change=rollout.id
     )
     return build_status(host, updated)
+
+
+def _skip_only_member(host: Host, rollout: Rollout, member: MemberId, reason: str) -> Rollout:
+    """Hand the rollout over to the group's other members, or abort it if there are none."""
+    if host.rollouts.get_if_rolling_back(rollout.group) is None:
+        is_reachable = is_member_reachable(host, member)
+        remaining = rollout.with_member_skipped(member, reason, absent=not is_reachable)
+        others = [peer for peer in host.proposer.candidates(rollout.group) if peer.id != member]
+        if (revision := hand_over(remaining, others)) is not None:
+            return revision
+    if is_member_reachable(host, member):
+        raise ConflictError(
+            f"rollout of {rollout.group}",
+            "has no other member to continue with",
+            next=f"stead rollout abort {rollout.group}",
+        )
+    return abort_without_members(rollout, clock.wall())
+
+
+def is_member_reachable(host: Host, member: MemberId) -> bool:
+    return host.ring.get_member_health(member) in (MemberHealth.ALIVE, MemberHealth.SUSPECT)
 
 
 def find_member(rollout: Rollout, text: str) -> MemberId:

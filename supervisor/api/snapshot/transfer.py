@@ -16,7 +16,7 @@ from supervisor.api.snapshot import rules
 from supervisor.api.snapshot.content import Snapshot, select_records
 from supervisor.base import clock
 from supervisor.cluster.rollout.core import document
-from supervisor.cluster.rollout.core.closing import abort_if_orphaned
+from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import Record
 from supervisor.model.secrets import sealed
@@ -146,7 +146,7 @@ async def restore_secrets(
 async def restore_releases(host: Host, snapshot: Snapshot) -> None:
     """Set the desired release of groups that have no hosts.
 
-    Also abort any rollout that has lost all of its hosts.
+    Also leave any rollout that has lost all of its hosts to the group's next members.
     """
     members = {member.id for member in host.ring.members}
     for name in snapshot.groups:
@@ -155,7 +155,7 @@ async def restore_releases(host: Host, snapshot: Snapshot) -> None:
         rollout = None
         is_serving = any(member.serving for member in host.census.reachable_members(group))
         if current is not None:
-            rollout = abort_if_orphaned(current, members, clock.wall())
+            rollout = vacate_if_orphaned(current, members, clock.wall())
         elif (
             not is_serving
             and name in snapshot.releases

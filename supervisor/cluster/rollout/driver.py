@@ -24,7 +24,7 @@ from supervisor.base.condition import ChangeWatch, wait_for_event
 from supervisor.base.part import HostPart
 from supervisor.cluster.rollout import member_store
 from supervisor.cluster.rollout.core import document
-from supervisor.cluster.rollout.core.closing import build_revision
+from supervisor.cluster.rollout.core.closing import build_handover_revision, build_revision
 from supervisor.cluster.rollout.core.decide import (
     MemberInputs,
     RolloutAction,
@@ -33,7 +33,7 @@ from supervisor.cluster.rollout.core.decide import (
 )
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.joining import choose_first_state
-from supervisor.cluster.rollout.core.progress import View
+from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import (
     OlderMemberError,
     find_common_state,
@@ -368,6 +368,7 @@ class RolloutDriver(HostPart):
                 | RolloutAction.ALARM
                 | RolloutAction.PAUSE
                 | RolloutAction.REORDER
+                | RolloutAction.HAND_OVER
             ) if rollout is not None and member.claim_write(now):
                 await self._write_group_revision(member, rollout, decision, view)
                 return True
@@ -443,9 +444,16 @@ class RolloutDriver(HostPart):
     async def _write_group_revision(
         self, member: LocalMember, rollout: Rollout, decision: RolloutDecision, view: View
     ) -> None:
-        revision = build_revision(
-            rollout, decision, self.own_member_id, member.local_state, view, wall_s=clock.wall()
-        )
+        if decision.action is RolloutAction.HAND_OVER:
+            progress = RolloutProgress(rollout, self.own_member_id, member.local_state, view)
+            candidates = self.proposer.candidates(member.group)
+            revision = build_handover_revision(progress, decision, candidates, wall_s=clock.wall())
+        else:
+            revision = build_revision(
+                rollout, decision, self.own_member_id, member.local_state, view, wall_s=clock.wall()
+            )
+        if revision is None:
+            return
         try:
             await self.proposer.write(revision, over=rollout)
         except ConflictError:
@@ -453,4 +461,4 @@ class RolloutDriver(HostPart):
         except (SteadError, OSError) as error:
             member.set_error(f"cannot save the rollout decision: {error}")
         else:
-            self._write_journal(member, f"{decision.result or decision.action}: {decision.reason}")
+            self._write_journal(member, f"{revision.result or decision.action}: {decision.reason}")

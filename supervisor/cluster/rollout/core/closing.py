@@ -1,8 +1,8 @@
 """Build the rollout revisions that one member writes on behalf of its group.
 
 A rollout is a replicated document that moves the members in its roster from the base (the last good
-state) to the target. `decide` requests a new revision of that document to close, pause or reorder
-the rollout, to skip a member, or to record an alarm.
+state) to the target. `decide` requests a new revision of that document to close, pause, reorder or
+hand over the rollout, to skip a member, or to record an alarm.
 """
 
 from __future__ import annotations
@@ -20,7 +20,9 @@ from supervisor.cluster.rollout.core.document import (
     Rollout,
     RolloutOutcome,
 )
+from supervisor.cluster.rollout.core.handover import hand_over
 from supervisor.cluster.rollout.core.progress import NO_MEMBER, RolloutProgress, View
+from supervisor.cluster.rollout.core.proposal import RolloutCandidate
 from supervisor.cluster.rollout.core.steps import LocalState, RolloutStep
 from supervisor.gossip.messages import MemberId
 
@@ -52,6 +54,20 @@ def build_revision(
             return rollout.with_member_first(decision.member, at_rest, decision.reason)
         case _:
             raise ValueError(f"{decision.action} writes nothing")
+
+
+def build_handover_revision(
+    progress: RolloutProgress,
+    decision: RolloutDecision,
+    candidates: Collection[RolloutCandidate],
+    *,
+    wall_s: float,
+) -> Rollout | None:
+    """Return the revision that results from a handover, or None to keep waiting for a member."""
+    revision = hand_over(progress.rollout, candidates)
+    if revision is None and decision.result is not Result.OPEN:
+        return _build_final_revision(progress.rollout, decision, progress, wall_s)
+    return revision
 
 
 def _build_final_revision(
@@ -128,21 +144,3 @@ def collect_outcomes(progress: RolloutProgress) -> tuple[RolloutOutcome, ...]:
         step = progress.step(entry) or RolloutStep.WITHDRAWN
         outcomes.append(RolloutOutcome(entry.id, entry.name, str(step), reason))
     return tuple(outcomes)
-
-
-def abort_if_orphaned(
-    rollout: Rollout, members: Collection[MemberId], now_s: float
-) -> Rollout | None:
-    """Abort an open rollout whose hosts are all gone, and otherwise return None.
-
-    The last good state remains the desired state.
-    """
-    if not rollout.open or any(entry.id in members for entry in rollout.roster):
-        return None
-    release = rollout.target.release
-    quarantine_entry = None
-    if rollout.forced_rollback_reason and release is not None and release != rollout.base.release:
-        quarantine_entry = QuarantinedRelease(release, rollout.forced_rollback_reason, now_s)
-    explained = rollout.with_command("all hosts in the rollout were replaced")
-    aborted = explained.with_result(Result.ABORTED, outcomes=(), bad=quarantine_entry)
-    return replace(aborted, ended_at=now_s)

@@ -54,7 +54,9 @@ In both directions:
   continues without it, so that a dead host cannot keep the others on a bad release. The rollback
   first waits for twice the policy's deadline, which is long enough for a turn and its reversal.
 - A member that has left the ring or unloaded its service is at rest. If it returns, it takes no
-  part in this rollout.
+  part in this attempt.
+- If no member of the roster is left, the group's other members continue the rollout (see
+  handover.py).
 
 The rollout is paused if a member runs an older Stead version that ignores one of the rollout's
 options or cannot read the document.
@@ -98,6 +100,7 @@ from supervisor.model.spec.update_policy import Policy
 
 REBOOT_WAIT_S: Final = 600.0  # How long a rollout waits for a host that was shut down cleanly.
 ROLLBACK_BLOCKERS_SHOWN: Final = 3  # The number of members named in a reason for waiting.
+NO_MEMBERS_LEFT: Final = "no members are left in the rollout"
 
 
 class RolloutAction(StrEnum):
@@ -135,6 +138,7 @@ class RolloutAction(StrEnum):
     ALARM = "alarm"  # Record that an alarm fired.
     PAUSE = "pause"  # Record that the rollout is paused.
     REORDER = "reorder"  # Record that a member moves to the front.
+    HAND_OVER = "hand over"  # Replace a roster that has no members left with the current members.
     # Propose the desired state again, because this member serves a different state and needs a
     # turn.
     FOLLOW_UP = "follow up"
@@ -146,7 +150,8 @@ class RolloutDecision:
 
     `member` is the member to skip or move to the front, and `also_skipped` lists further members to
     skip with their reasons. `state` is the state to prepare. `out_of_rotation` means that the
-    service receives no traffic in the meantime.
+    service receives no traffic in the meantime. `result` is the result to close the rollout with;
+    a handover uses it only if no member can take over.
     """
 
     action: RolloutAction
@@ -469,9 +474,11 @@ def _decide_outside_roster(rollout: Rollout, me: MemberInputs, view: View) -> Ro
     }
     all_gone = all(view.has_departed(entry) or entry.id in overdue for entry in rollout.roster)
     if all_gone and rollout.position_of(me.id) is None:
-        return RolloutDecision(
-            RolloutAction.CLOSE, "no members are left in the rollout", result=Result.ABORTED
-        )
+        progress = RolloutProgress(rollout, me.id, me.local_state, view)
+        if progress.is_rolling_back or progress.exceeds_failure_budget:
+            return _close_after_rollback(progress)
+        if me.should_run:
+            return RolloutDecision(RolloutAction.HAND_OVER, NO_MEMBERS_LEFT)
     return RolloutDecision(
         RolloutAction.WAIT,
         me.opt_out_reason
@@ -795,7 +802,7 @@ def _acts_for_group(progress: RolloutProgress, member_id: MemberId) -> bool:
 
 
 def _decide_close(progress: RolloutProgress) -> RolloutDecision | None:
-    """Return the decision that closes the rollout, or None if it has not finished."""
+    """Return the decision that closes or hands over the rollout, or None if it is in progress."""
     rollout = progress.rollout
     if progress.keeps_failed_target and not progress.where_not(RolloutProgress.is_at_rest):
         return RolloutDecision(
@@ -803,21 +810,20 @@ def _decide_close(progress: RolloutProgress) -> RolloutDecision | None:
         )
     cannot_succeed = progress.is_rolling_back or progress.exceeds_failure_budget
     if cannot_succeed and not progress.where_not(RolloutProgress.is_settled):
-        return RolloutDecision(
-            RolloutAction.CLOSE,
-            progress.describe_rollback_cause(),
-            result=Result.ABORTED if rollout.mode is Mode.BACK else Result.ROLLED_BACK,
-        )
+        return _close_after_rollback(progress)
     if not progress.all_done:
         return None
     if not progress.where_not(has_withdrawn):
         # All members have withdrawn, so none has verified the target.
-        return RolloutDecision(
-            RolloutAction.CLOSE, "no members are left in the rollout", result=Result.ABORTED
-        )
+        return RolloutDecision(RolloutAction.HAND_OVER, NO_MEMBERS_LEFT, result=Result.ABORTED)
     return RolloutDecision(
         RolloutAction.CLOSE, f"all {len(rollout.roster)} members are done", result=Result.DONE
     )
+
+
+def _close_after_rollback(progress: RolloutProgress) -> RolloutDecision:
+    result = Result.ABORTED if progress.rollout.mode is Mode.BACK else Result.ROLLED_BACK
+    return RolloutDecision(RolloutAction.CLOSE, progress.describe_rollback_cause(), result=result)
 
 
 def _compute_skip_limits(

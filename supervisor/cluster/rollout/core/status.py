@@ -201,7 +201,8 @@ def _assess_progress(progress: RolloutProgress) -> tuple[RolloutState, str, str]
         if progress.step(entry) is RolloutStep.PREPARED:
             reason, host = _explain_prepared_member(progress, position, entry)
             return RolloutState.ROLLING, f"{entry.name} is waiting: {reason}", host
-    return RolloutState.ROLLING, "all members have been updated", ""
+    reason = "all members have been updated" if rollout.roster else "waiting for a host to join"
+    return RolloutState.ROLLING, reason, ""
 
 
 def _explain_prepared_member(

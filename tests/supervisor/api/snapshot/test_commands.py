@@ -97,7 +97,7 @@ def test_another_key_and_a_damaged_file_are_refused(saved, tmp_path):
         assert "is corrupt" in run(host, "ring", "snapshot", "restore", saved, code=3)
 
 
-def test_a_rollout_that_has_lost_all_its_hosts_is_aborted(tmp_path):
+def test_a_rollout_that_has_lost_all_its_hosts_continues_on_a_new_host(tmp_path):
     with new_host(tmp_path / "old") as host:
         set_up_web(host)
         lay_package(host.root, NEWER, files=FILES)
@@ -107,9 +107,7 @@ def test_a_rollout_that_has_lost_all_its_hosts_is_aborted(tmp_path):
         run(host, "ring", "snapshot", "restore", tmp_path / "snapshot")
         host.load("t/web", strategy="rolling")
         assert read_web(host) == (WEB, "saved", "first-value")
-        assert host.ask("deploy status", group="web.default")["result"] == "aborted"
-        run(host, "deploy", "retry", "web.default")
-        host.until("the rollout is repeated", lambda: host.row("web")["release"] == NEWER)
+        host.until("the rollout continues", lambda: host.row("web")["release"] == NEWER)
 
 
 def test_a_snapshot_of_a_ring_that_has_continued_separately_is_refused(saved, tmp_path):

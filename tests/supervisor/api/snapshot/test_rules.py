@@ -15,8 +15,8 @@ from supervisor.api.snapshot.rules import (
     must_await_store,
     plan_restore,
 )
-from supervisor.cluster.rollout.core.closing import abort_if_orphaned
 from supervisor.cluster.rollout.core.document import Mode, Rollout, RosterEntry
+from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import Record, RecordVersion
 from supervisor.model.spec.spec import ServiceGroup
@@ -84,10 +84,16 @@ def test_only_a_lone_host_waits_and_only_for_an_outage(error, is_serving_elsewhe
 
 
 def test_a_rollout_with_a_known_host_continues():
-    assert abort_if_orphaned(ROLLBACK, {b"a"}, 0) is None
+    assert vacate_if_orphaned(ROLLBACK, {b"a"}, 0) is None
 
 
 def test_an_unfinished_rollback_quarantines_its_release():
-    aborted = abort_if_orphaned(ROLLBACK, {b"b"}, 0)
+    aborted = vacate_if_orphaned(ROLLBACK, {b"b"}, 0)
     assert (aborted.open, aborted.desired) == (False, GOOD)
     assert aborted.find_quarantine_entry(BAD.release)
+
+
+def test_an_unfinished_rollout_waits_for_the_next_members():
+    vacated = vacate_if_orphaned(replace(ROLLBACK, mode=Mode.FORWARD), {b"b"}, 0)
+    assert (vacated.open, vacated.roster, vacated.target) == (True, (), BAD)
+    assert vacate_if_orphaned(vacated, {b"b"}, 0) is None

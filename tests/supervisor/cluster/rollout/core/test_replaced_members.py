@@ -1,16 +1,33 @@
-"""A new host ends a rollout whose members were all stopped and have not returned."""
+"""New members continue or close a rollout whose members are all gone."""
+
+from dataclasses import replace
 
 import pytest
 
+from supervisor.cluster.rollout.core.channel import evaluate_channel_head
+from supervisor.cluster.rollout.core.closing import build_handover_revision, build_revision
 from supervisor.cluster.rollout.core.decide import (
     REBOOT_WAIT_S,
     MemberInputs,
     RolloutAction,
     decide,
 )
-from supervisor.cluster.rollout.core.progress import View
-from supervisor.cluster.rollout.core.steps import LocalState
+from supervisor.cluster.rollout.core.document import Mode, Result
+from supervisor.cluster.rollout.core.handover import hand_over
+from supervisor.cluster.rollout.core.progress import RolloutProgress, View
+from supervisor.cluster.rollout.core.proposal import RolloutCandidate
+from supervisor.cluster.rollout.core.steps import LocalState, RolloutStep
+from supervisor.gossip.messages import MemberHealth
+from supervisor.model.spec.spec import ServiceSpec
 from tests.supervisor.api.snapshot.test_rules import ROLLBACK
+from tests.supervisor.cluster.rollout import situations
+from tests.supervisor.cluster.rollout.situations import CHANGE, IDS, NEW, OLD, report, view
+
+NEWCOMER = RolloutCandidate(id=b"n" * 16, name="new")
+NEWCOMER_INPUTS = MemberInputs(
+    id=NEWCOMER.id, local_state=LocalState(), running_state=OLD, serving=True
+)
+ALL_DEPARTED = dict.fromkeys(range(3), MemberHealth.DEPARTED)
 
 
 @pytest.mark.parametrize(
@@ -41,3 +58,50 @@ def test_a_new_host_waits_as_long_as_a_reboot_may_take(
         ).action
         is action
     )
+
+
+def test_a_release_that_failed_on_the_replaced_hosts_is_quarantined():
+    seen = view(report(RolloutStep.FAILED, failed=True), health=ALL_DEPARTED)
+    decision = decide(CHANGE, NEWCOMER_INPUTS, seen)
+    closed = build_revision(CHANGE, decision, NEWCOMER.id, LocalState(), seen, wall_s=0)
+    assert closed.result is Result.ROLLED_BACK
+    assert closed.find_quarantine_entry(NEW.release)
+
+
+def test_a_paused_rollout_stays_paused_after_a_handover():
+    paused = CHANGE.with_command("paused by ann", mode=Mode.PAUSED)
+    revision = hand_over(paused, [NEWCOMER])
+    assert replace(revision, roster=paused.roster) == replace(paused, attempt=2)
+    assert [entry.id for entry in revision.roster] == [NEWCOMER.id]
+
+
+def test_a_skipped_host_takes_over_only_if_it_is_reachable():
+    skipped = CHANGE.with_member_skipped(IDS[0], "lost", absent=True)
+    returned = RolloutCandidate(id=IDS[0], name="h1")
+    assert hand_over(skipped, [returned]).skipped == ()
+    revision = hand_over(skipped, [replace(returned, health=MemberHealth.DEAD), NEWCOMER])
+    assert (revision.skipped, revision.position_of(IDS[0])) == (skipped.skipped, None)
+
+
+@pytest.mark.parametrize(
+    ("member", "result"),
+    [
+        (NEWCOMER, Result.OPEN),
+        (RolloutCandidate(id=IDS[1], name="h2", membership_epoch=4), Result.OPEN),
+        (RolloutCandidate(id=IDS[1], name="h2"), Result.ABORTED),
+        (replace(NEWCOMER, health=MemberHealth.DEAD), Result.ABORTED),
+    ],
+)
+def test_members_that_all_withdraw_abort_only_if_no_other_can_take_over(member, result):
+    me = situations.me(RolloutStep.WITHDRAWN)
+    seen = view(*[report(RolloutStep.WITHDRAWN)] * 3)
+    progress = RolloutProgress(CHANGE, me.id, me.local_state, seen)
+    revision = build_handover_revision(progress, decide(CHANGE, me, seen), [member], wall_s=0)
+    assert revision.result is result
+
+
+@pytest.mark.parametrize(("mode", "target"), [(Mode.FORWARD, NEW.release), (Mode.BACK, None)])
+def test_the_channel_repeats_an_aborted_rollout_unless_an_operator_aborted_it(mode, target):
+    aborted = replace(CHANGE, mode=mode, result=Result.ABORTED, channel_head=NEW.release)
+    spec = ServiceSpec(ident=NEW.release.family)
+    assert evaluate_channel_head(aborted, OLD.release, NEW.release, spec).target == target
