@@ -30,6 +30,7 @@ from supervisor.cluster.rollout.core.transitions import differs_only_in_reason
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.preparation import RolloutPreparation
+from supervisor.gossip.messages import MemberId
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.lifecycle.health_counter import PASSING_RESULTS
 from supervisor.model.lifecycle.stalls import StallAllowance, measure_stall
@@ -280,6 +281,7 @@ class LocalMember:
             served_s = now - max(self.serving_since, self.step_started_at)
         has_just_resumed = self._resumed_at is not None and now < self._resumed_at + STALL_GRACE_S
         spec_mismatch, opt_out_reason = _explain_spec_conflicts(service, rollout)
+        has_served = service is None or service.has_served
         return MemberInputs(
             id=bytes.fromhex(self.host.sys.member_id),
             local_state=self.local_state,
@@ -287,7 +289,8 @@ class LocalMember:
             serving=service is not None and service.serving,
             served_s=served_s,
             warmed_s=warmed_s,
-            has_served=service is None or service.has_served,
+            has_served=has_served,
+            serving_peers=frozenset() if has_served else self._find_serving_peers(),
             is_restarting_base=self._restarts_base,
             passed_checks=self.count_passed_checks(),
             active_s=self._measure_step(now),
@@ -311,6 +314,13 @@ class LocalMember:
             has_migration_hooks=self._has_migration_hooks(rollout),
             started_release=self.get_started_release(),
             wall_s=clock.wall(),
+        )
+
+    def _find_serving_peers(self) -> frozenset[MemberId]:
+        return frozenset(
+            bytes.fromhex(member.sys.member_id)
+            for member in self.host.census.serving_members(self.group)
+            if member.sys.member_id != self.host.sys.member_id
         )
 
     def _inform_service(self, service: Service, warmed_s: float) -> None:

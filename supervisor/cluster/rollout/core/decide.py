@@ -46,6 +46,8 @@ In both directions:
 
 - A member that fails while running anything but the base returns to the base immediately, in any
   phase, without waiting for other members.
+- A member that has never served withdraws instead of failing if another member can verify the
+  target, because the fault may lie with its host.
 - A member that reboots during its turn, before the new instance has received requests, starts the
   base first. It then repeats the switch with a warm-up.
 - A member finishes its current step before it follows a newer document. Only a rollback command or
@@ -76,12 +78,14 @@ from supervisor.cluster.rollout.core.document import ABSENT, Mode, Result, Rollo
 from supervisor.cluster.rollout.core.positions import (
     PositionSet,
     first_position,
+    iter_positions,
     only_position,
     positions_before,
 )
 from supervisor.cluster.rollout.core.progress import (
     RolloutProgress,
     View,
+    can_verify_target,
     has_withdrawn,
     is_at_risk,
     is_initialized,
@@ -142,6 +146,12 @@ class RolloutAction(StrEnum):
     # Propose the desired state again, because this member serves a different state and needs a
     # turn.
     FOLLOW_UP = "follow up"
+
+
+# The actions with which a member that has not completed its turn blames a release.
+BLAMING_ACTIONS: Final = frozenset(
+    {RolloutAction.FAIL, RolloutAction.REFUSE, RolloutAction.REPORT_FAILED_RELEASE}
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,6 +229,8 @@ class MemberInputs:
     has_migration_hooks: bool = False
     started_release: Ident | None = None  # The release of the newest process, if it is running.
     has_served: bool = True  # Whether the service has ever been healthy on this host, in any state.
+    # The group's other serving members. This is empty once the service has been healthy here.
+    serving_peers: frozenset[MemberId] = frozenset()
     # Whether the old and the new instance were both lost, as in a reboot, while the old one was
     # still serving, and the old one is not back yet.
     is_restarting_base: bool = False
@@ -268,7 +280,7 @@ def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDeci
             RolloutAction.WITHDRAW_AFTER_ABSENCE, "the rollout continued without this host"
         )
     if step in ACTIVE_STEPS:
-        return _decide_active_step(rollout, me, view)
+        return _discount_never_served(_decide_active_step(rollout, me, view), rollout, me, view)
     if rollout is None:
         return RolloutDecision(RolloutAction.WAIT, "there has been no rollout")
     if not rollout.open:
@@ -295,7 +307,25 @@ def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDeci
             me.spec_mismatch_reason or "the service was stopped or unloaded on this host",
         )
     progress = RolloutProgress(rollout, me.id, me.local_state, view)
-    return _decide_in_roster(progress, position, me)
+    return _discount_never_served(_decide_in_roster(progress, position, me), rollout, me, view)
+
+
+def _discount_never_served(
+    decision: RolloutDecision, rollout: Rollout | None, me: MemberInputs, view: View
+) -> RolloutDecision:
+    """Replace a failure with a withdrawal if it is no evidence against the target."""
+    has_served = me.has_served or me.serving or not me.local_state.report.never_served
+    if has_served or decision.action not in BLAMING_ACTIONS or rollout is None or not rollout.open:
+        return decision
+    progress = RolloutProgress(rollout, me.id, me.local_state, view)
+    # A serving member outside the roster takes over if all members of the roster withdraw.
+    reported = {entry.id for entry in rollout.roster if progress.report(entry) is not None}
+    if not progress.where(can_verify_target) and me.serving_peers <= reported:
+        return decision
+    return RolloutDecision(
+        RolloutAction.WITHDRAW,
+        f"this host has never served, so its failure does not count: {decision.reason}",
+    )
 
 
 def _decide_in_roster(
@@ -700,9 +730,12 @@ def find_turn_blocker(progress: RolloutProgress, position: int, me: MemberInputs
     )
     if entry is not None:
         return f"waiting for {entry.name} ({progress.step(entry)})"
-    canary_count = rollout.policy.canary
-    if position >= canary_count:
-        entry = progress.first_entry(unfinished & positions_before(canary_count))
+    # A member that has withdrawn verifies nothing, so the next one becomes a canary.
+    canaries = list(
+        islice(iter_positions(progress.where_not(has_withdrawn)), rollout.policy.canary)
+    )
+    if canaries and position > canaries[-1]:
+        entry = progress.first_entry(unfinished & positions_before(canaries[-1] + 1))
         if entry is not None:
             return f"waiting for canary {entry.name} ({progress.step(entry)})"
     if me.has_migration_hooks and not progress.where(is_initialized):

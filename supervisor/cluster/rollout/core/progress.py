@@ -384,6 +384,17 @@ def has_never_served(progress: RolloutProgress, entry: RosterEntry) -> bool:
     return report is not None and report.rollout_id == progress.rollout.id and report.never_served
 
 
+def can_verify_target(progress: RolloutProgress, entry: RosterEntry) -> bool:
+    """Return whether the member takes part in this rollout and has been healthy before it."""
+    report = progress.last_report(entry)
+    return (
+        report is not None
+        and report.rollout_id == progress.rollout.id
+        and not report.never_served
+        and not has_withdrawn(progress, entry)
+    )
+
+
 def has_target(progress: RolloutProgress, entry: RosterEntry) -> bool:
     return (
         report := progress.report(entry)

@@ -1,0 +1,68 @@
+"""A member that has never served does not decide a rollout while other members can."""
+
+from dataclasses import replace
+
+import pytest
+
+from supervisor.cluster.rollout.core.decide import RolloutAction
+from supervisor.cluster.rollout.core.steps import RolloutStep
+from supervisor.model.spec.update_policy import Amount
+from tests.supervisor.cluster.rollout.situations import (
+    CHANGE,
+    IDS,
+    PREPARED,
+    decided,
+    me,
+    report,
+    view,
+)
+
+WITHDRAWN = report(RolloutStep.WITHDRAWN)
+NEVER_SERVED = replace(PREPARED, never_served=True)
+CRASH = {"failure_reason": "the port is taken"}
+
+
+def build_broken_member(step=RolloutStep.SWITCHING, **inputs):
+    member = me(step, **{"serving": False, "served_s": 0.0, "has_served": False, **inputs})
+    own_report = replace(member.local_state.report, never_served=True)
+    return replace(member, local_state=replace(member.local_state, report=own_report))
+
+
+@pytest.mark.parametrize(
+    ("step", "failure"),
+    [
+        (RolloutStep.SWITCHING, CRASH),
+        (RolloutStep.SWITCHING, {"active_s": CHANGE.policy.deadline_s}),
+        (RolloutStep.PREPARING, {"preparation_error": "a bind is missing"}),
+    ],
+)
+def test_it_withdraws_instead_of_failing(step, failure):
+    assert decided(build_broken_member(step, **failure)).action is RolloutAction.WITHDRAW
+
+
+def test_its_failure_counts_once_it_has_served_with_the_target():
+    assert decided(build_broken_member(has_served=True, **CRASH)).action is RolloutAction.FAIL
+
+
+@pytest.mark.parametrize(
+    ("other", "serving_peers", "action"),
+    [
+        (None, {IDS[1]}, RolloutAction.WITHDRAW),
+        (WITHDRAWN, {b"outside the roster"}, RolloutAction.WITHDRAW),
+        (WITHDRAWN, {IDS[1]}, RolloutAction.FAIL),
+        (NEVER_SERVED, {IDS[1]}, RolloutAction.FAIL),
+    ],
+)
+def test_it_withdraws_only_if_another_member_can_verify_the_target(other, serving_peers, action):
+    member = build_broken_member(serving_peers=frozenset(serving_peers), **CRASH)
+    assert decided(member, view(None, other, other), base_proven=True).action is action
+
+
+def test_the_next_member_replaces_it_as_the_canary():
+    policy = replace(CHANGE.policy, canary=1, max_unavailable=Amount.parse("3", "k"))
+    seen = view(WITHDRAWN, PREPARED, PREPARED)
+    actions = [
+        decided(me(RolloutStep.PREPARED, number=number), seen, policy=policy).action
+        for number in (1, 2)
+    ]
+    assert actions == [RolloutAction.BEGIN, RolloutAction.WAIT]
