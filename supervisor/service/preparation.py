@@ -89,6 +89,8 @@ class Preparation(ServicePart):
                 failed_attempts += 1
                 consecutive_errors = 0 if is_waiting else consecutive_errors + 1
                 hint = _format_hint(reported_error)
+                if not self.blocked_reason or is_waiting != self.is_waiting:
+                    host.sync.notify_services_soon()  # This host may have to poll the channel.
                 self.blocked_reason = str(reported_error)
                 self.is_waiting = is_waiting
                 service.configuration.record_render_error(reported_error)

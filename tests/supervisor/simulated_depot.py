@@ -71,5 +71,7 @@ class SimulatedDepots(Depots):
         if ident is None:
             raise NotFoundError(f"package {wanted}", f"is not in channel {channel}")
         if not self.tree.root.package(ident).exists():
+            if str(ident) not in self._depot.files:
+                raise NotFoundError(f"package {ident}", "is not in the depot")
             lay_package(self.tree.root, str(ident), files=self._depot.files[str(ident)])
         return self.tree.get(ident)

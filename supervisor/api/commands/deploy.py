@@ -233,7 +233,9 @@ async def propose_rollout(
         urgent=urgent,
         renew=store_again,
     )
-    if not host.proposer.is_queued(rollout):
+    if not rollout.roster:
+        say(f"{group} has no members now; its next host will run the rollout to {rollout.target}")
+    elif not host.proposer.is_queued(rollout):
         say(
             f"started the rollout of {group} to {rollout.target} on {len(rollout.roster)} members: "
             f"{rollout.policy.describe()}"
@@ -327,6 +329,12 @@ async def simulate(host: Host, request: RehearseRollout, say: ProgressCallback) 
         why="simulation",
         policy=resolve_policy(host, group, request.policy),
     )
+    if not rollout.roster:
+        raise NotFoundError(
+            f"group {group}",
+            "has no members to simulate",
+            next=f"stead svc load ORIGIN/{group.service}",
+        )
     profiles = _build_member_profiles(host, group, rollout, candidates)
     seed = request.seed
     count = min(request.runs, SIMULATION_RUNS_MAX)
@@ -343,15 +351,17 @@ def _build_member_profiles(
     host: Host, group: ServiceGroup, rollout: Rollout, candidates: Iterable[RolloutCandidate]
 ) -> list[MemberProfile]:
     """Describe the participating members for a simulation, using their last measured durations."""
-    members_by_id = {member.sys.member_id: member for member in host.census.members(group)}
+    members = host.census.members(group)
+    start_s = {member.sys.member_id: member.startup_duration_s for member in members}
+    drain_s = {member.sys.member_id: member.drain_s for member in members}
     return [
         MemberProfile(
             id=candidate.id,
             name=candidate.name,
             running_state=candidate.running_state,
             serving=candidate.serving,
-            start_s=members_by_id[candidate.id.hex()].startup_duration_s or DEFAULT_START_S,
-            drain_s=members_by_id[candidate.id.hex()].drain_s or host.ring.propagation_s,
+            start_s=start_s.get(candidate.id.hex()) or DEFAULT_START_S,
+            drain_s=drain_s.get(candidate.id.hex()) or host.ring.propagation_s,
         )
         for candidate in candidates
         if rollout.position_of(candidate.id) is not None

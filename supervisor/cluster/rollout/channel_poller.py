@@ -5,6 +5,7 @@ offers. One member polls, and the others learn the result through the ring.
 
 - core/channel.py chooses that member and interprets the response. It is harmless if two members
   poll, because only one of their proposals is accepted.
+- If the group has no members, each host that cannot start the desired state polls.
 - core/channel_requests.py schedules the requests. A depot that supports long polling responds when
   the channel changes.
 - A host that gets no response for a while publishes that fact, and another host takes over.
@@ -160,9 +161,10 @@ class ChannelPoller(HostPart):
         follows_channel = (
             spec.strategy is Strategy.ROLLING and not spec.ident.is_full and service.job is None
         )
-        is_published = not service.is_unloading and service.published.last_member is not None
-        if not follows_channel or not is_published or self.host.ring.departure_reason:
+        if not follows_channel or service.is_unloading or self.host.ring.departure_reason:
             return False
+        if service.published.last_member is None:
+            return self._proposer.find_stranded_service(spec.service_group) is not None
         poller_id = self._observed.polling_member(census.reachable_members(spec.service_group))
         return poller_id == self.host.sys.member_id
 

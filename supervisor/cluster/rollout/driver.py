@@ -446,7 +446,8 @@ class RolloutDriver(HostPart):
     ) -> None:
         if decision.action is RolloutAction.HAND_OVER:
             progress = RolloutProgress(rollout, self.own_member_id, member.local_state, view)
-            candidates = self.proposer.candidates(member.group)
+            # A service that waits for another one would miss its deadline with any target.
+            candidates = self.proposer.candidates(member.group, include_waiting=rollout.urgent)
             revision = build_handover_revision(progress, decision, candidates, wall_s=clock.wall())
         else:
             revision = build_revision(

@@ -56,6 +56,7 @@ from supervisor.ring.write_retry import is_stale
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
     from supervisor.service.host_interfaces import Sync
+    from supervisor.service.instance import Service
 
 # How long a request is watched and repeated if another revision replaces it.
 RESUBMIT_WINDOW_S: Final = 60.0
@@ -453,10 +454,30 @@ class Proposer:
             head=head,
         )
 
-    def candidates(self, group: ServiceGroup) -> list[RolloutCandidate]:
-        """Return the group's known members."""
+    def find_stranded_service(
+        self, group: ServiceGroup, *, include_waiting: bool = False
+    ) -> Service | None:
+        """Return the local service if it cannot prepare its start and its group has no members.
+
+        Such a service is not in the census, but may need a rollout in order to start. A service
+        that merely waits for another service counts only if `include_waiting` is true.
+        """
+        service = self.host.services.get(group.service)
+        if service is None or service.spec.service_group != group:
+            return None
+        preparation = service.preparation
+        is_blocked = preparation.blocked_reason and (include_waiting or not preparation.is_waiting)
+        should_run = service.spec.should_run and not service.is_unloading and service.job is None
+        if not is_blocked or not should_run or service.release is None:
+            return None
+        return None if self._sync.census.reachable_members(group) else service
+
+    def candidates(
+        self, group: ServiceGroup, *, include_waiting: bool = True
+    ) -> list[RolloutCandidate]:
+        """Return the group's known members, including a stranded service on this host."""
         members = self._sync.census.members(group)
-        return [
+        candidates = [
             RolloutCandidate(
                 id=bytes.fromhex(member.sys.member_id),
                 name=name,
@@ -474,6 +495,18 @@ class Proposer:
             )
             for member, name in zip(members, format_member_names(members), strict=True)
         ]
+        if service := self.find_stranded_service(group, include_waiting=include_waiting):
+            candidates.append(
+                RolloutCandidate(
+                    id=self.own_member_id,
+                    name=self.host.sys.hostname,
+                    zone=self.host.sys.zone,
+                    serving=False,
+                    membership_epoch=self.host.ring.membership_epoch,
+                    running_state=RolloutTarget(service.release, service.records.current.pin),
+                )
+            )
+        return candidates
 
     def policy_of(self, group: ServiceGroup) -> Policy:
         """Return the group's rollout policy.

@@ -167,13 +167,14 @@ def propose(
     - `settled` means that all members already run the target, so there is nothing to roll back to.
     - `head` is the head of the group's channel, if known.
 
-    Raise NotFoundError if the group has no members, and LimitError if it has too many. Raise
-    ConflictError if the release is quarantined, the target is already being rolled out, or a
-    member's version is too old.
+    A group that has had a rollout needs no members, because its next member takes the rollout over
+    (see handover.py). Raise NotFoundError if any other group has no members, and LimitError if the
+    group has too many. Raise ConflictError if the release is quarantined, the target is already
+    being rolled out, or a member's version is too old.
     """
     members = list(candidates)
     roster = build_roster(change_id, members)
-    if not roster:
+    if not roster and before is None:
         raise NotFoundError(
             f"group {group}",
             "has no members known to this host",

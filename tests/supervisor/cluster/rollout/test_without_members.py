@@ -1,0 +1,88 @@
+"""A group's desired state can be changed while none of its hosts is able to start it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hart.ident import Ident
+from hart.root import Root
+from supervisor.api.snapshot.rules import build_initial_rollout
+from supervisor.cluster.rollout.channel_poller import ChannelPoller
+from supervisor.model.spec.spec import ServiceGroup
+from tests.supervisor.real_supervisor import lay_package
+from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
+from tests.supervisor.simulated_depot import SimulatedDepot
+from tests.supervisor.simulated_supervisor import Simulated, simulated
+
+GROUP = "web.default"
+
+
+@pytest.fixture
+def depot() -> SimulatedDepot:
+    return SimulatedDepot()
+
+
+@pytest.fixture
+def host(tmp_path: Path, depot: SimulatedDepot) -> Iterator[Simulated]:
+    """A restored host whose group's desired release is not in the depot."""
+    parts = [lambda inside: ChannelPoller(inside, inside.rollouts, inside.proposer)]
+    with simulated(Root(tmp_path), in_ring=True, depot=depot, parts=parts) as host:
+        restored = build_initial_rollout(ServiceGroup.parse(GROUP), Ident.parse_full(WEB), 0)
+        host.soon(
+            lambda: host.inside.tasks.create_task(host.inside.proposer.write(restored, over=None))
+        )
+        host.wait(1)
+        yield host
+
+
+def load_and_wait_for_release(host: Simulated) -> None:
+    host.load("t/web", strategy="rolling", wait_s=0)
+    host.wait(5)
+    assert host.row("web")["state"] == "waiting"
+
+
+def get_result(host: Simulated) -> str:
+    return str(host.ask("deploy status", group=GROUP)["result"])
+
+
+def test_a_waiting_host_follows_the_channel(host: Simulated, depot: SimulatedDepot) -> None:
+    load_and_wait_for_release(host)
+    depot.publish(WEB_2)
+    host.until("the rollout is done", lambda: serving(host) and get_result(host) == "done")
+    assert serving(host) == WEB_2
+
+
+def test_an_operator_starts_a_rollout_on_a_waiting_host(host: Simulated) -> None:
+    load_and_wait_for_release(host)
+    lay_package(host.root, WEB_2)
+    assert host.ask("deploy start", group=GROUP, release=WEB_2, wait_s=60)["result"] == "done"
+    assert serving(host) == WEB_2
+
+
+def test_a_rollout_without_members_waits_for_the_next_host(host: Simulated) -> None:
+    lay_package(host.root, WEB_2)
+    assert host.ask("deploy start", group=GROUP, release=WEB_2, wait_s=0)["open"]
+    host.load("t/web", strategy="rolling", wait_s=0)
+    host.until("the rollout is done", lambda: get_result(host) == "done")
+    assert serving(host) == WEB_2
+
+
+def test_a_rollout_without_members_can_be_aborted(host: Simulated) -> None:
+    lay_package(host.root, WEB_2)
+    host.ask("deploy start", group=GROUP, release=WEB_2, wait_s=0)
+    assert host.ask("deploy abort", group=GROUP, wait_s=5)["result"] == "aborted"
+
+
+def test_a_host_that_waits_for_a_bind_does_not_try_a_new_release(
+    host: Simulated, depot: SimulatedDepot
+) -> None:
+    """The release would miss its deadline and be quarantined, although it is not at fault."""
+    for release in (WEB, WEB_2):
+        depot.publish(release, files={"BINDS": "db=port\n"})
+    host.load("t/web", strategy="rolling", binds=["db:db.default"], wait_s=0)
+    host.wait(30)
+    assert host.ask("deploy status", group=GROUP)["desired_release"] == WEB
+    assert get_result(host) == "done"
