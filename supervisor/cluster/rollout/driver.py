@@ -153,7 +153,8 @@ class RolloutDriver(HostPart):
 
     def get_local_member(self, group: ServiceGroup) -> LocalMember:
         if group not in self.local_members:
-            member = self.local_members[group] = LocalMember(self.host, group, self.observed)
+            member = LocalMember(self.host, self._sync, group, self.observed)
+            self.local_members[group] = member
             if (step := member.local_state.report.step) in ACTIVE_STEPS:
                 self._write_journal(
                     member,

@@ -39,6 +39,7 @@ from supervisor.model.spec.windows import explain_closed_windows
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
+    from supervisor.service.host_interfaces import Sync
     from supervisor.service.instance import Service
 
 # The delay before a switching member publishes a new reason for waiting. Most states during a
@@ -52,9 +53,10 @@ class LocalMember:
     """The local host's persistent state and in-memory observations for one group's rollout."""
 
     def __init__(
-        self, host: HostResources, group: ServiceGroup, observed: ObservedRollouts
+        self, host: HostResources, sync: Sync, group: ServiceGroup, observed: ObservedRollouts
     ) -> None:
         self.host = host
+        self._sync = sync
         self.group = group
         self._observed = observed
         self.local_state = member_store.read(host.settings.rollouts_dir, group)
@@ -319,7 +321,7 @@ class LocalMember:
     def _find_serving_peers(self) -> frozenset[MemberId]:
         return frozenset(
             bytes.fromhex(member.sys.member_id)
-            for member in self.host.census.serving_members(self.group)
+            for member in self._sync.census.serving_members(self.group)
             if member.sys.member_id != self.host.sys.member_id
         )
 
