@@ -30,7 +30,7 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.model.lifecycle import release_choice
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceState
-from supervisor.model.spec.spec import Strategy
+from supervisor.model.spec.spec import Strategy, describe_rejection
 from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import prepare_release
 from supervisor.service.error_isolation import LoopErrorBoundary
@@ -232,11 +232,12 @@ async def switch_release(host: ServicesHost, service: Service, target: Ident, re
     except NotFedError:
         pass  # An unsatisfied bind does not mean that the release is broken.
     except (InputError, ServiceError) as error:
-        service.records.quarantine(target)
+        reason = describe_rejection(service.spec, error)
+        service.records.quarantine(target, reason)
         report_poll(
             host,
             service,
-            f"rejected {target}: {error}; the release is quarantined until channel "
+            f"rejected {target}: {reason}; the release is quarantined until channel "
             f"{service.spec.channel} has another release",
         )
         return

@@ -19,7 +19,7 @@ from steadlib.errors import ConflictError, SteadError
 from steadlib.limits import STOP_ALL_TIMEOUT_S
 from supervisor.base import clock
 from supervisor.holder.client.connection import Exited, SaidReady, SaidStatus
-from supervisor.model.lifecycle.events import Event, ServicePlan
+from supervisor.model.lifecycle.events import UP_STATES, Event, ServicePlan
 from supervisor.model.lifecycle.order import stop_order
 from supervisor.model.spec.spec import ReconcileAction, ReconcileStep, ServiceSpec, reconcile
 from supervisor.model.storage.record import remove_record
@@ -175,7 +175,11 @@ def reconcile_one(host: ServicesHost, name: str, spec: ServiceSpec | None) -> bo
     current_spec = None
     if service is not None and not service.is_unloading and not service.records.not_started_reason:
         current_spec = service.spec
-    step = reconcile(current_spec, spec)
+    is_up = service is not None and service.machine.state in UP_STATES
+    prepared = service.run.prepared if service is not None and is_up else None
+    step = reconcile(current_spec, spec, prepared.declared_binds if prepared is not None else None)
+    if service is not None and spec is not None and step.action is ReconcileAction.ADOPT_SPEC:
+        service.state_trial.record_unused_binds(spec)
     apply_step(host, service, spec, step)
     return step.action is not ReconcileAction.KEEP
 

@@ -15,7 +15,7 @@ is the cluster of supervisors, which stores the release that each service group 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from typing import Final, Protocol, TypeVar
@@ -305,7 +305,8 @@ async def admit(
         if warning:
             say(progress.warning(warning))
     prepared = prepare_release(host, spec, package)
-    check_binds(spec, package.metadata.binds, package.metadata.binds_optional)
+    check_binds(spec, package.metadata.binds)
+    check_unused_binds(spec, host.specs.get(spec.name), prepared.declared_binds, say)
     check_balancers(spec, package.metadata.exports)
     check_instances(spec, host.specs.get(spec.name), prepared.processes)
     await refuse_shared_data(host, spec, package)
@@ -342,6 +343,40 @@ async def refuse_shared_data(
         conflict = await find_foreign_data(host.installed_packages, spec, package)
         if conflict is not None:
             raise build_shared_data_error(spec, conflict)
+
+
+def check_unused_binds(
+    spec: ServiceSpec,
+    existing_spec: ServiceSpec | None,
+    declared: Collection[str],
+    say: ProgressCallback,
+) -> None:
+    """Warn about the binds that the release does not declare.
+
+    Raise ConfigError instead if such a bind is added to a service that receives no updates.
+    """
+    unused = [bind for bind in spec.binds if bind.name not in declared]
+    if not unused:
+        return
+    names = ", ".join(bind.name for bind in unused)
+    cause = f"has no bind {names} (declared binds: {', '.join(sorted(declared)) or 'none'})"
+    receives_updates = spec.strategy is not Strategy.NONE and not spec.ident.is_full
+    is_added = existing_spec is None or not set(unused) <= set(existing_spec.binds)
+    if is_added and not receives_updates:
+        raise ConfigError(
+            str(spec.ident),
+            cause,
+            next=(
+                "remove the bind; to keep it for a later release, load "
+                f"{spec.ident.family} with --strategy rolling or at-once"
+            ),
+        )
+    say(
+        progress.warning(
+            f"the current release of {spec.name} {cause}; a bind takes effect with a release that "
+            "declares it"
+        )
+    )
 
 
 def check_balancers(spec: ServiceSpec, exports: Mapping[str, str]) -> None:

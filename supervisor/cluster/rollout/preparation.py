@@ -8,7 +8,7 @@ Everything that can be checked without a restart is checked while the old state 
   backoff.
 - If the configuration does not arrive in time, the rollout is rejected, because the only host that
   had it may be lost.
-- A missing bind does not count against the target.
+- A bind whose group has no serving member does not count against the target.
 - After a successful preparation, neither the update nor a rollback needs the depot.
 """
 
@@ -27,6 +27,7 @@ from steadlib.recovery import Recovery, classify_error
 from supervisor.cluster.rollout.core.steps import RevisionId
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
+from supervisor.model.spec.spec import describe_rejection
 from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import prepare_release
 
@@ -93,7 +94,7 @@ class RolloutPreparation:
             await asyncio.sleep(spread_s * self.host.random_source.random())
         while not self.ready and not self.permanent_error:
             try:
-                # NotFedError reports a missing bind, which does not count against the target.
+                # NotFedError reports a bind without members, which is not the target's fault.
                 with suppress(NotFedError):
                     await self._install_and_render()
                 self.ready = True
@@ -115,7 +116,8 @@ class RolloutPreparation:
                     )
             except (SteadError, OSError) as error:
                 if classify_error(error) is Recovery.PERMANENT:
-                    self.permanent_error = f"cannot use {self.state}: {error}"
+                    reason = describe_rejection(self.service.spec, error)
+                    self.permanent_error = f"cannot use {self.state}: {reason}"
                 else:
                     self.waiting_for = str(error)
             self.host.rollout_wakeup.set()

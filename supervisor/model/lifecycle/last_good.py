@@ -88,6 +88,12 @@ class GoodStates:
             last_stable=None if state.is_equivalent(self.last_stable) else self.last_stable,
         )
 
+    def with_replaced(self, old: GoodState, new: GoodState) -> GoodStates:
+        return GoodStates(
+            last_serving=new if old.is_equivalent(self.last_serving) else self.last_serving,
+            last_stable=new if old.is_equivalent(self.last_stable) else self.last_stable,
+        )
+
     def after_replacement(
         self, current: GoodState, *, is_serving: bool, is_failing: bool
     ) -> GoodStates:

@@ -20,7 +20,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from hart.ident import Ident
@@ -43,6 +43,7 @@ class ReleaseChoice:
     release: Ident
     fallback_release: Ident | None = None
     quarantined: Ident | None = None
+    quarantine_reason: str = field(default="", compare=False)  # Why `quarantined` failed.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,10 +115,11 @@ def decide(spec: ServiceSpec, choice: ReleaseChoice, head: Ident | None) -> Rele
     if head == choice.release:
         return ReleaseVerdict(None, f"already running the latest release in channel {spec.channel}")
     if head == choice.quarantined:
+        cause = f": {choice.quarantine_reason}" if choice.quarantine_reason else ""
         return ReleaseVerdict(
             None,
             f"{head} failed on this host and is quarantined until channel {spec.channel} has "
-            "another release",
+            f"another release{cause}",
         )
     if choice.fallback_release is not None:
         return ReleaseVerdict(None, f"{choice.release} is still in its health-check period")

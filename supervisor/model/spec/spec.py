@@ -10,8 +10,8 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Final
 
@@ -351,11 +351,16 @@ class ReconcileStep:
     reason: str
 
 
-def reconcile(running: ServiceSpec | None, on_disk: ServiceSpec | None) -> ReconcileStep:
+def reconcile(
+    running: ServiceSpec | None,
+    on_disk: ServiceSpec | None,
+    declared_binds: Collection[str] | None = None,
+) -> ReconcileStep:
     """Return the action that brings a service to its desired state.
 
     `running` is the spec in use, or None if the service is not loaded. `on_disk` is the desired
-    spec.
+    spec. `declared_binds` names the binds of the running release, if known. A change to any other
+    bind needs no restart.
     """
     is_up = running is not None and running.should_run
     if on_disk is None:
@@ -380,29 +385,46 @@ def reconcile(running: ServiceSpec | None, on_disk: ServiceSpec | None) -> Recon
         return ReconcileStep(
             ReconcileAction.ADOPT_SPEC, f"{reason}; the change applies to the next run"
         )
+    if declared_binds is not None and (
+        select_binds(running, declared_binds).binds == select_binds(on_disk, declared_binds).binds
+    ):
+        changed = [name for name in changed if name != "binds"]
     if NO_RESTART_FIELDS.issuperset(changed):
         return ReconcileStep(ReconcileAction.ADOPT_SPEC, reason)
     return ReconcileStep(ReconcileAction.REPLACE, reason)
 
 
-def check_binds(
-    spec: ServiceSpec, required: Mapping[str, object], optional: Mapping[str, object]
-) -> None:
-    """Raise ConfigError if a bind is missing, unknown or given twice."""
+class MissingBindError(ConfigError):
+    """A release requires a bind that the spec lacks. `next` holds the options that add it."""
+
+
+def check_binds(spec: ServiceSpec, required: Collection[str]) -> None:
+    """Raise ConfigError if a required bind is missing or a bind is given twice."""
     provided = {bind.name for bind in spec.binds}
     if len(provided) != len(spec.binds):
         raise ConfigError(str(spec.ident), "a bind is specified twice")
     if missing := sorted(set(required) - provided):
-        hint = ""
+        # The option replaces all binds, so the existing ones must be repeated.
+        binds = [*map(str, spec.binds), *(f"{name}:SERVICE.GROUP" for name in missing)]
+        hint = " ".join(f"--bind {bind}" for bind in binds)
         if BACKING_SERVICES.keys() >= set(missing):
-            hint = ", or --with-needs to also load the services that it needs"
-        raise ConfigError(
-            str(spec.ident),
-            f"needs the bind {', '.join(missing)}",
-            next=f"--bind {missing[0]}:SERVICE.GROUP{hint}",
-        )
-    if unknown := sorted(provided - set(required) - set(optional)):
-        declared = ", ".join(sorted({*required, *optional})) or "none"
-        raise ConfigError(
-            str(spec.ident), f"has no bind {', '.join(unknown)} (declared binds: {declared})"
-        )
+            hint += ", or --with-needs to also load the services that it needs"
+        raise MissingBindError(str(spec.ident), f"needs the bind {', '.join(missing)}", next=hint)
+
+
+def select_binds(spec: ServiceSpec, declared: Collection[str]) -> ServiceSpec:
+    """Return the spec with only the binds that a release declares.
+
+    A spec may also hold binds for other releases. An update or a rollback therefore changes the
+    binds in use at the same moment as the release.
+    """
+    binds = tuple(bind for bind in spec.binds if bind.name in declared)
+    return spec if binds == spec.binds else replace(spec, binds=binds)
+
+
+def describe_rejection(spec: ServiceSpec, error: Exception) -> str:
+    """Describe why a host rejects a new release, with the command that adds a missing bind."""
+    if not isinstance(error, MissingBindError):
+        return str(error)
+    name_option = f" --name {spec.name}" if spec.instance else ""
+    return f"{error} (on each host: stead svc load {spec.ident}{name_option} --force {error.next})"

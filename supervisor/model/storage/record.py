@@ -34,6 +34,8 @@ from hart.ident import Ident
 from hart.toml import dumps, loads
 from steadlib.errors import FormatError, InputError
 from steadlib.files import make_dirs, translate_os_errors, write_atomic
+from steadlib.limits import FACT_REASON_MAX
+from supervisor.base.text import one_line
 from supervisor.model.lifecycle.last_good import NO_GOOD_STATES, GoodState, GoodStates
 from supervisor.model.lifecycle.release_choice import ChannelHead, ReleaseChoice
 from supervisor.model.template_rendering.core.inputs import FIRST_STEAD_RELEASE, RenderInputs
@@ -209,6 +211,11 @@ class ServiceRecord:
             "choice": choice.release if choice else None,
             "base": choice.fallback_release if choice else None,
             "quarantined": choice.quarantined if choice else None,
+            "quarantine_reason": (
+                one_line(choice.quarantine_reason, FACT_REASON_MAX)
+                if choice and choice.quarantined
+                else None
+            ),
             "previous": self.previous,
             "coming": self.coming,
             "pin": self.pin,
@@ -269,6 +276,7 @@ class ServiceRecord:
                 release=idents["choice"],
                 fallback_release=idents.get("base"),
                 quarantined=idents.get("quarantined"),
+                quarantine_reason=str(table.get("quarantine_reason", "")),
             )
         beside = table.get("beside")
         # An older record has no `steady` version, so its `proven` version is used instead.

@@ -246,7 +246,7 @@ class RecordStore:
             if choice != self.current.choice:
                 self.save(choice=choice)
 
-    def quarantine(self, target: Ident) -> None:
+    def quarantine(self, target: Ident, reason: str) -> None:
         """Exclude a release from updates until the channel has a different one."""
         assert self.current.choice is not None
-        self.save(choice=replace(self.current.choice, quarantined=target))
+        self.save(choice=replace(self.current.choice, quarantined=target, quarantine_reason=reason))

@@ -136,6 +136,10 @@ class PreparedRelease:
     is_second_instance: bool = False
 
     @property
+    def declared_binds(self) -> set[str]:
+        return {*self.package.metadata.binds, *self.package.metadata.binds_optional}
+
+    @property
     def program(self) -> Path:
         """The path of the rendered file to execute."""
         if self.process:

@@ -15,7 +15,7 @@ from supervisor.model.groups.census import Census, GroupMember
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.groups.web_routes import WebRoute, get_memberless_tables, web_routes
 from supervisor.model.groups.web_table import has_web_table, without_web_table
-from supervisor.model.spec.spec import ServiceSpec, Strategy
+from supervisor.model.spec.spec import ServiceSpec, Strategy, select_binds
 from supervisor.model.template_rendering.core import context
 from supervisor.model.template_rendering.core.binds import get_visible_census
 from supervisor.model.template_rendering.core.context import TemplateData
@@ -64,7 +64,10 @@ def render_release(
         raise redact_error(host, error, prepared, cfg, secrets) from None
     reload_keys = prepared.schema.reloads() if prepared.schema is not None else set[str]()
     visible_census = get_visible_census(
-        spec, census, host.sys.member_id, with_peers=prepared.templates.uses_peers
+        select_binds(spec, prepared.declared_binds),
+        census,
+        host.sys.member_id,
+        with_peers=prepared.templates.uses_peers,
     )
     inputs = compute_render_inputs(data["cfg"], reload_keys, (host.sys, visible_census))
     # The leader's term is the token of its lease, which its process receives as LEADER_TERM.

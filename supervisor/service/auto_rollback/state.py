@@ -26,6 +26,7 @@ from steadlib.errors import SteadError
 from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.lifecycle.last_good import GoodState, LocalRollback, restore_spec
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
+from supervisor.model.spec.spec import ServiceSpec
 from supervisor.service.interfaces import ServicePart, ServicePort
 
 
@@ -46,6 +47,19 @@ class StateTrial(ServicePart):
     def record_started(self, release: Ident) -> None:
         """Record that the service is starting with this release and the current spec."""
         self._started_state = GoodState(release, self._service.spec.render())
+
+    def record_unused_binds(self, spec: ServiceSpec) -> None:
+        """Update the running state before a spec is adopted without a restart.
+
+        Binds that the release does not use need no trial, and a rollback must not remove them.
+        """
+        service, started = self._service, self._started_state
+        if started is None or spec.binds == service.spec.binds:
+            return
+        if started.is_equivalent(GoodState(started.release, service.spec.render())):
+            self._started_state = GoodState(started.release, spec.render())
+            good_states = service.records.current.good
+            service.records.save(good=good_states.with_replaced(started, self._started_state))
 
     def record_rollback_target(self) -> None:
         """Before a change, record the current state as good if the service is serving."""
@@ -128,6 +142,7 @@ class StateTrial(ServicePart):
                 release=target.release,
                 fallback_release=fallback_release,
                 quarantined=choice.release if release_changed else choice.quarantined,
+                quarantine_reason=reason if release_changed else choice.quarantine_reason,
             ),
         )
         hook = service.start_log.failed_hook if started else ""

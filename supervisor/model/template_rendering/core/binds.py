@@ -1,7 +1,9 @@
 """Resolve a service's binds to group members.
 
 A bind is a named dependency on another service group, whose members become available to the
-service's templates. The census lists the members of every group.
+service's templates. The census lists the members of every group. A release uses only the binds that
+it declares.
+
 If a bind has no serving member, a starting service waits in strict mode and omits the bind in
 relaxed mode. If the members do not export what the package needs, the service is reported as
 degraded, because waiting would not help.
@@ -18,7 +20,7 @@ from collections.abc import Mapping, Sequence
 from hart.metafiles import Metadata
 from steadlib.errors import ServiceError
 from supervisor.model.groups.census import Census, GroupMember, explain_unsatisfied_bind
-from supervisor.model.spec.spec import BindingMode, ServiceSpec, check_binds
+from supervisor.model.spec.spec import BindingMode, ServiceSpec, check_binds, select_binds
 
 
 class NotFedError(ServiceError):
@@ -55,11 +57,11 @@ def resolve_binds(
     Raise NotFedError if a strict bind has neither a usable member nor previous members in
     `previous_members`. `is_waiting_to_start` is true if the service is waiting to start.
     """
-    check_binds(spec, metadata.binds, metadata.binds_optional)
+    check_binds(spec, metadata.binds)
     required_exports = {**metadata.binds_optional, **metadata.binds}
     bound: dict[str, tuple[GroupMember, ...]] = {}
     problems = []
-    for bind in spec.binds:
+    for bind in select_binds(spec, required_exports).binds:
         reason = explain_unsatisfied_bind(census, bind, required_exports[bind.name])
         if reason is None:
             bound[bind.name] = census.serving_members(bind.group)

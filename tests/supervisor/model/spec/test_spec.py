@@ -158,16 +158,29 @@ def test_a_difference_asks_for_no_more_than_it_must(
     assert reconcile(running, on_disk).action is action
 
 
-def test_required_binds_must_be_given_and_unknown_ones_not() -> None:
+def test_required_binds_must_be_given_once() -> None:
     spec = replace(SPEC, binds=(Bind("redis", "redis.default"),))
-    check_binds(spec, {"redis": ["port"]}, {})
-    check_binds(SPEC, {}, {"cache": ["port"]})
+    check_binds(spec, {"redis"})
+    check_binds(spec, ())
     with pytest.raises(ConfigError, match="needs the bind redis"):
-        check_binds(SPEC, {"redis": ["port"]}, {})
-    with pytest.raises(ConfigError, match="has no bind redis"):
-        check_binds(spec, {}, {"cache": ["port"]})
+        check_binds(SPEC, {"redis"})
     with pytest.raises(ConfigError, match="twice"):
-        check_binds(replace(SPEC, binds=(Bind("a", "b.c"), Bind("a", "d.e"))), {"a": []}, {})
+        check_binds(replace(SPEC, binds=(Bind("a", "b.c"), Bind("a", "d.e"))), {"a"})
+
+
+@pytest.mark.parametrize(
+    ("declared", "action"),
+    [
+        ({"cache"}, ReconcileAction.ADOPT_SPEC),
+        ({"redis"}, ReconcileAction.REPLACE),
+        (None, ReconcileAction.REPLACE),
+    ],
+)
+def test_only_a_bind_that_the_release_declares_needs_a_restart(
+    declared: set[str] | None, action: ReconcileAction
+) -> None:
+    bound = replace(SPEC, binds=(Bind("redis", "redis.default"),))
+    assert reconcile(SPEC, bound, declared).action is action
 
 
 @given(st.text(max_size=30))
