@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Iterable
 from pathlib import Path
 from random import Random
@@ -54,7 +55,7 @@ def create_sources(
     ]
     if watch_file:
         peer_sources.append(PeerFileSource(Path(watch_file), prefix_log("--peer-watch-file")))
-    rng = Random()  # noqa: S311  jitter
+    rng = Random(secrets.randbits(64))  # noqa: S311  jitter
     for text in join_values:
         check_source(text)
         scheme, _, target = text.partition(":")

@@ -13,13 +13,10 @@ from __future__ import annotations
 
 from collections import deque
 from heapq import heappush
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from supervisor.gossip.messages import Address
 from tests.sim.world import World
-
-if TYPE_CHECKING:
-    from tests.sim.host import Host
 
 # one way within a data centre: the distribution of earlier simulations, so that results are
 # comparable
@@ -28,6 +25,22 @@ RETRY_S: Final = 0.2  # TCP's smallest retransmission timeout on Linux
 # a connection without progress; longer than the ring's own deadline, so that this one is tested
 GIVE_UP_S: Final = 15.0
 CONNECT_S: Final = 3.0  # two SYNs
+
+
+class Host(Protocol):
+    """A receiver of datagrams and streams. Each host assigns its own numbers to its streams."""
+
+    @property
+    def address(self) -> Address: ...
+    @property
+    def silent(self) -> bool: ...
+    @property
+    def listening(self) -> bool: ...
+    def receive(self, data: Any, source: Address, /) -> None: ...
+    def accept(self, stream: Stream, /) -> None: ...
+    def opened(self, number: int, /) -> None: ...
+    def frame(self, number: int, data: bytes, /) -> None: ...
+    def closed(self, number: int, /) -> None: ...
 
 
 class End:

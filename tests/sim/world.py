@@ -41,6 +41,11 @@ class World:
         """Call `call(*args)` in `delay_s` seconds."""
         self.at(self.now + delay_s, call, *args)
 
+    def step(self) -> None:
+        """Run the next event."""
+        self.now, _, call, args = heappop(self.heap)
+        call(*args)
+
     def run(self, until: float) -> int:
         """All events up to and including `until`; the number of them."""
         heap = self.heap

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections import defaultdict
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
@@ -31,7 +31,8 @@ from supervisor.service.run.process import TICKS_PER_SECOND
 from tests.supervisor.simulated_programs import Program, Shell, note, word
 
 BOOT_ID = "simulated"
-PIDS = count(1 << 30)  # beyond what Linux gives a process
+FIRST_PID = 1 << 30  # beyond what Linux gives a process
+PIDS = count(FIRST_PID)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,8 @@ class SimulatedHolder:
     identity = f"{BOOT_ID} 1 1"
     supports_promotion = supports_shared_ports = True
 
-    def __init__(self) -> None:
+    def __init__(self, pids: Iterator[int] = PIDS) -> None:
+        self._pids = pids
         self.starts = defaultdict[tuple[str, str], list[Start]](list)  # by service and hook
         # by a test, in place of their scripts
         self._told: dict[tuple[str, str], list[Program]] = {}
@@ -197,7 +199,7 @@ class SimulatedHolder:
     def _run(
         self, service: str, hook: str, argv: Sequence[str], env: Mapping[str, str]
     ) -> tuple[int, Program]:
-        pid = next(PIDS)
+        pid = next(self._pids)
         self.starts[service, hook].append(Start(round(clock.now() - self._began, 3), env))
         if told := self._told.get((service, hook)):
             return pid, told.pop(0) if len(told) > 1 else told[0]

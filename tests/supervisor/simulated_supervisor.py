@@ -9,42 +9,37 @@ commands, but no process, socket or sleep.
 
 A test calls it from outside, as an operator does; between its calls time stands still. The host has
 left its ring, unless a test needs one. Not here: what only real processes show, such as signals,
-pipes, control groups, and supervisors that are killed at any moment (real_supervisor.py).
+pipes, control groups, and supervisors that are killed at any moment (real_supervisor.py). For
+several hosts in one ring, use tests/sim/fleet.py.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-import subprocess
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
 from random import Random
 from typing import Any, TypeVar, cast
-from unittest.mock import patch
 
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from supervisor import daemon
 from supervisor.api import file_watch
-from supervisor.api.commands import table
 from supervisor.api.host import Host
 from supervisor.api.parts import create_parts
 from supervisor.base import clock
 from supervisor.base.part import FunctionPart, HostPart
 from supervisor.holder.client.connection import HolderClient
-from supervisor.model.groups.census import GroupMember
 from supervisor.model.settings import LOOPBACK, HttpSettings, RingSettings, Settings
 from supervisor.model.spec.restart_backoff import RestartBackoff
 from supervisor.service import channel_updates, manager
 from supervisor.service.run import hook_runner, sockets
 from tests.sim.virtual_loop import VirtualClock, VirtualLoop, virtual_time
-from tests.supervisor import simulated_command
-from tests.supervisor.operator import Operator
 from tests.supervisor.simulated_depot import SimulatedDepot, SimulatedDepots
 from tests.supervisor.simulated_holder import SimulatedHolder
-from tests.supervisor.simulated_programs import Program
+from tests.supervisor.simulated_host import SimulatedHost, without_processes
 
 T = TypeVar("T")
 Parts = Sequence[Callable[[Host], HostPart]]
@@ -81,8 +76,8 @@ def still_replaced() -> list[str]:
     ]
 
 
-class Simulated(Operator):
-    """One host. `said`: the progress of its last command."""
+class Simulated(SimulatedHost):
+    """A host that is alone in its simulation."""
 
     def __init__(
         self,
@@ -189,40 +184,6 @@ class Simulated(Operator):
 
     # --- the operator
 
-    def ask(self, command: str, **fields: Any) -> Any:
-        """As `Operator.ask`; of a stream, the list of its parts."""
-        self.said, parts = [], list[Any]()
-        found = self._run(
-            self._answer({"command": command, **fields}, self.said.append, parts.append)
-        )
-        return parts if found is None else found
-
-    def ask_together(self, *requests: Mapping[str, Any]) -> list[Any]:
-        """Requests that arrive in the same moment."""
-
-        async def together() -> list[Any]:
-            return await asyncio.gather(
-                *(self._answer(each, self.said.append, lambda _: None) for each in requests)
-            )
-
-        return self._run(together())
-
-    async def _answer(
-        self, request: Mapping[str, Any], say: Callable[[str], None], part: Callable[[Any], None]
-    ) -> Any:
-        found = await table.dispatch_request(self._host.result(), request, say)
-        if not isinstance(found, AsyncGenerator):
-            return found
-        async for each in found:
-            part(each)
-        return None
-
-    def stead(self, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        """A command as people type it."""
-        return simulated_command.run(
-            self.root, lambda _, *request: self._run(self._answer(*request)), arguments, stdin
-        )
-
     def until(self, what: str, true: Callable[[], object]) -> None:
         deadline, changed = self._loop.time() + DEADLINE_S, self._host.result().changed
         while not true():
@@ -236,34 +197,17 @@ class Simulated(Operator):
         """Let time pass while the supervisor does not run, as after SIGSTOP."""
         self._time.jump(seconds)
 
-    def log(self) -> str:
-        return self.settings.journal.read_text()
-
     def stop_all(self) -> None:
         """As a supervisor does that is told to end."""
         self._run(manager.stop_all(self._host.result(), "the end of the test"))
 
-    def member(self, service: str) -> GroupMember | None:
-        """As other hosts see it."""
-        return self._host.result().services[service].published.last_member
-
     # --- the processes
-
-    def does(self, service: str, hook: str, *programs: Program) -> None:
-        """What its next starts do in place of its script; the last one stays. `run` is its process,
-        `probe` the command of a probe.
-        """
-        self.holder.tell(service, hook, *programs)
 
     def exit(self, service: str, *, code: int | None = None, signal: int | None = None) -> None:
         """Its process ends; the supervisor hears of it in the next moment."""
         self.holder.exit(service, code, signal)
         if not self._loop.is_closed():
             self.wait(0)
-
-    def started(self, service: str, hook: str = "run") -> list[float]:
-        """When its process or hook was started, in seconds since the beginning."""
-        return [start.at for start in self.holder.starts[service, hook]]
 
 
 @contextmanager
@@ -290,25 +234,9 @@ def simulated(
     made.ring_state_dir.mkdir(parents=True, exist_ok=True)
     if not in_ring:
         (made.ring_state_dir / "DEPARTED").write_text("simulated\n")
-    # this host never loses power
-    with virtual_time() as time, patch.object(os, "fsync", lambda _: None):
+    with virtual_time() as time:
         holder = SimulatedHolder()
-        no_sockets = dict.fromkeys(
-            (
-                "provide_sockets",
-                "prepare_port_sharing",
-                "route_connections",
-                "reset_routing",
-                "close",
-            ),
-            lambda *_, **__: None,
-        )
-        with (
-            patch.object(hook_runner, "run", holder.run_hook),
-            patch.multiple(
-                sockets, **no_sockets, has_opened_port=lambda *_: True, can_share=lambda *_: True
-            ),
-        ):
+        with without_processes(holder.run_hook):
             host = Simulated(time, made, holder, depot, parts)
             try:
                 yield host
