@@ -60,6 +60,10 @@ class SimulatedDepots(Depots):
     ) -> Ident | None:
         return self._depot.head(wanted, channel)
 
+    async def has_release(self, url: str | None, release: Ident) -> bool:
+        self._depot.head(release, "stable")  # This raises if the depot is unreachable.
+        return str(release) in self._depot.files
+
     async def check_channel(self, url: str | None, origin: str, channel: str) -> str:
         return ""
 

@@ -433,7 +433,9 @@ async def roll_out(
     pause_note = ""
     if rollout.mode is Mode.PAUSED:
         pause_note = f"; {rollout.command_reason}: stead rollout resume {group}"
-    if not host.proposer.is_queued(rollout):
+    if not rollout.roster:
+        say(f"{group} has no members now; its next host will roll out version {document.version}")
+    elif not host.proposer.is_queued(rollout):
         say(
             f"rolling out version {document.version} to {len(rollout.roster)} "
             f"members{release_note}: {rollout.policy.describe()}{pause_note}"

@@ -14,6 +14,8 @@ from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, WE
 from tests.supervisor.simulated_depot import SimulatedDepot
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 
+pytestmark = pytest.mark.slow
+
 GROUP = "web.default"
 BINDS = ["db:db.default"]
 NEEDS_DB = {"BINDS": "db=port\n", "config/db": "{{bind.db.first.cfg.port}}"}

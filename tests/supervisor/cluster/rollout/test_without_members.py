@@ -17,6 +17,8 @@ from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, se
 from tests.supervisor.simulated_depot import SimulatedDepot
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 
+pytestmark = pytest.mark.slow
+
 GROUP = "web.default"
 
 

@@ -1,0 +1,94 @@
+"""A group's desired state outlives its hosts, and can be changed while none of them serves."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.sim.fleet import Fleet, simulated_fleet
+from tests.sim.fleet_host import FleetHost
+from tests.sim.fleet_service import CRASHES
+from tests.supervisor.simulated_programs import Program
+
+pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
+
+GROUP = "web.default"
+
+
+def start_hosts(fleet: Fleet, count: int) -> list[FleetHost]:
+    fleet.publish("t/web/1")
+    fleet.load("t/web", strategy="rolling", policy={"min_healthy_time": "2s"})
+    hosts = fleet.add_hosts(count)
+    fleet.until_serving()
+    fleet.wait(15)
+    return hosts
+
+
+def get_result(host: FleetHost) -> str:
+    return str(host.ask("deploy status", group=GROUP)["result"])
+
+
+def test_changes_during_an_instance_refresh_reach_the_new_hosts(tmp_path: Path) -> None:
+    with simulated_fleet(tmp_path) as fleet:
+        old_hosts = start_hosts(fleet, 2)
+        fleet.aws.is_refreshing = True
+        release = fleet.publish("t/web/2")
+        fleet.wait(20)
+        old_hosts[0].ask("config apply", group=GROUP, body=b'word = "second"', wait_s=0)
+        for host in old_hosts:
+            fleet.add_host()
+            fleet.until_serving(word="first")
+            fleet.remove_host(host)
+        fleet.wait(30)
+        assert all(process.config["release"] != release for process in fleet.processes)
+        fleet.aws.is_refreshing = False
+        fleet.until_serving(release=release, word="second")
+
+
+def test_a_paused_change_survives_scaling_to_zero(tmp_path: Path) -> None:
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        (old,) = start_hosts(fleet, 1)
+        old.ask("deploy hold", group=GROUP)
+        old.ask("config apply", group=GROUP, body=b'word = "second"', wait_s=0)
+        old.ask("deploy pause", group=GROUP)
+        old.ask("deploy lift", group=GROUP)
+        fleet.remove_host(old)
+        new, _ = fleet.add_hosts(2)
+        fleet.until_serving(word="first")
+        fleet.wait(15)
+        assert get_result(new) == "paused"
+        new.ask("deploy resume", group=GROUP)
+        fleet.until_serving(word="second")
+
+
+@pytest.mark.parametrize("source", ["channel", "operator"])
+def test_a_restored_fleet_leaves_a_deleted_release(tmp_path: Path, source: str) -> None:
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        (old,) = start_hosts(fleet, 1)
+        deleted = old.row("web")["release"]
+        fleet.remove_host(old)
+        fleet.depot.demote(deleted)
+        del fleet.depot.files[deleted]
+        fleet.add_hosts(3)
+        fleet.wait(20)
+        release = fleet.publish("t/web/2", channel="stable" if source == "channel" else "unstable")
+        if source == "operator":
+            bastion = fleet.add_host(load=False)
+            fleet.wait(10)
+            bastion.ask("deploy start", group=GROUP, release=release, wait_s=120)
+            fleet.remove_host(bastion)
+        fleet.until_serving(release=release)
+
+
+@pytest.mark.parametrize(("files", "result"), [({}, "done"), (CRASHES, "rolled back")])
+def test_the_serving_host_decides_and_not_a_broken_new_one(
+    tmp_path: Path, files: dict[str, str], result: str
+) -> None:
+    with simulated_fleet(tmp_path) as fleet:
+        (healthy,) = start_hosts(fleet, 1)
+        broken = fleet.add_host(load=False)
+        broken.holder.tell("web", "run", Program(code=1))
+        broken.load("t/web", strategy="rolling", wait_s=0)
+        fleet.wait(10)
+        fleet.publish("t/web/2", files)
+        fleet.until("the rollout has ended", lambda: get_result(healthy) in ("done", "rolled back"))
+        assert get_result(healthy) == result
