@@ -60,6 +60,26 @@ def test_a_paused_change_survives_scaling_to_zero(tmp_path: Path) -> None:
         fleet.until_serving(word="second")
 
 
+def test_a_new_host_rolls_back_a_bad_release_that_it_has_taken_over(tmp_path: Path) -> None:
+    """The new host has never served, but the state before the rollout has."""
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        (old,) = start_hosts(fleet, 1)
+        good_release = old.row("web")["release"]
+        fleet.aws.is_refreshing = True
+        fleet.publish("t/web/2", CRASHES)
+        fleet.wait(20)
+        fleet.remove_host(old)
+        fleet.aws.is_refreshing = False
+        new = fleet.add_host(load=False)
+        fleet.wait(240)  # The freeze of the instance refresh expires.
+        new.load("t/web", strategy="rolling", wait_s=0)
+        fleet.until(
+            "the rollout has ended", lambda: not new.ask("deploy status", group=GROUP)["open"]
+        )
+        assert get_result(new) == "rolled back"
+        fleet.until_serving(release=good_release)
+
+
 @pytest.mark.parametrize("source", ["channel", "operator"])
 def test_a_restored_fleet_leaves_a_deleted_release(tmp_path: Path, source: str) -> None:
     with simulated_fleet(tmp_path, snapshot=True) as fleet:

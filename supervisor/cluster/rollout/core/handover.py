@@ -46,6 +46,8 @@ def hand_over(rollout: Rollout, candidates: Collection[RolloutCandidate]) -> Rol
         attempt=rollout.attempt + 1,
         roster=build_roster(rollout.id, members),
         skipped=skipped,
+        # New members have never served, which must not be mistaken for a broken base.
+        base_proven=True,
         command_reason=rollout.command_reason if rollout.mode is Mode.PAUSED else reason,
     )
 

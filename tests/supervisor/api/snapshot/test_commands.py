@@ -106,8 +106,8 @@ def test_a_rollout_that_has_lost_all_its_hosts_continues_on_a_new_host(tmp_path)
     with new_host(tmp_path / "new", NEWER) as host:
         run(host, "ring", "snapshot", "restore", tmp_path / "snapshot")
         host.load("t/web", strategy="rolling")
-        assert read_web(host) == (WEB, "saved", "first-value")
-        host.until("the rollout continues", lambda: host.row("web")["release"] == NEWER)
+        host.until("it has finished", lambda: not host.ask("deploy status", group="web")["open"])
+        assert read_web(host) == (NEWER, "saved", "first-value")
 
 
 def test_a_snapshot_of_a_ring_that_has_continued_separately_is_refused(saved, tmp_path):

@@ -195,4 +195,4 @@ def test_the_file_of_a_new_host_provides_only_initial_values() -> None:
 def test_sup_run_checks_new_options_of_a_service_that_has_run(host: Simulated) -> None:
     host.load("t/web", strategy="rolling")
     with host.without_supervisor(), pytest.raises(InputError, match="typo"):
-        preload_service(host.settings, "t/web", LoadOptions(binds=["typo:db.default"]), {})
+        preload_service(host.settings, "t/web", LoadOptions(instances=["typo=2"]), {})

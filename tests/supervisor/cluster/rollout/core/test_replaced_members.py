@@ -71,7 +71,7 @@ def test_a_release_that_failed_on_the_replaced_hosts_is_quarantined():
 def test_a_paused_rollout_stays_paused_after_a_handover():
     paused = CHANGE.with_command("paused by ann", mode=Mode.PAUSED)
     revision = hand_over(paused, [NEWCOMER])
-    assert replace(revision, roster=paused.roster) == replace(paused, attempt=2)
+    assert replace(revision, roster=paused.roster) == replace(paused, attempt=2, base_proven=True)
     assert [entry.id for entry in revision.roster] == [NEWCOMER.id]
 
 
