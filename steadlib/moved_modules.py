@@ -626,6 +626,7 @@ MOVED: Final[dict[str, str]] = {
     "supervisor.ring_keyfiles": "supervisor.ring.keyfiles",
     "supervisor.ring_keys": "supervisor.commands.ring_key",
     "supervisor.ring_view": "supervisor.ring.status",
+    "supervisor.model.groups.secret_turn": "supervisor.model.groups.turns",
     "supervisor.ringfiles": "supervisor.groups.files",
     "supervisor.roll": "supervisor.groups.census_cache",
     "supervisor.rollout.retry": "supervisor.rollout.proposal",

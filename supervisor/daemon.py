@@ -209,7 +209,7 @@ def handle_secret_change(host: HostResources, name: str) -> None:
     """Notify a service that an attempt to read one of its secrets has succeeded or failed."""
     if (service := host.services.get(name)) is not None:
         with service.error_boundary.guard("secret handling"):
-            service.secrets.on_secrets_read()
+            service.retry_or_rerender()
 
 
 def resolve_advertised_address(listen_address: str, host_address: str) -> str:

@@ -265,6 +265,8 @@ class ServiceDriver:
         if service.records.current.targets and not service.machine.plan.balancer:
             # Deregister from load balancers that are no longer configured.
             service.registration.reconcile()
+        if service.reconfiguration.is_hook_postponed or service.files.is_hook_postponed:
+            service.queue_rerender()
 
     async def _log_state(self, state: ServiceState, reason: str) -> None:
         """Write a state to the journal, with the last output and any conflict after a failure."""

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from supervisor.model.groups.census import Census, Sys
     from supervisor.model.groups.config import GroupConfigs
     from supervisor.model.groups.files import RingFiles
+    from supervisor.model.groups.turns import RolloutRole
     from supervisor.model.lifecycle.order import DependencyState
     from supervisor.model.lifecycle.traffic import Traffic
     from supervisor.model.settings import Settings
@@ -56,6 +57,7 @@ class Leadership(Protocol):
 class Rollouts(Protocol):
     """The callbacks through which a service takes part in rollouts."""
 
+    def get_role(self, group: ServiceGroup, /) -> RolloutRole: ...
     def before_start(self, service: Any, /) -> None: ...
     def on_failure(self, service: Any, reason: str, /) -> None: ...
 

@@ -74,6 +74,7 @@ from supervisor.service.published_state import PublishedState
 from supervisor.service.run import hook_runner
 from supervisor.service.run.run import ServiceRun
 from supervisor.service.task import ServiceTask
+from supervisor.service.turn import Turn
 from supervisor.service.zero_downtime.overlap import Overlap
 
 if TYPE_CHECKING:
@@ -129,6 +130,7 @@ class Service:
         self.release_hook = ReleaseHook(self)
         self.registration = Registration(self)
         self.reconfiguration = Reconfiguration(self)
+        self.turn = Turn(self)
         self.state_trial = StateTrial(self)
         self.config_trial = ConfigTrial(self)
         self.overlap = Overlap(self)  # Keeps the old instance running in a zero-downtime update.
@@ -144,7 +146,7 @@ class Service:
         self.parts: tuple[ServicePart, ...] = (
             self.monitor, self.registration, self.hooks, self.files, self.reconfiguration,
             self.preparation, self.state_trial, self.config_trial, self.port_conflict,
-            self.unhealthy_restarter, self.start_log,
+            self.unhealthy_restarter, self.start_log, self.turn,
         )  # fmt: skip
 
     def use_run(self, run: ServiceRun) -> None:
@@ -249,6 +251,7 @@ class Service:
 
     def inputs_changed(self, census: Census) -> None:
         """Recheck the rendered files if a census or document change affects this service."""
+        self.turn.on_census(census)
         previous, current = self.configuration.take_snapshot(census)
         if previous == current:
             return

@@ -15,7 +15,13 @@ from typing import Protocol
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from supervisor.base.journal.writer import Level
-from supervisor.model.groups.census import ConfigReport, FileReport, GroupMember, ServiceFailure
+from supervisor.model.groups.census import (
+    ConfigReport,
+    FileReport,
+    GroupMember,
+    ServiceFailure,
+    TurnReport,
+)
 from supervisor.model.lifecycle.events import Event, ServiceEvent, ServiceHealth
 from supervisor.model.lifecycle.job_runs import Run
 from supervisor.model.lifecycle.last_good import LocalRollback
@@ -101,7 +107,22 @@ class HealthMonitor(Protocol):
 class LoadBalancers(Protocol):
     """The service's registration with its load balancers. See `Registration`."""
 
+    @property
+    def wait_reason(self) -> str: ...
+    @property
+    def is_rejected(self) -> bool: ...
     async def deregister(self) -> None: ...
+
+
+class RestartTurn(Protocol):
+    """The service's turn to restart. See `Turn`."""
+
+    @property
+    def report(self) -> TurnReport: ...
+    @property
+    def wait_reason(self) -> str: ...
+    def request(self, cause: str) -> bool: ...
+    def cancel_request(self) -> None: ...
 
 
 class Conflict(Protocol):
@@ -155,6 +176,9 @@ class ReleaseTrial(Protocol):
 class ServiceSecrets(Protocol):
     """The secrets in the service's rendered files. See `SecretsInUse`."""
 
+    @property
+    def has_changed_secrets(self) -> bool: ...
+    def use_latest(self) -> None: ...
     def get_values(self, *, starting: bool) -> SecretValues: ...
     def record_used(self, config: Mapping[str, object], available: SecretValues) -> None: ...
     def fetch_if_missing(self) -> AbstractContextManager[None]: ...
@@ -203,6 +227,7 @@ class FileChanges(Protocol):
 
     last_error: str
     is_hook_running: bool
+    is_hook_postponed: bool
 
     @property
     def was_leader(self) -> bool: ...
@@ -302,6 +327,10 @@ class ServicePort(Protocol):
     def state_trial(self) -> ReleaseTrial: ...
     @property
     def config_trial(self) -> ConfigTrialPort: ...
+    @property
+    def turn(self) -> RestartTurn: ...
+    @property
+    def is_up_to_date(self) -> bool: ...
     @property
     def is_idle(self) -> bool: ...
     @property

@@ -125,4 +125,6 @@ class PublishedState:
             public_exports=public_exports(run.prepared, member.exports),
             failure=service.failure_reporter.get_current(),
             file_reports_by_name=service.files.reports if machine.state in UP_STATES else None,
+            turn=service.turn.report,
+            awaits_balancer=service.serving and bool(service.registration.wait_reason),
         )

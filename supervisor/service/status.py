@@ -223,6 +223,8 @@ def describe_status(service: Service, *, brief: bool = False) -> str:
         parts += list_conflicts(service)
     if not brief:
         parts += quote_log_lines(service.start_log.displayed_lines)
+    if service.turn.wait_reason:
+        parts.append(service.turn.wait_reason)
     if service.unhealthy_restarter.no_restart_reason:
         parts.append(service.unhealthy_restarter.no_restart_reason)
     if not brief:
@@ -245,6 +247,7 @@ def list_problems(service: Service) -> list[str]:
     job_error = service.job.last_error if service.job is not None else ""
     problems = (
         job_error,
+        service.configuration.missing_version_reason,
         service.configuration.degraded_reason,
         service.reconfiguration.last_error,
         service.registration.last_error,

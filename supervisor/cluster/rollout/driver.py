@@ -50,6 +50,7 @@ from supervisor.cluster.rollout.member import LocalMember
 from supervisor.cluster.rollout.observed import EMPTY_VIEW, REPORT_FACT_PREFIX, ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.gossip.messages import MemberHealth
+from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, ServiceState
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 from supervisor.service.error_isolation import LoopErrorBoundary
@@ -102,6 +103,16 @@ class RolloutDriver(HostPart):
             for group, member in self.local_members.items()
             if member.local_state.report.rollout_id
         }
+
+    def get_role(self, group: ServiceGroup) -> RolloutRole:
+        """Return this host's part in a group's rollout."""
+        member = self.local_members.get(group)
+        if member is not None and member.local_state.report.step in ACTIVE_STEPS:
+            return RolloutRole.SWITCHING
+        rollout = self.observed.get_rollout(group)
+        if rollout is None or not rollout.open:
+            return RolloutRole.NONE
+        return RolloutRole.DUE if member is not None and member.is_due else RolloutRole.IDLE
 
     def on_failure(self, service: Service, reason: str) -> None:
         """Record that a local service has crashed or become unhealthy."""
@@ -279,7 +290,14 @@ class RolloutDriver(HostPart):
     def _delay_turn_if_needed(
         self, member: LocalMember, rollout: Rollout | None, decision: RolloutDecision
     ) -> RolloutDecision:
-        """Replace a decision to begin with WAIT if another component asks for a delay."""
+        """Replace a decision to switch with WAIT if another restart or a handover comes first."""
+        is_due = (
+            decision.action in (RolloutAction.BEGIN, RolloutAction.REVERT)
+            and member.local_state.report.step not in ACTIVE_STEPS
+        )
+        member.set_due(is_due)
+        if is_due and member.service and (blocker := member.service.turn.find_rollout_blocker()):
+            return RolloutDecision(RolloutAction.WAIT, blocker)
         is_urgent = rollout is not None and rollout.urgent
         may_delay = decision.action is RolloutAction.BEGIN and not is_urgent
         if may_delay and (delay_reason := self._find_delay_reason(member.group)):

@@ -69,6 +69,8 @@ class LocalMember:
         self.failure_reason = ""
         self.preparation: RolloutPreparation | None = None
         self.decision = RolloutDecision(RolloutAction.WAIT, "the supervisor has just started")
+        # Whether the rollout's own rules allow this member to begin switching.
+        self.is_due = False
         self.last_error = ""  # The reason why the last step could not be saved or carried out.
         self._next_write_at = 0.0
         self._reason_due_at = 0.0  # When to publish a pending new reason, or 0 if there is none.
@@ -168,6 +170,9 @@ class LocalMember:
 
     def set_decision(self, decision: RolloutDecision) -> None:
         self.decision = decision
+
+    def set_due(self, is_due: bool) -> None:
+        self.is_due = is_due
 
     def set_error(self, error: str) -> None:
         """Record why the last step failed. An empty string clears the error."""

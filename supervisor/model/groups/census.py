@@ -93,6 +93,23 @@ class FileReport(Struct, frozen=True):
     hook_error: str = msgspec.field(name="because", default="")
 
 
+class TurnStep(StrEnum):
+    """What a member is doing about its turn to restart (see turns.py)."""
+
+    IDLE = "idle"
+    WAITING = "waiting"
+    ACTIVE = "active"
+    FAILED = "failed"  # The member has not recovered from its restart.
+    ROLLOUT = "rollout"  # A rollout is switching the member, or is about to.
+
+
+class TurnReport(Struct, frozen=True):
+    """A member's step, and the round that it has acknowledged or is waiting in."""
+
+    round: int = 0
+    step: TurnStep = TurnStep.IDLE
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceFailure:
     """The reason why a service is not working or the latest run of a job failed.
@@ -163,6 +180,8 @@ class GroupMember:
     missing_releases: tuple[Ident, ...] = ()
     # None if the service is working or being updated, and for older versions of Stead.
     failure: ServiceFailure | None = None
+    turn: TurnReport | None = None  # None for older versions of Stead, which take no turns.
+    awaits_balancer: bool = False  # True if it is ready, but a load balancer sends it no requests.
     # A cache of the member's template data, used by template_rendering/core/context.py.
     template_data_cache: dict[bool | None, Any] = field(
         default_factory=dict, init=False, repr=False, compare=False

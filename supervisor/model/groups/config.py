@@ -219,7 +219,8 @@ class GroupConfigs:
         the version that a rollout has selected for the member. The list ends with None if the
         member may also fall back to running without any group configuration.
 
-        Raise NotFoundError if the pinned version is no longer stored and no other document applies.
+        An older version never stands in for a pinned version that is not stored. In that case,
+        raise NotFoundError unless a newer document applies.
         """
         stored = self.documents(group)
         documents = [
@@ -227,6 +228,9 @@ class GroupConfigs:
             for document in stored
             if not document.uses_rollout or document.version == pinned_version
         ]
+        if pinned_version and all(document.version != pinned_version for document in stored):
+            newer = [document for document in documents if document.version > pinned_version]
+            return newer or [self.get_document(group, pinned_version)]
         min_version = min_version if pinned_version is None else min(min_version, pinned_version)
         # "No configuration" preceded the oldest stored document only if none has been pruned.
         is_history_complete = len(stored) < RING_CONFIG_KEPT
@@ -236,8 +240,4 @@ class GroupConfigs:
         ]
         if not usable and documents:
             usable = [documents[0]]  # Fall back to the newest document.
-        if not usable and pinned_version:
-            # This raises if the version is no longer stored, so a process that uses it is left
-            # alone.
-            self.get_document(group, pinned_version)
         return [*usable, None] if allows_no_config or not usable else usable

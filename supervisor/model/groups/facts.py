@@ -49,6 +49,8 @@ from supervisor.model.groups.census import (
     GroupMember,
     ServiceFailure,
     Sys,
+    TurnReport,
+    TurnStep,
     UpdateOutcome,
 )
 from supervisor.model.groups.web_table import WebTable
@@ -157,6 +159,7 @@ def encode_service_fact(member: GroupMember) -> bytes:
             "drains_s": member.drain_s,
             **_encode_optional_settings(member),
             **_encode_optional_status(member),
+            **_encode_turn(member),
             "config": {
                 "revision": report.revision,
                 "in_force": report.active_revision,
@@ -208,6 +211,17 @@ def _encode_optional_status(member: GroupMember) -> dict[str, object]:
         values["lacks"] = [str(release) for release in member.missing_releases]
     if member.file_reports_by_name is not None:
         values["files"] = file_reports.to_wire(member.file_reports_by_name)
+    return values
+
+
+def _encode_turn(member: GroupMember) -> dict[str, object]:
+    values: dict[str, object] = {}
+    if member.turn is not None:
+        values["round"] = member.turn.round
+        if member.turn.step is not TurnStep.IDLE:
+            values["turn"] = str(member.turn.step)
+    if member.awaits_balancer:
+        values["awaits_balancer"] = True
     return values
 
 
@@ -275,6 +289,8 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
         binds=tuple(fact.texts("binds", [])),
         missing_releases=tuple(map(Ident.parse_full, fact.texts("lacks", []))),
         file_reports_by_name=file_reports.from_wire(fact.table.get("files")),
+        turn=_parse_turn(fact),
+        awaits_balancer=fact.table.get("awaits_balancer") is True,
         config_report=ConfigReport(
             revision=report.integer("revision"),
             active_revision=report.integer("in_force"),
@@ -304,6 +320,16 @@ def parse_failure(value: object, subject: str) -> ServiceFailure | None:
         since=failure.integer("since", maximum=TIMESTAMP_MAX),
         last_change=failure.text("changed", "", most=FACT_REASON_MAX),
         changed_at=failure.integer("changed_at", 0, maximum=TIMESTAMP_MAX),
+    )
+
+
+def _parse_turn(fact: Fields) -> TurnReport | None:
+    """Parse a member's turn. A step from a newer version counts as a turn in progress."""
+    if "round" not in fact:
+        return None
+    step = _read_short_text(fact, "turn") or TurnStep.IDLE
+    return TurnReport(
+        fact.integer("round"), TurnStep(step) if step in set(TurnStep) else TurnStep.ACTIVE
     )
 
 

@@ -248,6 +248,11 @@ class StateMachine:
         return self.state is ServiceState.READY and self.known_health is ServiceHealth.HEALTHY
 
     @property
+    def is_starting_up(self) -> bool:
+        """Whether the process runs but has not been ready yet, so that a signal might kill it."""
+        return self.state is ServiceState.STARTING and self.warm_up_span is None
+
+    @property
     def known_health(self) -> ServiceHealth:
         """The service's health. A ready service without a health check counts as healthy."""
         if self.plan.health_check:

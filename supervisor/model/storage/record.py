@@ -178,6 +178,8 @@ class ServiceRecord:
     good: GoodStates = NO_GOOD_STATES  # The states to roll back to if the current one fails.
     # Whether the service has served for a whole trial period, in any state, since it was loaded.
     has_served: bool = False
+    turn_round: int = 0  # The last round that this member published (see groups/turns.py).
+    holds_turn: bool = False
 
     def with_changes(self, changes: Mapping[str, Any]) -> ServiceRecord:
         """Return the record with `changes` applied to its own fields and those of `run`."""
@@ -221,6 +223,8 @@ class ServiceRecord:
             "changed_at": self.changed_at,
             "init": self.init,
             "has_served": self.has_served,
+            "turn_round": self.turn_round or None,
+            "holds_turn": self.holds_turn or None,
             **_serialize_good_states(self.good),
         }
         return {
@@ -299,6 +303,8 @@ class ServiceRecord:
             left=_parse_leftover_files(table.get("left")),
             good=_parse_good_states(table, choice),
             has_served=_has_served(table),
+            turn_round=int(table.get("turn_round", 0)),
+            holds_turn=table.get("holds_turn") is True,
         )
 
 

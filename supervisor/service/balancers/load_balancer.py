@@ -365,6 +365,7 @@ class Registration(ServicePart):
                     service.name,
                     f"not registered with its load balancer: {result.reason}",
                 )
+            service.published.update()
             service.host.changed.notify_all()
             service.host.rollout_wakeup.set()
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from hart.runtime import service_dir
-from steadlib.errors import InputError, SteadError
+from steadlib.errors import InputError, NotFoundError, SteadError
 from supervisor.base.text import quote_log_lines
 from supervisor.model.groups.census import Census, ConfigReport
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
@@ -67,6 +67,38 @@ class ServiceConfiguration:
         self.degraded_reason = ""
         # The snapshot at the last rendering or notification.
         self._snapshot: WatchedState | None = None
+        # The version that the service last ran before this supervisor started, and the group's
+        # newest version when that one turned out to be missing.
+        self._previous_version = service.records.current.run.revision
+        self._version_at_loss: int | None = None
+
+    @property
+    def missing_version_reason(self) -> str:
+        """Which configuration version the service needs but this host does not have, or ""."""
+        service = self._service
+        configs, group = service.host.group_configs, service.spec.service_group
+        if pin := service.records.current.pin:
+            try:
+                configs.candidates(group, pinned_version=pin)
+            except NotFoundError:
+                return f"configuration {pin} is missing on this host"
+        elif self._version_at_loss == configs.current_version(group):
+            return (
+                f"configuration {self._previous_version} is missing on this host, so the service "
+                f"uses version {self.state.effective_version}"
+            )
+        return ""
+
+    def _detect_lost_version(self) -> None:
+        """Notice once that the group's history ends before the version that the service last ran.
+
+        Without a rollout, nothing says whether the history was lost or was reset on purpose. The
+        service therefore runs, and the loss is reported until the next version arrives.
+        """
+        service = self._service
+        newest = service.host.group_configs.current_version(service.spec.service_group)
+        if self._version_at_loss is None and newest < self._previous_version:
+            self._version_at_loss = newest
 
     def take_snapshot(self, census: Census) -> tuple[WatchedState | None, WatchedState]:
         """Take a snapshot of the relevant ring state and return (previous, current).
@@ -146,6 +178,7 @@ class ServiceConfiguration:
         service, host, spec = self._service, self._service.host, self._service.spec
         census = host.sync.refresh_render_census() if waiting else host.sync.render_census
         self.take_snapshot(census)
+        self._detect_lost_version()
         was_leader = not waiting and service.reconfiguration.was_leader
         secrets = service.secrets.get_values(starting=waiting)
         last_members = {} if waiting else service.run.bound_members
@@ -300,12 +333,17 @@ class ServiceConfiguration:
         """The service's report on the group's configuration, with secrets redacted."""
         service = self._service
         last_output = quote_log_lines(service.start_log.displayed_lines[-1:])
+        acted_on = self.is_applied or service.reconfiguration.keeps_configuration
+        is_waiting_for_turn = (
+            bool(service.turn.wait_reason)
+            and service.records.current.run.revision != self.state.effective_version
+        )
         report = build_config_report(
             self.state,
             service.machine.state,
             "; ".join([service.machine.reason, *last_output]),
             applied=service.records.current.run.revision,
-            acted_on=self.is_applied or service.reconfiguration.keeps_configuration,
+            acted_on=acted_on and not is_waiting_for_turn,
             blocked=service.preparation.blocked_reason,
             trouble=service.reconfiguration.last_error,
         )

@@ -5,7 +5,7 @@ The files are written before each start and after every change.
 - `files/` mirrors the files in the ring, with the same ownership as rendered configuration. Files
   that were deleted from the ring are removed, but files that the service created are kept.
   Unchanged files are not rewritten.
-- The `file-updated` hook runs after a change while the service is up. All changes that arrive
+- The `file-updated` hook runs after a change, once the process is ready. All changes that arrive
   during a run trigger a single further run. The hook is killed when the service stops.
 - If the hook rejects a file, the previous version is restored (see auto_rollback/files.py).
 - Names and sizes have already been validated in groups/files.py. Writes never follow symlinks (see
@@ -84,8 +84,13 @@ class GroupFileWriter(ServicePart):
             return
         if changed and HOOK in prepared.templates.hooks:
             self._is_hook_due = True
-            if self._task is None or self._task.done():
-                self._task = self._service.error_boundary.spawn(self._run_hook, f"{HOOK} hook")
+        if self.is_hook_postponed and not self._service.machine.is_starting_up:
+            self._task = self._service.error_boundary.spawn(self._run_hook, f"{HOOK} hook")
+
+    @property
+    def is_hook_postponed(self) -> bool:
+        """Whether the hook is due but has not been started."""
+        return self._is_hook_due and (self._task is None or self._task.done())
 
     def before_stop(self) -> None:
         """Cancel the hook, since the next process will find the files already in place."""

@@ -1,6 +1,8 @@
 """Rerender a running service's files after a ring or spec change, and apply the result.
 
-template_rendering/core/restart_or_reload.py decides which action a difference requires.
+template_rendering/core/restart_or_reload.py decides which action a difference requires. A
+changed secret, and a restart in a rolling group, wait for the service's turn (see ../turn.py). The
+process keeps its files until then.
 
 If rendering fails, the old files are kept and the reason is displayed. The exception is a leader
 whose lease has expired. If its process cannot be notified, it is stopped, because another member
@@ -20,6 +22,7 @@ from typing import assert_never
 
 from steadlib.errors import SteadError
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
+from supervisor.model.spec.spec import Strategy
 from supervisor.model.template_rendering.core import restart_or_reload
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
 from supervisor.model.template_rendering.other_version import (
@@ -43,6 +46,7 @@ class Reconfiguration(ServicePart):
         self._service = service
         self._hook_task: asyncio.Task[None] | None = None
         self.is_hook_running = False
+        self.is_hook_postponed = False  # Whether the hook waits for the process to be ready.
         self.last_error = ""
         # Whether the hook is running only because other members changed.
         self._has_same_config = False
@@ -107,20 +111,78 @@ class Reconfiguration(ServicePart):
         service.files.refresh(service.run.prepared)
         applied = service.run.rendering if service.configuration.is_applied else None
         reusable_rendering = hook_rendering if hook_rendering is applied else None
+        if service.secrets.has_changed_secrets and service.turn.request("a secret has changed"):
+            service.secrets.use_latest()
+            reusable_rendering = None
         try:
             rendering, verdict = self._render_and_choose_action(
                 service.run.prepared, reusable_rendering
             )
         except (SteadError, OSError) as error:
-            if self.has_lost_leadership:
-                return ServiceEvent(
-                    event=Event.RESTART, reason=self._describe_lost_leadership(str(error))
-                )
-            service.configuration.record_render_error(error)
+            return self._on_render_error(error)
+        if not self._may_apply(verdict, rendering):
             service.published.update()
             return None
         service.run.set_release(service.run.prepared, rendering)
         return self._apply_verdict(verdict, rendering, previous=applied)
+
+    def _on_render_error(self, error: Exception) -> ServiceEvent | None:
+        """Keep the current files, unless they tell a former leader that it still leads."""
+        service = self._service
+        if self.has_lost_leadership:
+            reason = self._describe_lost_leadership(str(error))
+            return ServiceEvent(event=Event.RESTART, reason=reason)
+        self._release_turn_request()
+        service.configuration.record_render_error(error)
+        service.published.update()
+        return None
+
+    def _release_turn_request(self) -> None:
+        if not self._service.secrets.has_changed_secrets:
+            self._service.turn.cancel_request()
+
+    def _may_apply(self, verdict: restart_or_reload.FileVerdict, rendering: Rendering) -> bool:
+        """Return whether the verdict may be carried out now, and request a turn if it needs one."""
+        service = self._service
+        if verdict.action is FileAction.RESTART and self._restart_needs_turn(rendering):
+            return service.turn.request(verdict.reason)
+        self._release_turn_request()
+        needs_hook = verdict.action is FileAction.RECONFIGURE
+        self.is_hook_postponed = needs_hook and not self._can_run_hook(rendering)
+        return not self.is_hook_postponed
+
+    def _can_run_hook(self, rendering: Rendering) -> bool:
+        """Return whether the process can be reconfigured, or must be ready first.
+
+        A starting process may have no signal handler yet. It is told about a new leader regardless,
+        because its readiness can depend on that.
+        """
+        service, previous = self._service, self._service.run.rendering
+        if not service.machine.is_starting_up or rendering.term != service.records.current.run.term:
+            return True
+        return (
+            previous is not None
+            and previous.context["svc"]["leader_term"] != rendering.context["svc"]["leader_term"]
+        )
+
+    def _restart_needs_turn(self, rendering: Rendering) -> bool:
+        """Return whether a restart must wait for its turn.
+
+        A member that gains or loses the leadership must act at once. So must all members if the
+        operator has applied a configuration without a rollout.
+        """
+        service, running = self._service, self._service.records.current.run
+        document = service.configuration.state.document
+        is_applied_at_once = (
+            document is not None
+            and not document.uses_rollout
+            and document.version not in (running.revision, service.records.current.pin)
+        )
+        return (
+            service.spec.strategy is Strategy.ROLLING
+            and rendering.term == running.term
+            and not is_applied_at_once
+        )
 
     def _apply_verdict(
         self,
@@ -188,9 +250,23 @@ class Reconfiguration(ServicePart):
         verdict = restart_or_reload.choose_file_action(
             record.run.applied, rendering.digests, record.run.basis, rendering.inputs
         )
+        if (
+            verdict.action is FileAction.RECONFIGURE
+            and service.machine.is_starting_up
+            and self._is_new_config(rendering)
+        ):
+            # The old configuration may be the reason why the process is not ready.
+            reason = "the configuration changed before the service was ready"
+            verdict = restart_or_reload.FileVerdict(FileAction.RESTART, reason)
         if verdict.action in (FileAction.REWRITE, FileAction.RECONFIGURE):
             service.configuration.write_files(prepared, rendering)
         return rendering, verdict
+
+    def _is_new_config(self, rendering: Rendering) -> bool:
+        service, previous = self._service, self._service.run.rendering
+        if service.records.current.run.revision != service.configuration.state.effective_version:
+            return True
+        return previous is not None and previous.context["cfg"] != rendering.context["cfg"]
 
     def _accept_upgrade_differences(self, prepared: PreparedRelease, rendering: Rendering) -> None:
         """Avoid a restart for files that differ only because the Stead version changed.

@@ -1,32 +1,27 @@
 """Track the secrets in a service's rendered files, and redact them from its output.
 
 A starting service gets the latest values. A running service keeps its values until its turn in the
-group comes (see groups/secret_turn.py), even if its files are rerendered for another reason. This
+group comes (see groups/turns.py), even if its files are rerendered for another reason. This
 prevents a rotated password from restarting all members at once. A secret that becomes unreadable
 also keeps its last value.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from hart.config.redacted import REDACTED
 from hart.config.secret_reference import RING, SecretReference, SecretValue, references
 from supervisor.base import clock
-from supervisor.model.groups.secret_turn import get_wait_reason
-from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.model.secrets import sealed
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError, SecretValues
 from supervisor.model.template_rendering.secrets import make_redactor
 
 if TYPE_CHECKING:
     from supervisor.service.interfaces import ServicePort
-
-TURN_POLL_S: Final = 0.5  # The interval between checks for this member's turn.
 
 
 class SecretsInUse:
@@ -35,7 +30,6 @@ class SecretsInUse:
     def __init__(self, service: ServicePort) -> None:
         self._service = service
         self._values_in_use: Mapping[SecretReference, SecretValue] = {}
-        self._turn_task: asyncio.Task[None] | None = None
         self._created_at = clock.wall()
 
     def get_values(self, *, starting: bool) -> SecretValues:
@@ -137,14 +131,6 @@ class SecretsInUse:
             return make_redactor(self._service.run, self._service.host.journal.redactor)(text)
         return REDACTED
 
-    def on_secrets_read(self) -> None:
-        """React to the host having read a secret or having failed to read it."""
-        self._service.retry_or_rerender()
-        if self.has_changed_secrets and (self._turn_task is None or self._turn_task.done()):
-            self._turn_task = self._service.error_boundary.spawn(
-                self._use_changed_secrets, "changed secret"
-            )
-
     @property
     def has_changed_secrets(self) -> bool:
         """Whether the host has read a secret value that differs from the one in use."""
@@ -154,21 +140,7 @@ class SecretsInUse:
             for reference, value in self._values_in_use.items()
         )
 
-    async def _use_changed_secrets(self) -> None:
-        service = self._service
-        host = service.host
-        has_logged_wait = False
-        while self.has_changed_secrets and service.machine.state in UP_STATES:
-            members = host.census.members(service.spec.service_group)
-            wait_reason = get_wait_reason(
-                members, host.sys.member_id, is_serving=service.machine.serving, at=clock.wall()
-            )
-            if not wait_reason:
-                host.journal.write("service", service.name, "applying a changed secret")
-                self._values_in_use = {}
-                service.retry_or_rerender()
-                return
-            if not has_logged_wait:
-                has_logged_wait = True
-                host.journal.write("service", service.name, f"a secret has changed: {wait_reason}")
-            await asyncio.sleep(TURN_POLL_S)
+    def use_latest(self) -> None:
+        """Render with the latest values from now on."""
+        self._service.host.journal.write("service", self._service.name, "applying a changed secret")
+        self._values_in_use = {}

@@ -1,0 +1,249 @@
+"""Decide when a member may restart, so that its group stays within `max-unavailable`.
+
+There is no lock. Each member publishes a round number and a step (`TurnReport`):
+
+1. A member that wants a turn increments its round and waits. Waiting members are ordered by round,
+   and then by ID.
+2. Every other member acknowledges by raising its own round. Rounds never decrease, so that member
+   can no longer queue ahead of the waiting one. Only the earliest round with a waiting member is
+   acknowledged, so requests that arrive in the meantime share the next round.
+3. The waiting member counts the others that are, or may be, down for a restart. This includes those
+   that are ahead of it or have not acknowledged. It begins if fewer than `max-unavailable` remain.
+4. The turn ends when the member has been healthy for the policy's health-check period. A member
+   that does not recover keeps its turn, which stops a bad change from spreading.
+
+A stale report only overstates the count, so the limit holds in a partition. Members that are down
+for other reasons do not use up the limit as long as half of the others keep serving.
+
+A rollout orders its own turns (see rollout/core/decide.py) and has priority. Its member announces
+the step ROLLOUT, waiting members give up their places, and it begins once no other turn is left.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from math import inf
+from typing import Final
+
+from supervisor.gossip.messages import MemberHealth
+from supervisor.model.groups.census import GroupMember, TurnReport, TurnStep
+from supervisor.model.groups.unhealthy_restart import TRANSITIONAL_STATES
+from supervisor.model.spec.update_policy import Policy
+
+# How long members yield to a rollout after one of its turns. This bridges the gap to its next turn,
+# in which a new round would cost one write on every member.
+ROLLOUT_GAP_S: Final = 5.0
+HELD_STEPS: Final = frozenset({TurnStep.ACTIVE, TurnStep.FAILED})
+
+
+class RolloutRole(Enum):
+    """A member's part in the rollout of its group."""
+
+    NONE = auto()  # No rollout is open.
+    IDLE = auto()
+    DUE = auto()  # The rollout allows this member to switch.
+    SWITCHING = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TurnInputs:
+    """The local member's situation. `members` is the whole group, and may include this member."""
+
+    member_id: str
+    members: Sequence[GroupMember]
+    policy: Policy
+    now: float
+    wants_turn: bool = False
+    is_healthy: bool = True  # Whether it serves with its latest files, also at its load balancers.
+    has_failed: bool = False
+    rollout: RolloutRole = RolloutRole.NONE
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TurnState:
+    """The local member's published report, and what it remembers between decisions.
+
+    `wait_reason` says what delays the turn that the member or its rollout wants. `uncertain_until`
+    maps each unreachable member to the time at which a turn that it may have begun is over.
+    """
+
+    report: TurnReport = field(default_factory=TurnReport)
+    wait_reason: str = ""
+    began_at: float = 0.0
+    healthy_since: float | None = None
+    yields_until: float = -inf
+    uncertain_until: Mapping[str, float] = field(default_factory=dict)
+
+
+def has_news(state: TurnState, members: Sequence[GroupMember]) -> bool:
+    """Return whether a change in the group can matter to a member that wants no turn.
+
+    This is much cheaper than `advance`, and usually false.
+    """
+    own_round = state.report.round
+    return bool(state.uncertain_until) or any(
+        member.turn.round > own_round for member in members if member.turn is not None
+    )
+
+
+def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
+    """Return the member's next state. It may restart while its step is ACTIVE."""
+    others = [
+        member
+        for member in inputs.members
+        if member.host_health is not MemberHealth.DEPARTED
+        and member.sys.member_id != inputs.member_id
+    ]
+    state = replace(
+        state, wait_reason="", uncertain_until=_track_unreachable(state, inputs, others)
+    )
+    if state.report.step in HELD_STEPS:
+        state = _continue_turn(state, inputs, is_alone=not others)
+    if state.report.step in HELD_STEPS:
+        return _acknowledge(state, others, state.report.step)
+    if inputs.rollout in (RolloutRole.DUE, RolloutRole.SWITCHING):
+        state = _acknowledge(state, others, TurnStep.ROLLOUT)
+        return replace(state, wait_reason=_find_rollout_blocker(state.report, others))
+    if not inputs.wants_turn:
+        return _acknowledge(state, others, TurnStep.IDLE)
+    return _request_turn(state, inputs, others)
+
+
+def _track_unreachable(
+    state: TurnState, inputs: TurnInputs, others: Sequence[GroupMember]
+) -> dict[str, float]:
+    """Return the time until which each unreachable member may be in a turn.
+
+    A member that was idle in the current round cannot have begun one, because that takes an
+    acknowledgement from this member. The turns of a rollout need no acknowledgement.
+    """
+    uncertain_until = {}
+    for member in others:
+        if not member.is_reachable:
+            is_idle = inputs.rollout is RolloutRole.NONE and (
+                member.turn is None
+                or (member.turn.step is TurnStep.IDLE and member.turn.round >= state.report.round)
+            )
+            uncertain_until[member.sys.member_id] = state.uncertain_until.get(
+                member.sys.member_id, -inf if is_idle else inputs.now + inputs.policy.deadline_s
+            )
+    return uncertain_until
+
+
+def _acknowledge(state: TurnState, others: Sequence[GroupMember], step: TurnStep) -> TurnState:
+    """Raise the member's round to the current one, and set a step other than WAITING."""
+    reports = [member.turn for member in others if member.turn and member.is_reachable]
+    requested = [report.round for report in reports if report.step is TurnStep.WAITING]
+    acknowledged = [report.round for report in reports if report.step is not TurnStep.WAITING]
+    current_round = max(state.report.round, min(requested, default=0), *acknowledged)
+    return replace(state, report=TurnReport(current_round, step))
+
+
+def _continue_turn(state: TurnState, inputs: TurnInputs, *, is_alone: bool) -> TurnState:
+    """End the member's turn once it has been healthy for long enough, or mark it as failed."""
+    step, now = state.report.step, inputs.now
+    is_pending = inputs.wants_turn and step is TurnStep.ACTIVE
+    healthy_since = None
+    if inputs.is_healthy and not is_pending:
+        healthy_since = now if state.healthy_since is None else state.healthy_since
+        if is_alone or now - healthy_since >= inputs.policy.min_healthy_s:
+            step = TurnStep.IDLE
+    elif inputs.has_failed or now - state.began_at >= inputs.policy.deadline_s:
+        step = TurnStep.FAILED
+    if step is TurnStep.FAILED and inputs.rollout in (RolloutRole.DUE, RolloutRole.SWITCHING):
+        step = TurnStep.IDLE  # The rollout takes over, and may repair the member.
+    return replace(
+        state,
+        report=TurnReport(state.report.round, step),
+        healthy_since=healthy_since,
+        wait_reason="this host is finishing its previous turn" if step in HELD_STEPS else "",
+    )
+
+
+def _request_turn(state: TurnState, inputs: TurnInputs, others: Sequence[GroupMember]) -> TurnState:
+    """Queue for a turn, and begin it if the group can spare this member."""
+    if any(_get_step(member) is TurnStep.ROLLOUT and member.is_reachable for member in others):
+        state = replace(state, yields_until=inputs.now + ROLLOUT_GAP_S)
+    if inputs.now < state.yields_until:
+        state = _acknowledge(state, others, TurnStep.IDLE)
+        return replace(state, wait_reason="a rollout is updating other hosts")
+    if state.report.step is not TurnStep.WAITING:
+        state = _acknowledge(state, others, TurnStep.IDLE)
+        state = replace(state, report=TurnReport(state.report.round + 1, TurnStep.WAITING))
+    if wait_reason := _find_turn_blocker(state, inputs, others):
+        return replace(state, wait_reason=wait_reason)
+    report = TurnReport(state.report.round, TurnStep.ACTIVE)
+    return replace(state, report=report, began_at=inputs.now, healthy_since=None)
+
+
+def _find_turn_blocker(state: TurnState, inputs: TurnInputs, others: Sequence[GroupMember]) -> str:
+    """Name a member that keeps this waiting member from beginning, or return ""."""
+    restarting, ahead, down = [], [], []
+    for member in others:
+        name = member.sys.hostname
+        if not member.is_reachable:
+            if inputs.now < state.uncertain_until[member.sys.member_id]:
+                restarting.append(f"{name} is unreachable and may be restarting")
+            else:
+                down.append(f"{name} is unreachable")
+        elif activity := _describe_restart(member):
+            restarting.append(f"{name} {activity}")
+        elif _is_ahead(member, state.report, inputs.member_id):
+            ahead.append(f"{name} is ahead in the queue")
+        elif member.turn is not None and member.turn.round < state.report.round:
+            ahead.append(f"{name} has not acknowledged the request yet")
+        elif not member.serving:
+            down.append(f"{name} is not serving")
+    limit = inputs.policy.max_unavailable.count_for_group(len(others) + 1)
+    disrupted = restarting + ahead
+    if len(disrupted) >= limit:
+        return f"{disrupted[0]}, and at most {limit} may be unavailable"
+    unavailable_count = len(disrupted) + len(down)
+    if unavailable_count >= limit and 2 * unavailable_count > len(others):
+        return f"{down[0]}, and at least half of the other hosts must be serving"
+    return ""
+
+
+def _is_ahead(member: GroupMember, own_report: TurnReport, own_id: str) -> bool:
+    return (
+        member.turn is not None
+        and member.turn.step is TurnStep.WAITING
+        and (member.turn.round, member.sys.member_id) < (own_report.round, own_id)
+    )
+
+
+def _describe_restart(member: GroupMember) -> str:
+    """Describe the restart that a reachable member is going through, or return ""."""
+    step = _get_step(member)
+    if step is TurnStep.FAILED:
+        return "has not recovered from its restart"
+    # The state covers restarts by the operator, reboots and older versions of Stead.
+    is_starting_or_stopping = member.state in TRANSITIONAL_STATES and member.failure is None
+    if step is TurnStep.ACTIVE or is_starting_or_stopping:
+        return "is restarting"
+    if member.awaits_balancer:
+        return "is not healthy at its load balancer"
+    return ""
+
+
+def _find_rollout_blocker(report: TurnReport, others: Sequence[GroupMember]) -> str:
+    """Name a member that has or could begin a turn outside the rollout, or return "".
+
+    The rollout itself accounts for members that are unreachable or have failed.
+    """
+    for member in others:
+        if member.turn is None or not member.is_reachable:
+            continue
+        if member.turn.step is TurnStep.ACTIVE:
+            return f"{member.sys.hostname} is restarting"
+        if member.turn.step is TurnStep.WAITING or member.turn.round < report.round:
+            return f"{member.sys.hostname} may be about to restart"
+    return ""
+
+
+def _get_step(member: GroupMember) -> TurnStep:
+    return TurnStep.IDLE if member.turn is None else member.turn.step

@@ -1,0 +1,142 @@
+"""Take a service's turns to restart, and acknowledge the requests of its group's other members.
+
+The decisions are made in groups/turns.py. A member's round, and whether it holds a turn, are saved
+before they are published, so that the next supervisor keeps the promises of this one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from supervisor.base import clock
+from supervisor.model.groups import turns
+from supervisor.model.groups.census import Census, GroupMember, TurnReport, TurnStep
+from supervisor.model.groups.turns import HELD_STEPS, RolloutRole, TurnInputs, TurnState
+from supervisor.model.lifecycle.events import ServiceState
+from supervisor.service.interfaces import ServicePart, ServicePort
+
+POLL_S: Final = 0.5  # The interval between decisions while this member wants or holds a turn.
+
+
+class Turn(ServicePart):
+    """The component that keeps a service's restarts within its group's `max-unavailable`."""
+
+    def __init__(self, service: ServicePort) -> None:
+        self._service = service
+        record = service.records.current
+        step = TurnStep.ACTIVE if record.holds_turn else TurnStep.IDLE
+        self._state = TurnState(report=TurnReport(record.turn_round, step), began_at=clock.now())
+        self._cause = ""  # The reason why the service wants a turn, or "" if it wants none.
+        self._members: tuple[GroupMember, ...] = ()  # The group as last seen.
+        self._poll_task: asyncio.Task[None] | None = None
+
+    @property
+    def report(self) -> TurnReport:
+        return self._state.report
+
+    @property
+    def wait_reason(self) -> str:
+        """Why the service wants a turn and what it is waiting for, or "" if it is not waiting."""
+        if not self._cause or self.report.step is TurnStep.ACTIVE or not self._state.wait_reason:
+            return ""
+        return f"{self._cause}; waiting for a turn: {self._state.wait_reason}"
+
+    def request(self, cause: str) -> bool:
+        """Return whether the service may restart now. If not, it is rerendered when it may."""
+        if self._needs_turn:
+            self._cause = cause
+            self._decide()
+        if self._may_restart:
+            self._cause = ""
+        return not self._cause
+
+    def cancel_request(self) -> None:
+        if self._cause:
+            self._cause = ""
+            self._decide()
+
+    def find_rollout_blocker(self) -> str:
+        """Announce this member's role in the rollout, and return what delays its switch, if any."""
+        self._decide()
+        return self._state.wait_reason if self._carries_load else ""
+
+    def on_census(self, census: Census) -> None:
+        members = census.members(self._service.spec.service_group)
+        if members is not self._members:
+            self._members = members
+            if self._is_busy or turns.has_news(self._state, members):
+                self._update()
+
+    def before_stop(self) -> None:
+        """Drop the request, because the next process starts with the latest files."""
+        self.cancel_request()
+
+    @property
+    def _carries_load(self) -> bool:
+        return self._service.serving and not self._service.registration.is_rejected
+
+    @property
+    def _rollout_role(self) -> RolloutRole:
+        return self._service.host.rollout_driver.get_role(self._service.spec.service_group)
+
+    @property
+    def _needs_turn(self) -> bool:
+        return self._carries_load and self._rollout_role is not RolloutRole.SWITCHING
+
+    @property
+    def _may_restart(self) -> bool:
+        return self.report.step is TurnStep.ACTIVE or not self._needs_turn
+
+    def _update(self) -> None:
+        """Decide again, and have a waiting service apply its change if it may."""
+        self._decide()
+        if self._cause and self._may_restart:
+            self._service.queue_rerender()
+
+    def _decide(self) -> None:
+        service, host = self._service, self._service.host
+        previous = self._state
+        # Use the census of the rendered files, so that a turn never begins with outdated ones.
+        self._members = host.sync.render_census.members(service.spec.service_group)
+        self._state = turns.advance(previous, self._collect_inputs())
+        if self.wait_reason and self._state.wait_reason != previous.wait_reason:
+            host.journal.write("service", service.name, self.wait_reason)
+        if self.report != previous.report:
+            holds_turn = self.report.step in HELD_STEPS
+            service.records.save(turn_round=self.report.round, holds_turn=holds_turn)
+            service.published.update()
+        if self._is_busy and (self._poll_task is None or self._poll_task.done()):
+            self._poll_task = service.error_boundary.spawn(self._poll, "waiting for a turn")
+
+    def _collect_inputs(self) -> TurnInputs:
+        service = self._service
+        is_healthy = (
+            service.serving
+            and service.is_up_to_date
+            and not service.registration.wait_reason
+            and not service.reconfiguration.last_error
+            and not service.failing_processes
+        )
+        # A service that the operator has stopped has nothing to recover from.
+        is_stopped = service.machine.state is ServiceState.DOWN and not service.spec.should_run
+        return TurnInputs(
+            member_id=service.host.sys.member_id,
+            members=self._members,
+            policy=service.spec.policy,
+            now=clock.now(),
+            wants_turn=bool(self._cause),
+            is_healthy=is_healthy or is_stopped,
+            has_failed=service.machine.outage is not None,
+            rollout=self._rollout_role,
+        )
+
+    @property
+    def _is_busy(self) -> bool:
+        wants_or_holds_turn = bool(self._cause) or self.report.step is not TurnStep.IDLE
+        return wants_or_holds_turn and not self._service.is_unloading
+
+    async def _poll(self) -> None:
+        while self._is_busy:
+            await asyncio.sleep(POLL_S)
+            self._update()

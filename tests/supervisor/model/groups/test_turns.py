@@ -1,0 +1,202 @@
+"""Members restart within their group's `max-unavailable`, however late their reports arrive."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from supervisor.gossip.messages import MemberHealth
+from supervisor.model.groups import turns
+from supervisor.model.groups.census import GroupMember, TurnReport, TurnStep
+from supervisor.model.groups.turns import RolloutRole, TurnInputs, TurnState, advance
+from supervisor.model.spec.update_policy import Amount, Policy
+from tests.supervisor.model.groups.test_census import member
+
+ME = "h5"
+POLICY = Policy()
+WAITING = TurnState(report=TurnReport(1, TurnStep.WAITING))
+HOLDING = TurnState(report=TurnReport(1, TurnStep.ACTIVE))
+DEAD = {"host_health": MemberHealth.DEAD}
+UNHEALTHY = {"serving": False, "health": "unhealthy"}
+
+
+def peer(host, step=TurnStep.IDLE, round_number=1, **fields) -> GroupMember:
+    fields = {"state": "ready", "turn": TurnReport(round_number, step), **fields}
+    return replace(member(host, "web"), **fields)
+
+
+def decide(state, *members, now=0.0, policy=POLICY, **fields) -> TurnState:
+    return advance(
+        state, TurnInputs(member_id=ME, members=members, policy=policy, now=now, **fields)
+    )
+
+
+@pytest.mark.parametrize(
+    ("others", "blocker"),
+    [
+        pytest.param([], None, id="alone"),
+        pytest.param([peer("h1")], None, id="acknowledged"),
+        pytest.param([peer("h1", round_number=0)], "h1", id="not acknowledged"),
+        pytest.param([peer("h1", TurnStep.WAITING)], "h1", id="ahead"),
+        pytest.param([peer("h9", TurnStep.WAITING)], None, id="behind"),
+        pytest.param([peer("h1", TurnStep.WAITING, 2)], None, id="in the next round"),
+        pytest.param([peer("h1"), peer("h9", TurnStep.ACTIVE)], "h9", id="in its turn"),
+        pytest.param([peer("h1"), peer("h9", TurnStep.FAILED)], "h9", id="failed its turn"),
+        pytest.param([peer("h1"), peer("h9", awaits_balancer=True)], "h9", id="registering"),
+        pytest.param([peer("h1", turn=None)], None, id="older version"),
+        pytest.param([peer("h1"), peer("h9", turn=None, state="starting")], "h9", id="starting"),
+        pytest.param([peer("h1"), peer("h9", **UNHEALTHY)], None, id="half serve"),
+        pytest.param([peer("h9", **UNHEALTHY)], "h9", id="last one serving"),
+        pytest.param([peer("h1"), peer("h9", **DEAD)], None, id="dead"),
+        pytest.param([peer("h1", **DEAD), peer("h9", **DEAD)], "h1", id="in the minority"),
+        pytest.param([peer("h1", host_health=MemberHealth.DEPARTED)], None, id="departed"),
+    ],
+)
+def test_a_waiting_member_begins_or_names_its_blocker(others, blocker) -> None:
+    state = decide(WAITING, *others, wants_turn=True)
+    assert state.report.step is (TurnStep.WAITING if blocker else TurnStep.ACTIVE)
+    assert state.wait_reason.partition(" ")[0] == (blocker or "")
+
+
+@pytest.mark.parametrize(
+    ("lost", "role"),
+    [
+        (peer("h9", TurnStep.ACTIVE, **DEAD), RolloutRole.NONE),
+        (peer("h9", round_number=0, **DEAD), RolloutRole.NONE),
+        (peer("h9", **DEAD), RolloutRole.IDLE),
+    ],
+    ids=["in its turn", "in an unfinished round", "in a rollout"],
+)
+def test_a_lost_member_that_may_be_restarting_gets_the_deadline_to_finish(lost, role) -> None:
+    state, steps = WAITING, []
+    for now in (0, POLICY.deadline_s - 1, POLICY.deadline_s):
+        state = decide(state, peer("h1"), lost, now=now, wants_turn=True, rollout=role)
+        steps.append(state.report.step)
+    assert steps == [TurnStep.WAITING, TurnStep.WAITING, TurnStep.ACTIVE]
+
+
+def test_a_member_that_was_lost_while_the_group_was_idle_delays_no_later_round() -> None:
+    state, lost = TurnState(report=TurnReport(1)), peer("h9", **DEAD)
+    for round_number in (2, 3):
+        state = decide(state, peer("h1", TurnStep.WAITING, round_number), lost)
+    state = decide(state, peer("h1", round_number=3), lost, wants_turn=True)
+    state = decide(state, peer("h1", round_number=4), lost, wants_turn=True)
+    assert state.report == TurnReport(4, TurnStep.ACTIVE)
+
+
+def test_a_turn_ends_after_an_uninterrupted_health_period() -> None:
+    state, steps = HOLDING, []
+    for now, is_healthy in [(1, True), (9, False), (10, True), (19, True), (20, True)]:
+        state = decide(state, peer("h1"), now=now, is_healthy=is_healthy)
+        steps.append(state.report.step)
+    assert steps == [TurnStep.ACTIVE] * 4 + [TurnStep.IDLE]
+
+
+@pytest.mark.parametrize("fields", [{"has_failed": True}, {"now": POLICY.deadline_s}])
+def test_a_member_that_does_not_recover_keeps_its_turn(fields) -> None:
+    assert decide(HOLDING, peer("h1"), is_healthy=False, **fields).report.step is TurnStep.FAILED
+
+
+@pytest.mark.parametrize(
+    ("other", "must_wait"),
+    [
+        (peer("h1"), False),
+        (peer("h1", TurnStep.ROLLOUT), False),
+        (peer("h1", TurnStep.FAILED), False),
+        (peer("h1", TurnStep.ACTIVE), True),
+        (peer("h1", TurnStep.WAITING), True),
+        (peer("h1", round_number=0), True),
+    ],
+)
+def test_a_rollout_waits_only_for_turns_that_will_end(other, must_wait) -> None:
+    state = decide(TurnState(report=TurnReport(1)), other, rollout=RolloutRole.DUE)
+    assert (state.report.step, bool(state.wait_reason)) == (TurnStep.ROLLOUT, must_wait)
+
+
+def test_a_waiting_member_yields_to_a_rollout_until_it_pauses() -> None:
+    state = decide(WAITING, peer("h1", TurnStep.ROLLOUT), wants_turn=True)
+    assert state.report == TurnReport(1)
+    assert decide(state, peer("h1"), now=1, wants_turn=True).report == TurnReport(1)
+    resumed = decide(state, peer("h1"), now=turns.ROLLOUT_GAP_S, wants_turn=True)
+    assert resumed.report == TurnReport(2, TurnStep.WAITING)
+
+
+class Group:
+    """Members that see each other's reports after arbitrary delays. One runs a rollout at a time."""
+
+    def __init__(self, seed: int, size: int, limit: int) -> None:
+        self.random = Random(seed)
+        self.policy = Policy(max_unavailable=Amount(limit), min_healthy_s=0, deadline_s=1e9)
+        self.ids = [f"h{number}" for number in range(size)]
+        self.states = dict.fromkeys(self.ids, TurnState())
+        self.history = {name: [peer(name, round_number=0)] for name in self.ids}
+        self.seen = {name: dict.fromkeys(self.ids, 0) for name in self.ids}
+        self.wanting: set[str] = set()
+        self.down: set[str] = set()
+        self.rollout: list[str] = []  # The members that the rollout has yet to update.
+        self.is_switching = False
+        self.now = 0.0
+
+    def step(self) -> None:
+        self.now += 0.1
+        name = self.random.choice(self.ids)
+        for other in self.random.sample(self.ids, 2):
+            newest = len(self.history[other]) - 1
+            self.seen[name][other] = self.random.randint(self.seen[name][other], newest)
+        is_next = self.rollout[:1] == [name]
+        if name in self.down and self.random.random() < 0.2:
+            self.down.remove(name)
+            if is_next and self.is_switching:
+                self.rollout.pop(0)
+                self.is_switching = is_next = False
+        role = RolloutRole.IDLE
+        if is_next:
+            role = RolloutRole.SWITCHING if self.is_switching else RolloutRole.DUE
+        members = [self.history[other][index] for other, index in self.seen[name].items()]
+        state = self.states[name] = advance(
+            self.states[name],
+            TurnInputs(
+                member_id=name,
+                members=members,
+                policy=self.policy,
+                now=self.now,
+                wants_turn=name in self.wanting,
+                is_healthy=name not in self.down,
+                rollout=role,
+            ),
+        )
+        begins_switch = role is RolloutRole.DUE and not state.wait_reason
+        if begins_switch or (name in self.wanting and state.report.step is TurnStep.ACTIVE):
+            self.wanting.discard(name)
+            self.down.add(name)
+            self.is_switching |= begins_switch
+        if state.report != self.history[name][-1].turn:
+            self.history[name].append(peer(name, turn=state.report))
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_late_reports_never_exceed_the_limit_and_every_request_is_served(seed) -> None:
+    limit = 1 + seed % 2
+    group = Group(seed, size=3 + seed % 3, limit=limit)
+    for tick in range(5000):
+        if tick < 600 and group.random.random() < 0.05:
+            group.wanting.add(group.random.choice(group.ids))
+        if tick == 50 * seed:
+            group.rollout = [*group.ids]
+        group.step()
+        assert len(group.down) <= limit, tick
+        if tick >= 600 and not (group.wanting or group.rollout or group.down):
+            return
+    pytest.fail(f"still waiting: {group.wanting or group.rollout}")
+
+
+def test_restarting_a_whole_group_costs_each_member_few_writes() -> None:
+    group = Group(1, size=8, limit=1)
+    group.wanting.update(group.ids)
+    for _ in range(20_000):
+        if group.wanting or group.down:
+            group.step()
+    assert not group.wanting
+    assert max(map(len, group.history.values())) <= 6
