@@ -28,6 +28,7 @@ class Turn(ServicePart):
         step = TurnStep.ACTIVE if record.holds_turn else TurnStep.IDLE
         self._state = TurnState(report=TurnReport(record.turn_round, step), began_at=clock.now())
         self._cause = ""  # The reason why the service wants a turn, or "" if it wants none.
+        self._reason_changed_at = 0.0
         self._members: tuple[GroupMember, ...] = ()  # The group as last seen.
         self._poll_task: asyncio.Task[None] | None = None
 
@@ -41,6 +42,12 @@ class Turn(ServicePart):
         if not self._cause or self.report.step is TurnStep.ACTIVE or not self._state.wait_reason:
             return ""
         return f"{self._cause}; waiting for a turn: {self._state.wait_reason}"
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the service has waited for the same thing beyond the progress deadline."""
+        waited_s = clock.now() - self._reason_changed_at
+        return bool(self.wait_reason) and waited_s >= self._service.spec.policy.progress_s
 
     def request(self, cause: str) -> bool:
         """Return whether the service may restart now. If not, it is rerendered when it may."""
@@ -101,6 +108,7 @@ class Turn(ServicePart):
         self._members = host.sync.render_census.members(service.spec.service_group)
         self._state = turns.advance(previous, self._collect_inputs())
         if self.wait_reason and self._state.wait_reason != previous.wait_reason:
+            self._reason_changed_at = clock.now()
             host.journal.write("service", service.name, self.wait_reason)
         if self.report != previous.report:
             holds_turn = self.report.step in HELD_STEPS

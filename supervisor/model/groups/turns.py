@@ -166,11 +166,17 @@ def _continue_turn(state: TurnState, inputs: TurnInputs, *, is_alone: bool) -> T
 
 def _request_turn(state: TurnState, inputs: TurnInputs, others: Sequence[GroupMember]) -> TurnState:
     """Queue for a turn, and begin it if the group can spare this member."""
-    if any(_get_step(member) is TurnStep.ROLLOUT and member.is_reachable for member in others):
+    updating = [
+        member.sys.hostname
+        for member in others
+        if _get_step(member) is TurnStep.ROLLOUT and member.is_reachable
+    ]
+    if updating:
         state = replace(state, yields_until=inputs.now + ROLLOUT_GAP_S)
     if inputs.now < state.yields_until:
         state = _acknowledge(state, others, TurnStep.IDLE)
-        return replace(state, wait_reason="a rollout is updating other hosts")
+        reason = f"a rollout is updating {updating[0]}" if updating else "a rollout is in progress"
+        return replace(state, wait_reason=reason)
     if state.report.step is not TurnStep.WAITING:
         state = _acknowledge(state, others, TurnStep.IDLE)
         state = replace(state, report=TurnReport(state.report.round + 1, TurnStep.WAITING))

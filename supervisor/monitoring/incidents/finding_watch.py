@@ -25,6 +25,7 @@ from supervisor.monitoring.incidents.core import findings
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.failed_joins import check_joins
 from supervisor.monitoring.incidents.project_checks import check_projects
+from supervisor.monitoring.incidents.unapplied_changes import check_unapplied_changes
 
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
@@ -59,6 +60,7 @@ class SymptomWatch(HostPart):
         while True:
             symptoms = await check_projects(host)
             symptoms += check_certificates(host)
+            symptoms += check_unapplied_changes(host)
             # The services that the host's bootstrap loads matter only if a load has failed.
             if host.load_errors:
                 bootstrap_services = await asyncio.to_thread(read_announced_services, host.root.sup)

@@ -17,6 +17,7 @@ from supervisor.model.groups.census import Census, ConfigReport
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.lifecycle import order
 from supervisor.model.lifecycle.events import UP_STATES
+from supervisor.model.spec.spec import BindingMode
 from supervisor.model.template_rendering.config_fallback import apply_newest_valid
 from supervisor.model.template_rendering.config_state import ConfigState, build_config_report
 from supervisor.model.template_rendering.core.binds import get_visible_census, resolve_binds
@@ -81,11 +82,11 @@ class ServiceConfiguration:
             try:
                 configs.candidates(group, pinned_version=pin)
             except NotFoundError:
-                return f"configuration {pin} is missing on this host"
+                return f"configuration {pin} is not in this host's history"
         elif self._version_at_loss == configs.current_version(group):
             return (
-                f"configuration {self._previous_version} is missing on this host, so the service "
-                f"uses version {self.state.effective_version}"
+                f"configuration {self._previous_version} is not in this host's history, so the "
+                f"service uses version {self.state.effective_version}"
             )
         return ""
 
@@ -243,6 +244,15 @@ class ServiceConfiguration:
                 binds=bound_members,
                 secrets=secrets,
             )
+
+    @property
+    def lacks_strict_bind(self) -> bool:
+        """Whether a start would have to wait for a bind to get a member."""
+        service = self._service
+        census = service.host.sync.render_census
+        return service.spec.binding_mode is BindingMode.STRICT and not all(
+            census.serving_members(bind.group) for bind in service.spec.binds
+        )
 
     @property
     def start_error(self) -> InputError | None:

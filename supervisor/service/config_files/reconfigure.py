@@ -111,7 +111,7 @@ class Reconfiguration(ServicePart):
         service.files.refresh(service.run.prepared)
         applied = service.run.rendering if service.configuration.is_applied else None
         reusable_rendering = hook_rendering if hook_rendering is applied else None
-        if service.secrets.has_changed_secrets and service.turn.request("a secret has changed"):
+        if self._wants_new_secrets and service.turn.request("a secret has changed"):
             service.secrets.use_latest()
             reusable_rendering = None
         try:
@@ -138,12 +138,20 @@ class Reconfiguration(ServicePart):
         return None
 
     def _release_turn_request(self) -> None:
-        if not self._service.secrets.has_changed_secrets:
+        if not self._wants_new_secrets:
             self._service.turn.cancel_request()
+
+    @property
+    def _wants_new_secrets(self) -> bool:
+        service = self._service
+        return service.secrets.has_changed_secrets and not service.configuration.lacks_strict_bind
 
     def _may_apply(self, verdict: restart_or_reload.FileVerdict, rendering: Rendering) -> bool:
         """Return whether the verdict may be carried out now, and request a turn if it needs one."""
         service = self._service
+        if verdict.action is FileAction.RESTART and self._would_stay_down(rendering):
+            self._release_turn_request()
+            return False
         if verdict.action is FileAction.RESTART and self._restart_needs_turn(rendering):
             return service.turn.request(verdict.reason)
         self._release_turn_request()
@@ -163,6 +171,14 @@ class Reconfiguration(ServicePart):
         return (
             previous is not None
             and previous.context["svc"]["leader_term"] != rendering.context["svc"]["leader_term"]
+        )
+
+    def _would_stay_down(self, rendering: Rendering) -> bool:
+        """Return whether a restart that only other members cause would have to wait for a bind."""
+        return (
+            self._service.configuration.lacks_strict_bind
+            and rendering.term == self._service.records.current.run.term
+            and not self._is_new_config(rendering)
         )
 
     def _restart_needs_turn(self, rendering: Rendering) -> bool:

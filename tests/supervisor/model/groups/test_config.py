@@ -126,6 +126,13 @@ def numbers(groups: GroupConfigs, least: int = 0) -> list[int | None]:
     ]
 
 
+def test_no_older_version_stands_in_for_a_missing_pinned_version() -> None:
+    records = records_with()
+    config(records, "a = 1\n")
+    with pytest.raises(NotFoundError):
+        GroupConfigs(records).candidates(WEB, pinned_version=4)
+
+
 def test_what_a_member_may_run_with() -> None:
     """The kept ones, newest first; none at all only where nothing was before them; while one is in
     force, none that is older.

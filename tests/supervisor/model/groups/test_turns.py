@@ -124,7 +124,7 @@ def test_a_waiting_member_yields_to_a_rollout_until_it_pauses() -> None:
 
 
 class Group:
-    """Members that see each other's reports after arbitrary delays. One runs a rollout at a time."""
+    """Members that see each other's reports late. A rollout updates one at a time."""
 
     def __init__(self, seed: int, size: int, limit: int) -> None:
         self.random = Random(seed)

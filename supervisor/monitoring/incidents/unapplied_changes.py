@@ -1,0 +1,40 @@
+"""Find the services on this host that cannot take on their group's current state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from supervisor.base import clock
+from supervisor.model.groups.census import ServiceFailure
+from supervisor.monitoring.incidents.core.incidents import UNHEALTHY_DELAY_S, IncidentKind, Symptom
+
+if TYPE_CHECKING:
+    from supervisor.service.host import ServicesHost
+
+
+def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:
+    """Yield a `Symptom` for each missing configuration version and each stalled queue of restarts.
+
+    The symptoms name no host, so that the members of a group share one incident.
+    """
+    hostname, now = host.sys.hostname, round(clock.wall())
+    for name, service in host.services.items():
+        group = str(service.spec.service_group)
+        if service.spec.should_run and (reason := service.configuration.missing_version_reason):
+            yield Symptom(
+                kind=IncidentKind.DEGRADED,
+                group=group,
+                topic="configuration",
+                failure=ServiceFailure(reason=f"{hostname}: {reason}", since=now),
+                next_step=f"reconnect a host that has it, or run stead config apply {group} FILE",
+                report_after_s=UNHEALTHY_DELAY_S,
+            )
+        if service.turn.is_stalled:
+            yield Symptom(
+                kind=IncidentKind.DEGRADED,
+                group=group,
+                topic="restart",
+                failure=ServiceFailure(reason=f"{hostname}: {service.turn.wait_reason}", since=now),
+                next_step=f"repair that host, or run stead --on {hostname} svc restart {name}",
+            )

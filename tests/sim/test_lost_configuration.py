@@ -1,0 +1,50 @@
+"""A host whose disk lacks its current configuration says so, and its peers repair the disk."""
+
+import pytest
+
+from supervisor.ring.disk_queue import Backlog
+from tests.sim.fleet import simulated_fleet
+
+pytestmark = [pytest.mark.simulation]
+
+
+def list_incident_kinds(host):
+    return [row["event"] for row in host.ask("incident list")["incidents"]]
+
+
+@pytest.mark.parametrize("strategy", ["rolling", "none"])
+def test_a_missing_version_is_an_incident_until_a_peer_supplies_it(tmp_path, monkeypatch, strategy):
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/web/1")
+        fleet.load("t/web", strategy=strategy)
+        old = fleet.add_host()
+        fleet.until_serving()
+        for version, word in enumerate(["one", "two", "three"], start=1):
+            old.apply("web.default", version, f'word = "{word}"', wait_s=60)
+
+        with monkeypatch.context() as patch:  # Earlier versions stored only the oldest revisions.
+            put = Backlog.put
+            patch.setattr(
+                Backlog,
+                "put",
+                lambda queue, record: (
+                    (record.key, record.version.major) == ("group/web.default/config", 3)
+                    or put(queue, record)
+                ),
+            )
+            new = fleet.add_host()
+            fleet.until_serving(word="three")
+            fleet.wait(15)
+            fleet.partition([old], [new])
+            new.power_off()
+        new.power_on()
+        fleet.wait(120)
+        assert "degraded" in list_incident_kinds(new)
+        assert new.serves(word="two") if strategy == "none" else new.process() is None
+
+        fleet.heal()
+        fleet.until_serving(word="three")
+        fleet.until("the incident ends", lambda: "degraded" not in list_incident_kinds(new))
+        fleet.partition([old], [new])
+        new.restart()
+        fleet.until_serving(word="three")

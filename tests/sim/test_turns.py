@@ -1,0 +1,149 @@
+"""Whole supervisors restart a group's members in turns, whatever the cause."""
+
+import pytest
+
+from tests.sim.fleet import BALANCER, simulated_fleet
+from tests.sim.fleet_service import CONFIG
+
+pytestmark = [pytest.mark.simulation]
+BIND = {"binds": ["db:db.default"]}
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        yield fleet
+
+
+def start_group(fleet, files=None, **options):
+    """Start `web` on three hosts with one database, and record the healthy hosts at each stop."""
+    fleet.publish("t/db/1")
+    fleet.publish("t/web/1", files)
+    fleet.load("t/web", **{"strategy": "rolling", "load_balancers": [BALANCER], **BIND, **options})
+    hosts = fleet.add_hosts(3)
+    hosts[0].load("t/db")
+    fleet.until_serving(db="10.0.0.1 ")
+    fleet.wait(15)
+    healthy_counts = []
+    fleet.balancer.on_deregister.append(
+        lambda name: healthy_counts.append(len(set(fleet.balancer.healthy) - {name}))
+    )
+    return hosts, healthy_counts
+
+
+def add_database(host):
+    host.load("t/db")
+
+
+def count_with_two_databases(hosts):
+    return sum(host.serves() and len(host.process().config["db"].split()) == 2 for host in hosts)
+
+
+def set_password(host, value, *options):
+    arguments = ("config", "apply", "--secret", "web.default", "password", "--no-wait", *options)
+    result = host.stead(*arguments, stdin=value)
+    assert result.returncode == 0, result.stderr
+
+
+def list_incident_kinds(host):
+    host.wait(5)
+    return [row["event"] for row in host.ask("incident list")["incidents"]]
+
+
+def use_secret(fleet, host, healthy_counts):
+    set_password(host, "one", "--for", "h1,h2,h3")
+    fleet.until_serving(password="one")
+    fleet.wait(15)
+    healthy_counts.clear()
+
+
+def test_a_new_bind_member_restarts_one_host_at_a_time(fleet):
+    hosts, healthy_counts = start_group(fleet)
+    add_database(hosts[1])
+    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    assert healthy_counts == [2, 2, 2]
+
+
+def test_a_group_that_updates_at_once_also_applies_a_bind_at_once(fleet):
+    hosts, healthy_counts = start_group(fleet, strategy="at-once")
+    add_database(hosts[1])
+    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    assert healthy_counts == [2, 1, 0]
+
+
+def test_a_changed_secret_waits_until_the_previous_host_is_healthy_at_the_balancer(fleet):
+    hosts, healthy_counts = start_group(fleet)
+    use_secret(fleet, hosts[0], healthy_counts)
+    fleet.balancer.warm_up_s = 40
+    set_password(hosts[0], "two")
+    fleet.until_serving(password="two")
+    assert healthy_counts == [2, 2, 2]
+
+
+def test_a_secret_that_breaks_the_service_stops_at_the_first_host(fleet):
+    crashes = '{{#if (eq cfg.password "bad")}}true{{else}}false{{/if}}'
+    files = {"config/service.json": CONFIG.replace("{{toJson cfg.crash}}", crashes)}
+    hosts, healthy_counts = start_group(fleet, files, policy={"progress_deadline": "1m"})
+    use_secret(fleet, hosts[0], healthy_counts)
+    set_password(hosts[0], "bad")
+    fleet.until("an incident", lambda: "degraded" in list_incident_kinds(hosts[0]), within_s=180)
+    assert healthy_counts == [2]
+    (broken,) = (host for host in hosts if not host.serves())
+    waiting = next(host for host in hosts if host.serves())
+    assert broken.name in waiting.stead("why", "web").stdout.rpartition("now:")[2]
+
+    set_password(hosts[0], "two")
+    fleet.until_serving(password="two")
+    assert min(healthy_counts) == 2
+
+
+@pytest.mark.parametrize("rollout_first", [False, True])
+def test_a_rollout_and_a_bind_share_the_limit(fleet, rollout_first):
+    hosts, healthy_counts = start_group(fleet)
+    changes = [lambda: add_database(hosts[1]), lambda: fleet.publish("t/web/2")]
+    changes[rollout_first]()
+    fleet.until("a host restarts", lambda: healthy_counts)
+    changes[not rollout_first]()
+    fleet.until_serving(release="t/web/2/20260101000000")
+    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    assert set(healthy_counts) == {2}
+
+
+def test_the_minority_of_a_partition_takes_no_turn(fleet):
+    hosts, healthy_counts = start_group(fleet)
+    second, third, first = hosts
+    use_secret(fleet, first, healthy_counts)
+    fleet.partition([first], [second, third])
+    fleet.wait(30)
+    set_password(first, "two")
+    set_password(second, "two")
+    fleet.until(
+        "the majority", lambda: second.serves(password="two") and third.serves(password="two")
+    )
+    assert first.serves(password="one")
+    fleet.heal()
+    fleet.until_serving(password="two")
+    assert set(healthy_counts) == {2}
+
+
+@pytest.mark.parametrize("strategy", ["rolling", "at-once"])
+def test_no_host_restarts_while_it_could_not_start_without_its_bind(fleet, strategy):
+    hosts, healthy_counts = start_group(fleet, strategy=strategy)
+    use_secret(fleet, hosts[0], healthy_counts)
+    assert hosts[0].stead("svc", "stop", "db").returncode == 0
+    set_password(hosts[0], "two")
+    fleet.wait(30)
+    assert healthy_counts == []
+    assert hosts[0].stead("svc", "start", "db").returncode == 0
+    fleet.until_serving(password="two")
+
+
+def test_a_turn_outlasts_its_supervisor(fleet):
+    hosts, healthy_counts = start_group(fleet)
+    restarting = []
+    fleet.balancer.on_deregister.append(restarting.append)
+    add_database(hosts[1])
+    fleet.until("a host drains", lambda: restarting)
+    next(host for host in hosts if host.name == restarting[0]).kill_supervisor()
+    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    assert set(healthy_counts) == {2}

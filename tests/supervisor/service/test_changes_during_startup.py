@@ -1,0 +1,62 @@
+"""Hooks that signal a process do not run before it is ready, when it may have no handler yet."""
+
+from dataclasses import replace
+
+import pytest
+
+from hart.root import Root
+from supervisor.gossip.record_types import fact_prefix
+from supervisor.model.groups import facts
+from tests.supervisor.cluster.rollout.crowd import key_of, tell, without_gossip
+from tests.supervisor.monitoring.fleet.many import many_members
+from tests.supervisor.real_supervisor import lay_package
+
+NAME, GROUP = "app-0", "app-0.default"
+FACT = f"{facts.SERVICE_FACT_PREFIX}{GROUP}"
+FILES = {
+    "service.toml": "[ready]\nexec = 'test -e {{pkg.svc_data_path}}/go'\ninterval_s = 0.5\n",
+    "config/peers": "{{len svc.members}}",
+    "hooks/reconfigure": "#!/bin/sh\n",
+    "hooks/file-updated": "#!/bin/sh\n",
+}
+
+
+@pytest.fixture
+def host(tmp_path):
+    with without_gossip(Root(tmp_path)) as host:
+        many_members(host.inside, 2, 1)
+        lay_package(host.root, f"t/{NAME}/1.0/20260101000000", files=FILES)
+        host.load(f"t/{NAME}", wait_s=0)
+        host.until_state(NAME, "starting")
+        yield host
+
+
+def become_ready(host):
+    (host.root.service(NAME) / "data" / "go").touch()
+    host.until_state(NAME, "ready")
+    host.wait(1)
+
+
+def test_a_new_configuration_restarts_a_starting_process(host):
+    host.root.user_config(NAME).parent.mkdir(parents=True)
+    host.root.user_config(NAME).write_text('word = "second"')
+    host.until("it restarts", lambda: host.notes(NAME)[-1] == "start second")
+    become_ready(host)
+    assert not host.started(NAME, "reconfigure")
+
+
+def test_a_changed_member_is_applied_once_the_process_is_ready(host):
+    peer = facts.parse_service_fact(host.inside.records.get(f"{fact_prefix(key_of(0).id)}{FACT}"))
+    tell(host, FACT, [facts.encode_service_fact(replace(peer, serving=False))])
+    host.wait(1)
+    assert not host.started(NAME, "reconfigure")
+    become_ready(host)
+    assert (len(host.started(NAME)), len(host.started(NAME, "reconfigure"))) == (1, 1)
+
+
+def test_a_changed_file_is_announced_once_the_process_is_ready(host):
+    host.ask("file upload", group=GROUP, name="site.pem", data=b"1", wait_s=0)
+    host.wait(1)
+    assert not host.started(NAME, "file-updated")
+    become_ready(host)
+    assert len(host.started(NAME, "file-updated")) == 1
