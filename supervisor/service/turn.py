@@ -29,7 +29,7 @@ class Turn(ServicePart):
         self._state = TurnState(report=TurnReport(record.turn_round, step), began_at=clock.now())
         self._cause = ""  # The reason why the service wants a turn, or "" if it wants none.
         self._reason_changed_at = 0.0
-        self._members: tuple[GroupMember, ...] = ()  # The group as last seen.
+        self._members: tuple[GroupMember, ...] = ()  # The group at the last decision.
         self._poll_task: asyncio.Task[None] | None = None
 
     @property
@@ -69,11 +69,11 @@ class Turn(ServicePart):
         return self._state.wait_reason if self._carries_load else ""
 
     def on_census(self, census: Census) -> None:
-        members = census.members(self._service.spec.service_group)
-        if members is not self._members:
-            self._members = members
-            if self._is_busy or turns.has_news(self._state, members):
-                self._update()
+        group = str(self._service.spec.service_group)
+        if census.members(group) is not self._members and (
+            self._is_busy or turns.has_news(self._state, census, group)
+        ):
+            self._update()
 
     def before_stop(self) -> None:
         """Drop the request, because the next process starts with the latest files."""

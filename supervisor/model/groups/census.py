@@ -242,6 +242,8 @@ class Census:
     visible_states: Mapping[str, tuple[object, ...]] = field(default_factory=dict)
     # The leader's member ID and lease token, by group.
     leaders: Mapping[str, tuple[str, int]] = field(default_factory=dict)
+    # The highest round that a member of each group has published (see turns.py).
+    highest_rounds: Mapping[str, int] = field(default_factory=dict, repr=False, compare=False)
     # A per-group cache used by web_routes.py.
     routing_cache: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
     # A per-group cache of template data, used by template_rendering/core/context.py.
@@ -380,7 +382,12 @@ def update_census(census: Census, changes: Mapping[MemberKey, GroupMember | None
         return census
     # Drop the groups that have no members left, together with their cache entries.
     names = [name for name in sorted(groups) if groups[name]]
+    rounds = {name: number for name, number in census.highest_rounds.items() if groups.get(name)}
+    for (name, _), member in changes.items():
+        if member is not None and member.turn is not None and member.is_reachable:
+            rounds[name] = max(rounds.get(name, 0), member.turn.round)
     return Census(
+        highest_rounds=rounds,
         groups={name: groups[name] for name in names},
         visible_states={name: states[name] for name in names},
         routing_cache={

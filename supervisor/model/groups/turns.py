@@ -30,7 +30,7 @@ from math import inf
 from typing import Final
 
 from supervisor.gossip.messages import MemberHealth
-from supervisor.model.groups.census import GroupMember, TurnReport, TurnStep
+from supervisor.model.groups.census import Census, GroupMember, TurnReport, TurnStep
 from supervisor.model.groups.unhealthy_restart import TRANSITIONAL_STATES
 from supervisor.model.spec.update_policy import Policy
 
@@ -79,15 +79,15 @@ class TurnState:
     uncertain_until: Mapping[str, float] = field(default_factory=dict)
 
 
-def has_news(state: TurnState, members: Sequence[GroupMember]) -> bool:
-    """Return whether a change in the group can matter to a member that wants no turn.
+def has_news(state: TurnState, census: Census, group: str) -> bool:
+    """Return whether a member that wants no turn must decide again.
 
-    This is much cheaper than `advance`, and usually false.
+    Unlike `advance`, this does not read every member of the group.
     """
-    own_round = state.report.round
-    return bool(state.uncertain_until) or any(
-        member.turn.round > own_round for member in members if member.turn is not None
-    )
+    if census.highest_rounds.get(group, 0) > state.report.round:
+        return True
+    indexes = (census.index_of(group, member_id) for member_id in state.uncertain_until)
+    return any(index is None or census.members(group)[index].is_reachable for index in indexes)
 
 
 def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
