@@ -138,13 +138,14 @@ class Fleet:
             **overrides,
         }
         host = self._machines[name] = FleetHost(self, Settings(root=root, **fields))
-        self.aws.instances[name] = fleet_aws.Instance(address)
+        self.aws.instances[name] = fleet_aws.Instance(f"i-{number:08x}", address)
         self.hosts.append(host)
         return host
 
     def remove_host(self, host: FleetHost) -> None:
         """Terminate a host as its Auto Scaling group does: it drains, stops and leaves the ring."""
         self.note(host.name, "is being terminated")
+        host.is_shutting_down = True
         instance = self.aws.instances[host.name]
         instance.target_state, instance.lifecycle_state = "Terminated", "Terminating:Wait"
         self.until(f"{host.name} has shut down", lambda: not host.is_powered, within_s=1800)

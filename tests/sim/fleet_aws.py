@@ -1,7 +1,7 @@
 """An AWS account in memory, with one Auto Scaling group, one target group and one S3 object.
 
-It replaces only the API client, so Stead's own AWS integration runs in the simulation. An
-instance's ID is the name of its host. No request leaves the process.
+It replaces only the API client, so Stead's own AWS integration runs in the simulation. No request
+leaves the process.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ HOOKS: Final = {"stead-launch": LAUNCHING, "stead-terminate": TERMINATING}
 
 @dataclass(slots=True)
 class Instance:
+    id: str
     address: str
     state: str = "running"
     lifecycle_state: str = "Pending:Wait"
@@ -49,7 +50,7 @@ class Account:
 
     def __init__(self, world: World, balancer: Balancer) -> None:
         self.world, self.balancer = world, balancer
-        self.instances: dict[str, Instance] = {}
+        self.instances: dict[str, Instance] = {}  # By host name.
         self.outages: set[str] = set()
         self.is_refreshing = False  # Whether an instance refresh is in progress.
         self.snapshot = b""
@@ -72,13 +73,13 @@ class Account:
         values = {item["Name"]: item["Values"] for item in filters}
         return [
             {
-                "InstanceId": name,
+                "InstanceId": instance.id,
                 "State": {"Name": instance.state},
                 "PrivateIpAddress": instance.address,
                 "Tags": [{"Key": GROUP_TAG, "Value": SCALING_GROUP}],
             }
-            for name, instance in self.instances.items()
-            if name in values.get("instance-id", [name])
+            for instance in self.instances.values()
+            if instance.id in values.get("instance-id", [instance.id])
             and instance.state in values.get("instance-state-name", [instance.state])
         ]
 
@@ -99,14 +100,15 @@ class Account:
         return {}
 
     def _respond_for_balancer(self, operation: str, request: Mapping[str, Any]) -> dict[str, Any]:
-        names = [target["Id"] for target in request.get("Targets", ())]
+        names = [self._get_name(target["Id"]) for target in request.get("Targets", ())]
         match operation:
             case "DescribeTargetGroups":
                 name, port = fleet_balancer.NAME, fleet_balancer.PORT
                 group = {"TargetGroupArn": name, "TargetGroupName": name, "Port": port}
                 return {"TargetGroups": [group]}
             case "DescribeTargetHealth":
-                return {"TargetHealthDescriptions": self.balancer.describe_health(names or None)}
+                targets = map(self._describe_target, names or self.balancer.registered)
+                return {"TargetHealthDescriptions": list(targets)}
             case "RegisterTargets":
                 self.balancer.register(*names)
             case "DeregisterTargets":
@@ -115,6 +117,16 @@ class Account:
                 raise NotImplementedError(operation)
         return {}
 
+    def _describe_target(self, name: str) -> dict[str, Any]:
+        health = {"State": self.balancer.get_state(name)}
+        if health["State"] == "unused":
+            health["Reason"] = "Target.NotRegistered"
+        target = {"Id": self.instances[name].id, "Port": fleet_balancer.PORT}
+        return {"Target": target, "TargetHealth": health}
+
+    def _get_name(self, instance_id: str) -> str:
+        return next(name for name, instance in self.instances.items() if instance.id == instance_id)
+
     def _respond_for_scaling_group(
         self, operation: str, request: Mapping[str, Any]
     ) -> dict[str, Any]:
@@ -122,9 +134,9 @@ class Account:
         match operation:
             case "DescribeAutoScalingInstances":
                 states = [
-                    {**group, "InstanceId": name, "LifecycleState": instance.lifecycle_state}
-                    for name, instance in self.instances.items()
-                    if name in request["InstanceIds"]
+                    {**group, "InstanceId": instance.id, "LifecycleState": instance.lifecycle_state}
+                    for instance in self.instances.values()
+                    if instance.id in request["InstanceIds"]
                 ]
                 return {"AutoScalingInstances": states}
             case "DescribeLifecycleHooks":
@@ -140,7 +152,7 @@ class Account:
             case "DescribeScalingActivities":
                 return {"Activities": []}
             case "CompleteLifecycleAction":
-                instance = self.instances[request["InstanceId"]]
+                instance = self.instances[self._get_name(request["InstanceId"])]
                 if instance.lifecycle_state == "Pending:Wait":
                     has_launched = request["LifecycleActionResult"] == "CONTINUE"
                     instance.lifecycle_state = "InService" if has_launched else "Terminating"
@@ -173,7 +185,11 @@ class Client:
         self._account = account
         self._instance = account.instances[name]
         self.cached_identity = InstanceIdentity(
-            instance=name, account=ACCOUNT, region=REGION, zone="", address=self._instance.address
+            instance=self._instance.id,
+            account=ACCOUNT,
+            region=REGION,
+            zone="",
+            address=self._instance.address,
         )
 
     async def call(self, service: str, operation: str, **request: Any) -> dict[str, Any]:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final
 
 from tests.sim.world import World
 
@@ -30,9 +30,13 @@ class Balancer:
         self._draining_until: dict[str, float] = {}
 
     @property
+    def registered(self) -> list[str]:
+        return sorted(self._initial_until)
+
+    @property
     def healthy(self) -> list[str]:
         """The names of the hosts that receive requests."""
-        return sorted(name for name in self._initial_until if self.get_state(name) == "healthy")
+        return [name for name in self.registered if self.get_state(name) == "healthy"]
 
     def get_state(self, name: str) -> str:
         now = self._world.now
@@ -51,13 +55,3 @@ class Balancer:
                 callback(name)
             del self._initial_until[name]
             self._draining_until[name] = self._world.now + self.drain_s
-
-    def describe_health(self, names: Sequence[str] | None) -> list[Mapping[str, Any]]:
-        """Return the states of the named targets, or of all targets, in the format of AWS."""
-        descriptions: list[Mapping[str, Any]] = []
-        for name in sorted(self._initial_until) if names is None else names:
-            health = {"State": self.get_state(name)}
-            if health["State"] == "unused":
-                health["Reason"] = "Target.NotRegistered"
-            descriptions.append({"Target": {"Id": name, "Port": PORT}, "TargetHealth": health})
-        return descriptions

@@ -44,6 +44,8 @@ class FleetHost(SimulatedHost):
         self.said = []
         self.disk_s = DISK_S
         self.is_powered = False
+        self.is_shutting_down = False  # Whether the machine was told to shut down or terminate.
+        self.boot_count = 0
         self.holder = RecordingHolder(
             fleet.world, self.name, on_start=fleet.record_start, on_stop=fleet.record_stop
         )
@@ -84,7 +86,8 @@ class FleetHost(SimulatedHost):
 
     def power_on(self) -> None:
         assert not self.is_powered
-        self.is_powered = True
+        self.is_powered, self.is_shutting_down = True, False
+        self.boot_count += 1
         self.fleet.note(self.name, "is powered on")
         self._start_supervisor()
 
@@ -113,6 +116,7 @@ class FleetHost(SimulatedHost):
     def shut_down(self) -> None:
         """Begin an orderly shutdown, after which the machine powers off."""
         self.fleet.note(self.name, "is told to shut down")
+        self.is_shutting_down = True
         self.inside.stop_requests.put_nowait("the machine is shutting down")
 
     def restart(self) -> None:

@@ -33,7 +33,7 @@ from supervisor.ring.addresses import Network
 from supervisor.service.depot.depot_access import Depots
 from tests.sim import fleet_aws
 from tests.sim.fleet_host import SupervisorLoop
-from tests.supervisor.simulated_depot import SimulatedDepots
+from tests.supervisor.simulated_depot import LongPollingDepots
 from tests.supervisor.simulated_host import without_processes
 
 if TYPE_CHECKING:
@@ -106,7 +106,7 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
         return world.now if loop is None else loop.time()
 
     def create_depots(*arguments: Any, **options: Any) -> Depots:
-        return SimulatedDepots(Depots(*arguments, **options), fleet.depot)
+        return LongPollingDepots(Depots(*arguments, **options), fleet.depot)
 
     replacements: dict[object, dict[str, object]] = {
         clock: {"now": read_clock, "wall": lambda: START_WALL_S + world.now},

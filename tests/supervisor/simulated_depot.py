@@ -4,12 +4,14 @@ hooks run as they always do.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from hart.version import ident_key
 from steadlib.errors import NotFoundError, UnavailableError
+from supervisor.base import clock
 from supervisor.service.depot.depot_access import Depots
 from tests.supervisor.real_supervisor import lay_package
 
@@ -60,6 +62,10 @@ class SimulatedDepots(Depots):
     ) -> Ident | None:
         return self._depot.head(wanted, channel)
 
+    async def has_release(self, url: str | None, release: Ident) -> bool:
+        self._depot.head(release, "stable")  # This raises if the depot is unreachable.
+        return str(release) in self._depot.files
+
     async def check_channel(self, url: str | None, origin: str, channel: str) -> str:
         return ""
 
@@ -73,3 +79,17 @@ class SimulatedDepots(Depots):
         if not self.tree.root.package(ident).exists():
             lay_package(self.tree.root, str(ident), files=self._depot.files[str(ident)])
         return self.tree.get(ident)
+
+
+class LongPollingDepots(SimulatedDepots):
+    """A host's access to a depot that delays its response until the channel changes."""
+
+    async def poll_latest(
+        self, url: str | None, wanted: Ident, *, channel: str, known: Ident | None, wait_s: float
+    ) -> Ident | None:
+        deadline = clock.now() + wait_s
+        while True:
+            head = self._depot.head(wanted, channel)
+            if head != known or clock.now() >= deadline:
+                return head
+            await asyncio.sleep(1.0)

@@ -1,0 +1,166 @@
+"""The promises of a fleet, checked from outside the supervisors.
+
+The checkers see the holders, the load balancer, the services' files and the responses to commands.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Any, Final
+
+from hart.ident import Ident
+from supervisor.model.messages.deploy import RolloutState
+from tests.sim.fleet import Fleet
+from tests.sim.fleet_host import FleetHost
+from tests.sim.fleet_operator import FILE_NAME, GROUP, Change, Kind, parse_number, read_numbers
+from tests.sim.fleet_service import Process, read_group_files
+
+FAILED_RESULTS: Final = (RolloutState.ROLLED_BACK, RolloutState.FAILED)
+# The time in which a fleet without faults must converge. It covers the longest documented wait,
+# which is ten minutes for a host that has stopped, and the rollout that follows.
+CONVERGENCE_S: Final = 900.0
+CONVERGENCE_POLL_S: Final = 2.0
+
+
+class Rule(StrEnum):
+    BUDGET = "budget"
+    NO_REGRESSION = "no regression"
+    CONVERGENCE = "convergence"
+
+
+class ViolationError(AssertionError):
+    def __init__(self, rule: Rule, description: str) -> None:
+        super().__init__(f"{rule}: {description}")
+        self.rule = rule
+
+
+class BudgetChecker:
+    """Checks that Stead takes at most `max_unavailable` members out of service at a time.
+
+    Stead takes a member out when it deregisters or stops one that is healthy at the load balancer.
+    The member counts until it is healthy there again. A host that shuts down or loses power does
+    not count, because Stead did not choose that.
+    """
+
+    def __init__(self, fleet: Fleet, max_unavailable: int) -> None:
+        self.most_unavailable = 0
+        self._fleet, self._max_unavailable = fleet, max_unavailable
+        self._taken_out: dict[FleetHost, int] = {}  # The number of the boot in which it happened.
+        fleet.on_stop.append(self._observe_stop)
+        fleet.balancer.on_deregister.append(self._take_out)
+        fleet.on_start.append(lambda _: self._forget_recovered())
+
+    def _observe_stop(self, process: Process) -> None:
+        if process.service == "web":
+            self._take_out(process.host)
+
+    def _take_out(self, name: str) -> None:
+        self._forget_recovered()
+        host = next(host for host in self._fleet.hosts if host.name == name)
+        if host.is_shutting_down or name not in self._fleet.balancer.healthy:
+            return
+        self._taken_out[host] = host.boot_count
+        self.most_unavailable = max(self.most_unavailable, len(self._taken_out))
+        if len(self._taken_out) > self._max_unavailable:
+            description = (
+                f"Stead has taken {list(self._taken_out)} out of service, but max-unavailable is "
+                f"{self._max_unavailable}"
+            )
+            self._fleet.fail(ViolationError(Rule.BUDGET, description))
+
+    def _forget_recovered(self) -> None:
+        healthy = self._fleet.balancer.healthy
+        self._taken_out = {
+            host: boot
+            for host, boot in self._taken_out.items()
+            if host.name not in healthy
+            and host.is_powered
+            and not host.is_shutting_down
+            and boot == host.boot_count
+        }
+
+
+class RegressionChecker:
+    """Checks that no host starts a state that is older than one that it has acknowledged.
+
+    A host acknowledges the state that it serves while it reports no unfinished rollout, and the
+    group file that it has written. No operator of a simulated fleet reverts a finished change.
+    """
+
+    def __init__(self, fleet: Fleet) -> None:
+        self._fleet = fleet
+        self._acknowledged = defaultdict[str, dict[Kind, int]](dict)
+        fleet.on_start.append(self._check_start)
+
+    def collect_acknowledgements(self) -> None:
+        for host in self._fleet.hosts:
+            process = host.process()
+            if process is None or not process.is_responding or not host.is_up:
+                continue
+            numbers = {Kind.FILE: read_file_number(host)}
+            if not host.ask("deploy status", group=GROUP).get("open"):
+                numbers = read_numbers(process) | numbers
+            acknowledged = self._acknowledged[host.name]
+            for kind, number in numbers.items():
+                acknowledged[kind] = max(number, acknowledged.get(kind, 0))
+
+    def _check_start(self, process: Process) -> None:
+        if process.service != "web":
+            return
+        for kind, number in read_numbers(process).items():
+            if number < (acknowledged := self._acknowledged[process.host].get(kind, 0)):
+                description = (
+                    f"{process.host} starts {kind} {number} after acknowledging {acknowledged}"
+                )
+                self._fleet.fail(ViolationError(Rule.NO_REGRESSION, description))
+
+
+def await_convergence(fleet: Fleet, latest: Mapping[Kind, Change]) -> None:
+    """Wait until all hosts serve one state that has every latest change that has not failed."""
+    deadline = fleet.now + CONVERGENCE_S
+    while obstacle := find_obstacle(fleet, latest):
+        if fleet.now > deadline:
+            raise ViolationError(Rule.CONVERGENCE, f"after {CONVERGENCE_S:g} s, {obstacle}")
+        fleet.wait(CONVERGENCE_POLL_S)
+    fleet.note("checker", "sees that the fleet has converged")
+
+
+def find_obstacle(fleet: Fleet, latest: Mapping[Kind, Change]) -> str:
+    """Return why the fleet has not converged, or "" if it has."""
+    healthy = fleet.balancer.healthy
+    bound = {host.address[0] for host in fleet.hosts if host.serves("db")}
+    states: dict[FleetHost, dict[Kind, int]] = {}
+    for host in fleet.hosts:
+        process = host.process()
+        if process is None or not host.is_up or host.name not in healthy:
+            return f"{host} is {fleet.balancer.get_state(host.name)} at the load balancer"
+        if set(process.config["db"].split()) != bound:
+            return f"{host} is bound to {process.config['db']!r} instead of {sorted(bound)}"
+        states[host] = read_numbers(process) | {Kind.FILE: read_file_number(host)}
+    first_host, state = next(iter(states.items()))
+    if any(other != state for other in states.values()):
+        return f"the hosts serve different states: {states}"
+    for host in fleet.hosts:
+        if (status := host.ask("deploy status", group=GROUP)).get("open"):
+            return f"{host} reports a rollout that is {status['result']}: {status['because']}"
+    for kind, change in latest.items():
+        if state[kind] != change.number and not is_reported_as_failed(first_host, change):
+            return f"{kind} {change.number} is neither in effect nor reported as failed"
+    return ""
+
+
+def is_reported_as_failed(host: FleetHost, change: Change) -> bool:
+    if change.kind is Kind.RELEASE:
+        quarantine = host.ask("deploy status", group=GROUP).get("quarantine", ())
+        versions = [Ident.parse_full(entry["release"]).version for entry in quarantine]
+        return str(change.number) in versions
+    if change.kind is Kind.CONFIGURATION:
+        rows: list[dict[str, Any]] = host.ask("deploy history", group=GROUP)["rows"]
+        return any(row["result"] in FAILED_RESULTS and row["at"] >= change.at for row in rows)
+    return False  # The service accepts every secret and every file.
+
+
+def read_file_number(host: FleetHost) -> int:
+    return parse_number(read_group_files(host.root.service("web")).get(FILE_NAME, b"").decode())

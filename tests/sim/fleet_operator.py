@@ -1,0 +1,126 @@
+"""The operator of a simulated fleet, who makes numbered changes to the group `web.default`.
+
+Every value that a change sets is its number, so a larger value is a newer one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import StrEnum
+from itertools import count
+from typing import Final
+
+from hart.ident import Ident
+from steadlib.errors import SteadError
+from supervisor.base import clock
+from tests.sim.fleet import Fleet
+from tests.sim.fleet_aws import SECRET_RULES
+from tests.sim.fleet_host import FleetHost
+from tests.sim.fleet_service import CRASHES, Process
+
+GROUP: Final = "web.default"
+FILE_NAME: Final = "number"
+
+
+class Kind(StrEnum):
+    RELEASE = "release"
+    CONFIGURATION = "configuration"
+    SECRET = "secret"
+    FILE = "file"
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """An accepted change. `at` is the time of the command, formatted as Stead reports times."""
+
+    kind: Kind
+    number: int
+    at: str
+
+
+def read_numbers(process: Process) -> dict[Kind, int]:
+    """Return the numbers of the changes with which a process started. A default value is 0."""
+    values = {
+        Kind.RELEASE: Ident.parse_full(process.config["release"]).version,
+        Kind.CONFIGURATION: process.config["word"],
+        Kind.SECRET: process.config["password"],
+        Kind.FILE: process.files.get(FILE_NAME, b"").decode(),
+    }
+    return {kind: parse_number(str(value)) for kind, value in values.items()}
+
+
+def parse_number(value: str) -> int:
+    digits = value.removeprefix("value-")
+    return int(digits) if digits.isdecimal() else 0
+
+
+class FleetOperator:
+    """The source of all changes. `latest` holds the last accepted change of each kind."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        self.latest: dict[Kind, Change] = {}
+        self._fleet = fleet
+        self._numbers = count(1)
+
+    def publish_release(self, *, is_bad: bool = False) -> None:
+        number = next(self._numbers)
+        self._fleet.note("operator", f"makes release {number}{' (bad)' if is_bad else ''}")
+        self._fleet.publish(f"t/web/{number}", CRASHES if is_bad else None)
+        self.latest[Kind.RELEASE] = Change(Kind.RELEASE, number, format_now())
+
+    def configure(self, host: FleetHost, *, is_bad: bool = False) -> None:
+        def send(value: str) -> None:
+            body = f'word = "{value}"\ncrash = {"true" if is_bad else "false"}\n'
+            host.ask("config apply", group=GROUP, body=body.encode(), wait_s=0)
+
+        self._change(Kind.CONFIGURATION, host, send, " (bad)" if is_bad else "")
+
+    def upload_file(self, host: FleetHost) -> None:
+        def send(value: str) -> None:
+            host.ask("file upload", group=GROUP, name=FILE_NAME, data=value.encode(), wait_s=0)
+
+        self._change(Kind.FILE, host, send)
+
+    def set_secret(self, host: FleetHost) -> None:
+        """Set the password. The first call also lets all future hosts read it."""
+
+        def send(value: str) -> None:
+            arguments = ("config", "apply", "--secret", GROUP, "password", "--no-wait")
+            if (result := host.stead(*arguments, stdin=value)).returncode:
+                raise SteadError("the secret", result.stderr)
+            if Kind.SECRET not in self.latest:
+                host.ask("config secret-readers", group=GROUP, rules=SECRET_RULES)
+
+        self._change(Kind.SECRET, host, send)
+
+    def add_bound_member(self) -> None:
+        """Load the bound service on one more host, if there is one without it."""
+        for host in self._fleet.hosts:
+            if host.is_up and "db" not in host.inside.services:
+                self._fleet.note("operator", f"loads db on {host.name}")
+                try:
+                    host.load("t/db", wait_s=0)
+                except SteadError as error:
+                    self._log_refusal(error)
+                return
+
+    def _change(
+        self, kind: Kind, host: FleetHost, send: Callable[[str], None], remark: str = ""
+    ) -> None:
+        change = Change(kind, next(self._numbers), format_now())
+        self._fleet.note("operator", f"sends {kind} {change.number}{remark} to {host.name}")
+        try:
+            send(f"value-{change.number}")
+        except SteadError as error:
+            self._log_refusal(error)
+        else:
+            self.latest[kind] = change
+
+    def _log_refusal(self, error: SteadError) -> None:
+        self._fleet.note("operator", "is refused")
+        self._fleet.write_log("operator", f"| {error}")
+
+
+def format_now() -> str:
+    return clock.format_timestamp(clock.wall())

@@ -1,0 +1,259 @@
+"""Generate the history of a fleet from a seed.
+
+A history is a series of episodes. Each has one fault, and changes that are made shortly before or
+during the fault. The fault ends with its episode.
+
+The generator avoids two losses that no design without a quorum can prevent. It never destroys the
+only copy of a change, and it sends changes only to a host that knows all earlier ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+from typing import Final
+
+from tests.sim.fleet import BALANCER, Fleet
+from tests.sim.fleet_checkers import BudgetChecker, RegressionChecker, await_convergence
+from tests.sim.fleet_host import FleetHost
+from tests.sim.fleet_operator import FleetOperator
+
+EPISODES: Final = (2, 3)
+HOSTS_MAX: Final = 4
+# The time after which connected hosts know each other's changes, and the snapshot contains them.
+REPLICATION_S: Final = 10.0
+LAUNCH_S: Final = 300.0  # How long an instance refresh waits for a new host.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Setup:
+    """The properties of a fleet that do not change during its history."""
+
+    size: int
+    max_unavailable: int
+    has_snapshot: bool
+    has_secret: bool
+    has_bind: bool
+    warm_up_s: float  # The time that the load balancer needs to find a new target healthy.
+    disk_s: float  # The longest duration of a disk operation.
+
+    @classmethod
+    def choose(cls, chance: Random) -> Setup:
+        size = chance.choice((2, 2, 3, 3, 4))
+        return cls(
+            size=size,
+            max_unavailable=chance.choice((1, 2)) if size == 4 else 1,
+            has_snapshot=chance.random() < 0.5,
+            has_secret=chance.random() < 0.5,
+            has_bind=chance.random() < 0.4,
+            warm_up_s=chance.choice((1.0, 3.0, 12.0)),
+            disk_s=chance.choice((0.002, 0.002, 0.1)),
+        )
+
+
+class Scenario:
+    """One history. `chance` is not the world's, so that a change in Stead does not alter it."""
+
+    def __init__(self, fleet: Fleet, setup: Setup, chance: Random) -> None:
+        self.fleet, self.setup, self.chance = fleet, setup, chance
+        self.operator = FleetOperator(fleet)
+        self.budget = BudgetChecker(fleet, setup.max_unavailable)
+        self.regressions = RegressionChecker(fleet)
+
+    def run(self) -> None:
+        self.fleet.note("scenario", str(self.setup))
+        self._create_fleet()
+        faults = [
+            self._change_without_fault,
+            self._join,
+            self._lose_host,
+            self._refresh_instances,
+            self._restart_in_isolation,
+            self._cut_power,
+            self._kill_supervisor,
+            self._partition,
+        ]
+        if self.setup.has_snapshot:
+            faults.append(self._replace_all_at_once)
+        for _ in range(self.chance.randint(*EPISODES)):
+            fault = self.chance.choice(faults)
+            self.fleet.note("scenario", fault.__name__.replace("_", " ").strip())
+            fault()
+            if self.chance.random() < 0.5:
+                self._converge()
+            else:
+                self._await_replication()
+        self._converge()
+
+    def _create_fleet(self) -> None:
+        """Give the first host some history, and then let the others join."""
+        fleet, setup, operator = self.fleet, self.setup, self.operator
+        fleet.balancer.warm_up_s = setup.warm_up_s
+        fleet.publish("t/db/1")
+        operator.publish_release()
+        fleet.load(
+            "t/web",
+            strategy="rolling",
+            policy={"max_unavailable": setup.max_unavailable, "min_healthy_time": "2s"},
+            load_balancers=[BALANCER],
+            binds=["db:db.default"] if setup.has_bind else [],
+            binding_mode="relaxed",
+        )
+        host = self._add_host()
+        self._converge()
+        if setup.has_secret:
+            operator.set_secret(host)
+        for _ in range(self.chance.randrange(4)):
+            operator.configure(host)
+        self._converge()
+        for _ in range(setup.size - 1):
+            self._add_host()
+        self._converge()
+
+    # --- Steps
+
+    def _add_host(self) -> FleetHost:
+        host = self.fleet.add_host()
+        host.disk_s = (self.setup.disk_s / 10, self.setup.disk_s)
+        return host
+
+    def _choose_host(self) -> FleetHost:
+        return self.chance.choice(self.fleet.hosts)
+
+    def _pause(self, longest_s: float = 12.0) -> None:
+        """Wait for a random time, with a preference for short ones."""
+        self.fleet.wait(longest_s * self.chance.random() ** 2)
+        self.regressions.collect_acknowledgements()
+
+    def _converge(self) -> None:
+        await_convergence(self.fleet, self.operator.latest)
+        self.regressions.collect_acknowledgements()
+
+    def _await_replication(self) -> None:
+        def is_connected(host: FleetHost) -> bool:
+            if not host.is_up:
+                return False
+            return len(host.inside.ring.get_responsive_member_ids()) == len(self.fleet.hosts)
+
+        self.fleet.until("the ring is connected", lambda: all(map(is_connected, self.fleet.hosts)))
+        self.fleet.wait(REPLICATION_S)
+
+    def _make_changes(self, host: FleetHost | None = None) -> None:
+        """Make one or two changes through one host, and let them take effect in part."""
+        host, operator = host or self._choose_host(), self.operator
+        changes: list[Callable[[], None]] = [
+            *[operator.publish_release, partial(operator.configure, host)] * 2,
+            partial(operator.publish_release, is_bad=True),
+            partial(operator.configure, host, is_bad=True),
+            partial(operator.upload_file, host),
+        ]
+        if self.setup.has_secret:
+            changes += [partial(operator.set_secret, host)] * 3
+        if self.setup.has_bind:
+            changes += [operator.add_bound_member] * 3
+        for _ in range(self.chance.choice((1, 1, 2))):
+            self.chance.choice(changes)()
+            self._pause()
+
+    # --- Episodes
+
+    def _change_without_fault(self) -> None:
+        self._make_changes()
+
+    def _join(self) -> None:
+        self._make_changes()
+        self._add_host()
+        if len(self.fleet.hosts) > HOSTS_MAX:
+            self._await_launch(self.fleet.hosts[-1])
+            self.fleet.remove_host(self.fleet.hosts[0])
+
+    def _lose_host(self) -> None:
+        self._make_changes()
+        self.fleet.wait(REPLICATION_S)
+        # The oldest host survives, because newer ones may not be able to read the secret yet.
+        self.fleet.lose_host(self.chance.choice(self.fleet.hosts[1:]))
+        self._pause()
+        self._add_host()
+
+    def _refresh_instances(self) -> None:
+        """Replace the hosts one by one, launching each before terminating its predecessor."""
+        fleet = self.fleet
+        old_hosts = list(fleet.hosts)
+        changes_at = self.chance.randrange(-1, len(old_hosts))  # -1 means before the refresh.
+        if changes_at < 0:
+            self._make_changes()
+        fleet.aws.is_refreshing = True
+        for index, old_host in enumerate(old_hosts):
+            if index == changes_at:
+                self._make_changes(old_host)
+            self._await_launch(self._add_host())
+            fleet.remove_host(old_host)
+        fleet.aws.is_refreshing = False
+
+    def _await_launch(self, host: FleetHost) -> None:
+        instance = self.fleet.aws.instances[host.name]
+        self.fleet.wait_for(lambda: instance.lifecycle_state == "InService", LAUNCH_S)
+
+    def _replace_all_at_once(self) -> None:
+        """Scale the group to zero and back, so that only the snapshot carries its state."""
+        fleet = self.fleet
+        self._make_changes()
+        if self.chance.random() < 0.5:
+            self._converge()
+            fleet.wait(REPLICATION_S)
+            terminate = fleet.lose_host
+        else:
+            terminate = fleet.remove_host
+        for host in list(fleet.hosts):
+            terminate(host)
+        for _ in range(self.setup.size):
+            self._add_host()
+
+    def _restart_in_isolation(self) -> None:
+        """Reboot a host that can reach neither its peers, nor the depot, nor S3."""
+        fleet, host = self.fleet, self._choose_host()
+        if self.chance.random() < 0.5:
+            self._make_changes()
+        fleet.partition([host], [other for other in fleet.hosts if other is not host])
+        fleet.depot.answers = False
+        fleet.aws.outages.add("s3")
+        if self.chance.random() < 0.5:
+            host.restart()
+        else:
+            host.power_off()
+            host.power_on()
+        fleet.wait_for(host.serves, 90.0)
+        self._pause()
+        fleet.aws.outages.clear()
+        fleet.depot.answers = True
+        fleet.heal()
+
+    def _cut_power(self) -> None:
+        self._make_changes()
+        hosts = self.chance.sample(self.fleet.hosts, self.chance.randint(1, len(self.fleet.hosts)))
+        for host in hosts:
+            host.power_off()
+        for host in hosts:
+            self._pause(20.0)
+            host.power_on()
+
+    def _kill_supervisor(self) -> None:
+        self._make_changes()
+        for _ in range(self.chance.randint(1, 3)):
+            self._choose_host().kill_supervisor()
+            self._pause(6.0)
+
+    def _partition(self) -> None:
+        hosts = self.chance.sample(self.fleet.hosts, len(self.fleet.hosts))
+        boundary = self.chance.randrange(1, len(hosts))
+        is_change_first = self.chance.random() < 0.5
+        if is_change_first:
+            self._make_changes()
+        self.fleet.partition(hosts[:boundary], hosts[boundary:])
+        self._pause(30.0)
+        if not is_change_first:
+            self._make_changes()
+        self._pause(30.0)
+        self.fleet.heal()
