@@ -9,7 +9,7 @@ INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check --req
 # Some machines disable cached bytecode. With it, test and demo processes start a third faster.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help docs screenshots demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds rollouts benchmarks fix lock release clean
+.PHONY: help docs screenshots demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds fleet-seeds rollouts benchmarks fix lock release clean
 
 help:
 	@echo "make demo            Run services on three local hosts and roll out releases (3 minutes)"
@@ -31,6 +31,7 @@ help:
 	@echo "make plans           Build, test and upgrade each plan in plans/, or PLANS='redis guestbook'"
 	@echo "make kill-loops      Kill supervisor, holder and services repeatedly: LOOPS='--minutes 60'"
 	@echo "make change-seeds    Simulate rollouts and leases with random faults: COUNT=5000"
+	@echo "make fleet-seeds     Simulate fleets of whole supervisors with random faults: SEEDS=2000"
 	@echo "make rollouts        Run rollouts of real processes with random faults: COUNT=100"
 
 $(READY): requirements/dev.lock pyproject.toml
@@ -99,6 +100,10 @@ COUNT ?= 5000
 change-seeds: $(READY)
 	@$(BIN)/python -m tests.sim.change_seeds --from 100000 --count $(COUNT) --jobs 2
 	@$(BIN)/python -m tests.sim.lease_seeds --from 100000 --count $(COUNT) --jobs 2
+
+SEEDS ?= 2000
+fleet-seeds: $(READY)
+	@$(BIN)/python -m tests.sim.fleet_seeds --count $(SEEDS) --jobs 2
 
 rollouts: $(READY)
 	@$(BIN)/python benchmarks/rollouts.py --count $(COUNT)

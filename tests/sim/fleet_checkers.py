@@ -22,6 +22,7 @@ FAILED_RESULTS: Final = (RolloutState.ROLLED_BACK, RolloutState.FAILED)
 # which is ten minutes for a host that has stopped, and the rollout that follows.
 CONVERGENCE_S: Final = 900.0
 CONVERGENCE_POLL_S: Final = 2.0
+RECOVERY_POLL_S: Final = 0.5
 
 
 class Rule(StrEnum):
@@ -47,10 +48,14 @@ class BudgetChecker:
     def __init__(self, fleet: Fleet, max_unavailable: int) -> None:
         self.most_unavailable = 0
         self._fleet, self._max_unavailable = fleet, max_unavailable
-        self._taken_out: dict[FleetHost, int] = {}  # The number of the boot in which it happened.
+        self._taken_out: dict[FleetHost, int] = {}  # Each host's boot count at that time.
         fleet.on_stop.append(self._observe_stop)
         fleet.balancer.on_deregister.append(self._take_out)
-        fleet.on_start.append(lambda _: self._forget_recovered())
+        self._poll()
+
+    def _poll(self) -> None:
+        self._forget_recovered()
+        self._fleet.world.after(RECOVERY_POLL_S, self._poll)
 
     def _observe_stop(self, process: Process) -> None:
         if process.service == "web":

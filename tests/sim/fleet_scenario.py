@@ -69,11 +69,12 @@ class Scenario:
             self._change_without_fault,
             self._join,
             self._lose_host,
-            self._refresh_instances,
-            self._restart_in_isolation,
+            *[self._refresh_instances, self._restart_in_isolation] * 2,
             self._cut_power,
             self._kill_supervisor,
+            self._crash_service,
             self._partition,
+            self._lose_packets,
         ]
         if self.setup.has_snapshot:
             faults.append(self._replace_all_at_once)
@@ -181,7 +182,8 @@ class Scenario:
         """Replace the hosts one by one, launching each before terminating its predecessor."""
         fleet = self.fleet
         old_hosts = list(fleet.hosts)
-        changes_at = self.chance.randrange(-1, len(old_hosts))  # -1 means before the refresh.
+        # The changes precede the replacement with this index. -1 means before the refresh.
+        changes_at = self.chance.choice((-1, 0, 0, len(old_hosts) - 1))
         if changes_at < 0:
             self._make_changes()
         fleet.aws.is_refreshing = True
@@ -244,6 +246,20 @@ class Scenario:
         for _ in range(self.chance.randint(1, 3)):
             self._choose_host().kill_supervisor()
             self._pause(6.0)
+
+    def _crash_service(self) -> None:
+        self._make_changes()
+        host = self._choose_host()
+        if host.process() is not None:
+            self.fleet.note(host.name, "has a crash of web")
+            host.exit("web", code=1)
+
+    def _lose_packets(self) -> None:
+        network = self.fleet.network
+        network.loss, network.reorder, network.duplication = 0.3, 0.2, 0.1
+        self._make_changes()
+        self._pause(30.0)
+        self.fleet.heal()
 
     def _partition(self) -> None:
         hosts = self.chance.sample(self.fleet.hosts, len(self.fleet.hosts))

@@ -6,6 +6,7 @@ python -m tests.sim.fleet_seeds --seed 17 --log
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 import tempfile
@@ -80,6 +81,7 @@ def main(arguments: list[str]) -> int:
     parser = seedrun.arguments(MODULE, "Simulate fleets with random changes and faults.")
     parser.add_argument("--log", action="store_true", help="with --seed, print all journals")
     options = parser.parse_args(arguments)
+    gc.freeze()  # The imported modules would slow down every full collection.
     if options.seed is None:
         return seedrun.run_many(options, describe_failure)
     outcome = run_seed(options.seed)

@@ -1,0 +1,72 @@
+"""Each checker of a simulated fleet must notice a violation of its rule."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.sim.fleet import BALANCER, Fleet, simulated_fleet
+from tests.sim.fleet_checkers import (
+    BudgetChecker,
+    RegressionChecker,
+    Rule,
+    ViolationError,
+    await_convergence,
+    find_obstacle,
+)
+from tests.sim.fleet_operator import FleetOperator
+
+pytestmark = pytest.mark.simulation
+
+
+def launch(fleet: Fleet, size: int, **policy: object) -> FleetOperator:
+    operator = FleetOperator(fleet)
+    operator.publish_release()
+    policy = {"min_healthy_time": "1s", **policy}
+    fleet.balancer.warm_up_s = 1.0
+    fleet.load("t/web", strategy="rolling", policy=policy, load_balancers=[BALANCER])
+    fleet.add_hosts(size)
+    fleet.until_serving()
+    return operator
+
+
+def test_a_batch_that_exceeds_the_budget_is_noticed(tmp_path: Path) -> None:
+    with simulated_fleet(tmp_path) as fleet:
+        operator = launch(fleet, 3, max_unavailable=2)
+        BudgetChecker(fleet, max_unavailable=1)
+        operator.publish_release()
+        with pytest.raises(ViolationError) as violation:
+            fleet.wait(30)
+        assert violation.value.rule is Rule.BUDGET
+
+
+def test_a_host_whose_disk_forgets_a_change_is_noticed(tmp_path: Path) -> None:
+    with simulated_fleet(tmp_path) as fleet:
+        operator, checker = launch(fleet, 1), RegressionChecker(fleet)
+        (host,) = fleet.hosts
+        shutil.copytree(host.root.sup, tmp_path / "old")
+        operator.configure(host)
+        await_convergence(fleet, operator.latest)
+        checker.collect_acknowledgements()
+
+        host.power_off()
+        shutil.rmtree(host.root.sup)
+        shutil.copytree(tmp_path / "old", host.root.sup)
+        host.power_on()
+        with pytest.raises(ViolationError) as violation:
+            fleet.wait(120)
+        assert violation.value.rule is Rule.NO_REGRESSION
+
+
+def test_a_change_must_take_effect_or_be_reported_as_failed(tmp_path: Path) -> None:
+    with simulated_fleet(tmp_path) as fleet:
+        operator = launch(fleet, 1)
+        assert not find_obstacle(fleet, operator.latest)
+        fleet.depot.answers = False
+        operator.publish_release(is_bad=True)
+        fleet.wait(10)
+        assert find_obstacle(fleet, operator.latest)
+
+        fleet.depot.answers = True
+        await_convergence(fleet, operator.latest)
+        assert any(process.config["crash"] for process in fleet.processes)
