@@ -591,6 +591,11 @@ class Service:
         ]
 
     @property
+    def has_workers(self) -> bool:
+        """Whether the service has additional long-running processes."""
+        return any(process.job is None for process in self.processes.values())
+
+    @property
     def health(self) -> ServiceHealth:
         """The overall health, which is unhealthy if any additional process is failing.
 

@@ -39,7 +39,7 @@ class Turn(ServicePart):
     @property
     def wait_reason(self) -> str:
         """Why the service wants a turn and what it is waiting for, or "" if it is not waiting."""
-        if not self._cause or self.report.step is TurnStep.ACTIVE or not self._state.wait_reason:
+        if not self._cause or self.report.step in HELD_STEPS or not self._state.wait_reason:
             return ""
         return f"{self._cause}; waiting for a turn: {self._state.wait_reason}"
 
@@ -93,7 +93,7 @@ class Turn(ServicePart):
 
     @property
     def _may_restart(self) -> bool:
-        return self.report.step is TurnStep.ACTIVE or not self._needs_turn
+        return self.report.step in HELD_STEPS or not self._needs_turn
 
     def _update(self) -> None:
         """Decide again, and have a waiting service apply its change if it may."""
@@ -124,7 +124,7 @@ class Turn(ServicePart):
             and service.is_up_to_date
             and not service.registration.wait_reason
             and not service.reconfiguration.last_error
-            and not service.failing_processes
+            and not service.starting_processes
         )
         # A service that the operator has stopped has nothing to recover from.
         is_stopped = service.machine.state is ServiceState.DOWN and not service.spec.should_run
@@ -135,7 +135,7 @@ class Turn(ServicePart):
             now=clock.now(),
             wants_turn=bool(self._cause),
             is_healthy=is_healthy or is_stopped,
-            has_failed=service.machine.outage is not None,
+            has_failed=service.machine.outage is not None or bool(service.failing_processes),
             rollout=self._rollout_role,
         )
 

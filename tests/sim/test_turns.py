@@ -1,5 +1,7 @@
 """Whole supervisors restart a group's members in turns, whatever the cause."""
 
+import json
+
 import pytest
 
 from tests.sim.fleet import BALANCER, simulated_fleet
@@ -95,6 +97,26 @@ def test_a_secret_that_breaks_the_service_stops_at_the_first_host(fleet):
     set_password(hosts[0], "two")
     fleet.until_serving(password="two")
     assert min(healthy_counts) == 2
+
+
+def test_a_member_that_serves_after_a_failed_turn_applies_the_corrected_secret(fleet):
+    hook = '#!/bin/sh\n{{#if (eq cfg.password "bad")}}exit 1{{/if}}\n'
+    policy = {"deadline": "20s"}
+    hosts, healthy_counts = start_group(fleet, {"hooks/reconfigure": hook}, policy=policy)
+
+    def count_hosts_with(password):
+        paths = (host.root.service("web") / "config" / "service.json" for host in hosts)
+        return sum(json.loads(path.read_text())["password"] == password for path in paths)
+
+    set_password(hosts[0], "one", "--for", "h1,h2,h3")
+    fleet.until("the rollout ends", lambda: count_hosts_with("one") == 3)
+    fleet.wait(15)
+    set_password(hosts[0], "bad")
+    fleet.wait(30)
+    assert count_hosts_with("bad") == 1
+    set_password(hosts[0], "two")
+    fleet.until("all hosts reload", lambda: count_hosts_with("two") == 3, within_s=60)
+    assert healthy_counts == []
 
 
 @pytest.mark.parametrize("rollout_first", [False, True])

@@ -244,6 +244,7 @@ class RolloutDriver(HostPart):
 
     async def _decide(self, member: LocalMember) -> None:
         """Make and carry out decisions for one group until there is nothing more to do."""
+        member.set_due(False)
         if self.host.ring.departure_reason:
             self._withdraw(member)
             return

@@ -68,7 +68,8 @@ class TurnState:
     """The local member's published report, and what it remembers between decisions.
 
     `wait_reason` says what delays the turn that the member or its rollout wants. `uncertain_until`
-    maps each unreachable member to the time at which a turn that it may have begun is over.
+    maps each member that is unreachable or awaits its load balancer to the time after which a
+    restart no longer explains that.
     """
 
     report: TurnReport = field(default_factory=TurnReport)
@@ -87,20 +88,19 @@ def has_news(state: TurnState, census: Census, group: str) -> bool:
     if census.highest_rounds.get(group, 0) > state.report.round:
         return True
     indexes = (census.index_of(group, member_id) for member_id in state.uncertain_until)
-    return any(index is None or census.members(group)[index].is_reachable for index in indexes)
+    members = census.members(group)
+    return not all(index is not None and _is_uncertain(members[index]) for index in indexes)
 
 
 def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
-    """Return the member's next state. It may restart while its step is ACTIVE."""
+    """Return the member's next state. It may restart while it holds a turn."""
     others = [
         member
         for member in inputs.members
         if member.host_health is not MemberHealth.DEPARTED
         and member.sys.member_id != inputs.member_id
     ]
-    state = replace(
-        state, wait_reason="", uncertain_until=_track_unreachable(state, inputs, others)
-    )
+    state = replace(state, wait_reason="", uncertain_until=_track_uncertain(state, inputs, others))
     if state.report.step in HELD_STEPS:
         state = _continue_turn(state, inputs, is_alone=not others)
     if state.report.step in HELD_STEPS:
@@ -113,21 +113,26 @@ def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
     return _request_turn(state, inputs, others)
 
 
-def _track_unreachable(
+def _is_uncertain(member: GroupMember) -> bool:
+    """Return whether a member may be restarting, or may be down for another reason."""
+    return member.awaits_balancer or not member.is_reachable
+
+
+def _track_uncertain(
     state: TurnState, inputs: TurnInputs, others: Sequence[GroupMember]
 ) -> dict[str, float]:
-    """Return the time until which each unreachable member may be in a turn.
+    """Return the time until which each uncertain member counts as restarting.
 
-    A member that was idle in the current round cannot have begun one, because that takes an
-    acknowledgement from this member. The turns of a rollout need no acknowledgement.
+    An unreachable member that was idle in the current round cannot have begun a turn, because that
+    takes an acknowledgement from this member. The turns of a rollout need no acknowledgement.
     """
     uncertain_until = {}
     for member in others:
-        if not member.is_reachable:
-            is_idle = inputs.rollout is RolloutRole.NONE and (
-                member.turn is None
-                or (member.turn.step is TurnStep.IDLE and member.turn.round >= state.report.round)
+        if _is_uncertain(member):
+            was_idle = member.turn is None or (
+                member.turn.step is TurnStep.IDLE and member.turn.round >= state.report.round
             )
+            is_idle = was_idle and not member.is_reachable and inputs.rollout is RolloutRole.NONE
             uncertain_until[member.sys.member_id] = state.uncertain_until.get(
                 member.sys.member_id, -inf if is_idle else inputs.now + inputs.policy.deadline_s
             )
@@ -146,9 +151,8 @@ def _acknowledge(state: TurnState, others: Sequence[GroupMember], step: TurnStep
 def _continue_turn(state: TurnState, inputs: TurnInputs, *, is_alone: bool) -> TurnState:
     """End the member's turn once it has been healthy for long enough, or mark it as failed."""
     step, now = state.report.step, inputs.now
-    is_pending = inputs.wants_turn and step is TurnStep.ACTIVE
     healthy_since = None
-    if inputs.is_healthy and not is_pending:
+    if inputs.is_healthy and not inputs.wants_turn:
         healthy_since = now if state.healthy_since is None else state.healthy_since
         if is_alone or now - healthy_since >= inputs.policy.min_healthy_s:
             step = TurnStep.IDLE
@@ -191,18 +195,20 @@ def _find_turn_blocker(state: TurnState, inputs: TurnInputs, others: Sequence[Gr
     restarting, ahead, down = [], [], []
     for member in others:
         name = member.sys.hostname
-        if not member.is_reachable:
-            if inputs.now < state.uncertain_until[member.sys.member_id]:
-                restarting.append(f"{name} is unreachable and may be restarting")
-            else:
-                down.append(f"{name} is unreachable")
+        is_uncertain = inputs.now < state.uncertain_until.get(member.sys.member_id, -inf)
+        if is_uncertain and member.is_reachable:
+            restarting.append(f"{name} is not healthy at its load balancer")
+        elif is_uncertain:
+            restarting.append(f"{name} is unreachable and may be restarting")
+        elif not member.is_reachable:
+            down.append(f"{name} is unreachable")
         elif activity := _describe_restart(member):
             restarting.append(f"{name} {activity}")
         elif _is_ahead(member, state.report, inputs.member_id):
             ahead.append(f"{name} is ahead in the queue")
         elif member.turn is not None and member.turn.round < state.report.round:
             ahead.append(f"{name} has not acknowledged the request yet")
-        elif not member.serving:
+        elif not member.serving or member.awaits_balancer:
             down.append(f"{name} is not serving")
     limit = inputs.policy.max_unavailable.count_for_group(len(others) + 1)
     disrupted = restarting + ahead
@@ -231,8 +237,6 @@ def _describe_restart(member: GroupMember) -> str:
     is_starting_or_stopping = member.state in TRANSITIONAL_STATES and member.failure is None
     if step is TurnStep.ACTIVE or is_starting_or_stopping:
         return "is restarting"
-    if member.awaits_balancer:
-        return "is not healthy at its load balancer"
     return ""
 
 

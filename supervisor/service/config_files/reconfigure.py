@@ -1,8 +1,8 @@
 """Rerender a running service's files after a ring or spec change, and apply the result.
 
-template_rendering/core/restart_or_reload.py decides which action a difference requires. A
-changed secret, and a restart in a rolling group, wait for the service's turn (see ../turn.py). The
-process keeps its files until then.
+template_rendering/core/restart_or_reload.py decides which action a difference requires, and
+timing.py beside it decides when. A changed secret always waits for the service's turn (see
+../turn.py). The process keeps its files until then.
 
 If rendering fails, the old files are kept and the reason is displayed. The exception is a leader
 whose lease has expired. If its process cannot be notified, it is stopped, because another member
@@ -25,6 +25,7 @@ from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
 from supervisor.model.spec.spec import Strategy
 from supervisor.model.template_rendering.core import restart_or_reload
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
+from supervisor.model.template_rendering.core.timing import Change, Timing, choose_timing
 from supervisor.model.template_rendering.other_version import (
     digest_inputs,
     find_differing_files,
@@ -111,19 +112,19 @@ class Reconfiguration(ServicePart):
         service.files.refresh(service.run.prepared)
         applied = service.run.rendering if service.configuration.is_applied else None
         reusable_rendering = hook_rendering if hook_rendering is applied else None
-        if self._wants_new_secrets and service.turn.request("a secret has changed"):
-            service.secrets.use_latest()
-            reusable_rendering = None
+        prepared = service.run.prepared
         try:
-            rendering, verdict = self._render_and_choose_action(
-                service.run.prepared, reusable_rendering
-            )
+            rendering = self._render(prepared, reusable_rendering)
+            verdict = self._choose_action(prepared, rendering)
+            if not self._may_apply(verdict, rendering):
+                service.published.update()
+                return None
+            # After a restart, the start writes the files.
+            if verdict.action in (FileAction.REWRITE, FileAction.RECONFIGURE):
+                service.configuration.write_files(prepared, rendering)
         except (SteadError, OSError) as error:
             return self._on_render_error(error)
-        if not self._may_apply(verdict, rendering):
-            service.published.update()
-            return None
-        service.run.set_release(service.run.prepared, rendering)
+        service.run.set_release(prepared, rendering)
         return self._apply_verdict(verdict, rendering, previous=applied)
 
     def _on_render_error(self, error: Exception) -> ServiceEvent | None:
@@ -149,55 +150,31 @@ class Reconfiguration(ServicePart):
     def _may_apply(self, verdict: restart_or_reload.FileVerdict, rendering: Rendering) -> bool:
         """Return whether the verdict may be carried out now, and request a turn if it needs one."""
         service = self._service
-        if verdict.action is FileAction.RESTART and self._would_stay_down(rendering):
-            self._release_turn_request()
-            return False
-        if verdict.action is FileAction.RESTART and self._restart_needs_turn(rendering):
+        timing = choose_timing(self._describe_change(verdict.action, rendering))
+        self.is_hook_postponed = timing is Timing.WHEN_READY
+        if timing is Timing.IN_TURN:
             return service.turn.request(verdict.reason)
         self._release_turn_request()
-        needs_hook = verdict.action is FileAction.RECONFIGURE
-        self.is_hook_postponed = needs_hook and not self._can_run_hook(rendering)
-        return not self.is_hook_postponed
+        return timing is Timing.NOW
 
-    def _can_run_hook(self, rendering: Rendering) -> bool:
-        """Return whether the process can be reconfigured, or must be ready first.
-
-        A starting process may have no signal handler yet. It is told about a new leader regardless,
-        because its readiness can depend on that.
-        """
+    def _describe_change(self, action: FileAction, rendering: Rendering) -> Change:
         service, previous = self._service, self._service.run.rendering
-        if not service.machine.is_starting_up or rendering.term != service.records.current.run.term:
-            return True
-        return (
+        record, document = service.records.current, service.configuration.state.document
+        has_new_leader = (
             previous is not None
             and previous.context["svc"]["leader_term"] != rendering.context["svc"]["leader_term"]
         )
-
-    def _would_stay_down(self, rendering: Rendering) -> bool:
-        """Return whether a restart that only other members cause would have to wait for a bind."""
-        return (
-            self._service.configuration.lacks_strict_bind
-            and rendering.term == self._service.records.current.run.term
-            and not self._is_new_config(rendering)
-        )
-
-    def _restart_needs_turn(self, rendering: Rendering) -> bool:
-        """Return whether a restart must wait for its turn.
-
-        A member that gains or loses the leadership must act at once. So must all members if the
-        operator has applied a configuration without a rollout.
-        """
-        service, running = self._service, self._service.records.current.run
-        document = service.configuration.state.document
-        is_applied_at_once = (
-            document is not None
+        return Change(
+            action=action,
+            changes_leader=has_new_leader or rendering.term != record.run.term,
+            changes_config=self._is_new_config(rendering),
+            is_applied_at_once=document is not None
             and not document.uses_rollout
-            and document.version not in (running.revision, service.records.current.pin)
-        )
-        return (
-            service.spec.strategy is Strategy.ROLLING
-            and rendering.term == running.term
-            and not is_applied_at_once
+            and document.version not in (record.run.revision, record.pin),
+            is_rolling=service.spec.strategy is Strategy.ROLLING,
+            is_starting_up=service.machine.is_starting_up,
+            has_workers=service.has_workers,
+            lacks_strict_bind=service.configuration.lacks_strict_bind,
         )
 
     def _apply_verdict(
@@ -250,16 +227,19 @@ class Reconfiguration(ServicePart):
         service.published.update()
         return None
 
-    def _render_and_choose_action(
-        self, prepared: PreparedRelease, cached: Rendering | None
-    ) -> tuple[Rendering, restart_or_reload.FileVerdict]:
-        """Render the files and return them with the action that they require.
-
-        Changed files are written to disk, unless a restart will write them. If an up-to-date
-        rendering is passed in, it is reused.
-        """
+    def _render(self, prepared: PreparedRelease, cached: Rendering | None) -> Rendering:
+        """Render the files, or reuse an up-to-date rendering. New secrets wait for a turn."""
         service = self._service
-        rendering = cached or service.configuration.render(prepared, waiting=False)
+        if self._wants_new_secrets and service.turn.request("a secret has changed"):
+            with service.secrets.try_latest():
+                return service.configuration.render(prepared, waiting=False)
+        return cached or service.configuration.render(prepared, waiting=False)
+
+    def _choose_action(
+        self, prepared: PreparedRelease, rendering: Rendering
+    ) -> restart_or_reload.FileVerdict:
+        """Return the action that a new rendering requires."""
+        service = self._service
         if service.run.is_adopted:
             self._accept_upgrade_differences(prepared, rendering)
         record = service.records.current
@@ -273,10 +253,8 @@ class Reconfiguration(ServicePart):
         ):
             # The old configuration may be the reason why the process is not ready.
             reason = "the configuration changed before the service was ready"
-            verdict = restart_or_reload.FileVerdict(FileAction.RESTART, reason)
-        if verdict.action in (FileAction.REWRITE, FileAction.RECONFIGURE):
-            service.configuration.write_files(prepared, rendering)
-        return rendering, verdict
+            return restart_or_reload.FileVerdict(FileAction.RESTART, reason)
+        return verdict
 
     def _is_new_config(self, rendering: Rendering) -> bool:
         service, previous = self._service, self._service.run.rendering

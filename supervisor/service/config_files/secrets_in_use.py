@@ -140,7 +140,13 @@ class SecretsInUse:
             for reference, value in self._values_in_use.items()
         )
 
-    def use_latest(self) -> None:
-        """Render with the latest values from now on."""
+    @contextmanager
+    def try_latest(self) -> Iterator[None]:
+        """Render with the latest values from now on, unless the `with` block fails."""
         self._service.host.journal.write("service", self._service.name, "applying a changed secret")
-        self._values_in_use = {}
+        old_values, self._values_in_use = self._values_in_use, {}
+        try:
+            yield
+        except Exception:
+            self._values_in_use = old_values
+            raise

@@ -54,6 +54,16 @@ def test_a_changed_member_is_applied_once_the_process_is_ready(host):
     assert (len(host.started(NAME)), len(host.started(NAME, "reconfigure"))) == (1, 1)
 
 
+def test_a_change_that_is_undone_during_startup_leaves_the_original_files(host):
+    peer = facts.parse_service_fact(host.inside.records.get(f"{fact_prefix(key_of(0).id)}{FACT}"))
+    rendered = host.root.service(NAME) / "config" / "peers"
+    original = rendered.read_text()
+    for serving in (False, True):
+        tell(host, FACT, [facts.encode_service_fact(replace(peer, serving=serving))])
+        host.wait(1)
+    assert rendered.read_text() == original
+
+
 def test_a_changed_file_is_announced_once_the_process_is_ready(host):
     host.ask("file upload", group=GROUP, name="site.pem", data=b"1", wait_s=0)
     host.wait(1)

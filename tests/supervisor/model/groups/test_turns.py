@@ -66,8 +66,9 @@ def test_a_waiting_member_begins_or_names_its_blocker(others, blocker) -> None:
         (peer("h9", TurnStep.ACTIVE, **DEAD), RolloutRole.NONE),
         (peer("h9", round_number=0, **DEAD), RolloutRole.NONE),
         (peer("h9", **DEAD), RolloutRole.IDLE),
+        (peer("h9", awaits_balancer=True), RolloutRole.NONE),
     ],
-    ids=["in its turn", "in an unfinished round", "in a rollout"],
+    ids=["in its turn", "in an unfinished round", "in a rollout", "at its load balancer"],
 )
 def test_a_lost_member_that_may_be_restarting_gets_the_deadline_to_finish(lost, role) -> None:
     state, steps = WAITING, []

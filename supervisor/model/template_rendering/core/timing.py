@@ -1,0 +1,46 @@
+"""Decide when a running service applies a change to its rendered files."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from supervisor.model.template_rendering.core.restart_or_reload import FileAction
+
+
+class Timing(Enum):
+    NOW = auto()
+    WHEN_READY = auto()
+    WHEN_BOUND = auto()  # Once every strict bind has a member again.
+    IN_TURN = auto()  # See groups/turns.py.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Change:
+    """A change to a service's rendered files, and the situation of that service."""
+
+    action: FileAction
+    changes_leader: bool = False
+    changes_config: bool = False  # False if only other members have changed.
+    is_applied_at_once: bool = False  # Whether the operator applied it without a rollout.
+    is_rolling: bool = False
+    is_starting_up: bool = False
+    has_workers: bool = False
+    lacks_strict_bind: bool = False
+
+
+def choose_timing(change: Change) -> Timing:
+    """Return when to apply a change."""
+    # A former leader must stop at once, and a new one may need its followers to become ready.
+    if change.changes_leader:
+        return Timing.NOW
+    is_restart = change.action is FileAction.RESTART
+    is_reload = change.action is FileAction.RECONFIGURE
+    if is_reload and change.is_starting_up:
+        return Timing.WHEN_READY  # The process may have no signal handler yet.
+    if is_restart and change.lacks_strict_bind and not change.changes_config:
+        return Timing.WHEN_BOUND  # The service could not start again.
+    stops_a_process = is_restart or (is_reload and change.has_workers)
+    if stops_a_process and change.is_rolling and not change.is_applied_at_once:
+        return Timing.IN_TURN
+    return Timing.NOW

@@ -1,0 +1,28 @@
+"""When a running service applies changed files."""
+
+import pytest
+
+from supervisor.model.template_rendering.core.restart_or_reload import FileAction
+from supervisor.model.template_rendering.core.timing import Change, Timing, choose_timing
+
+RESTART, RELOAD = FileAction.RESTART, FileAction.RECONFIGURE
+
+
+@pytest.mark.parametrize(
+    ("action", "flags", "timing"),
+    [
+        (RESTART, "", Timing.NOW),
+        (RESTART, "is_rolling", Timing.IN_TURN),
+        (RESTART, "is_rolling is_applied_at_once", Timing.NOW),
+        (RESTART, "is_rolling changes_leader lacks_strict_bind", Timing.NOW),
+        (RESTART, "lacks_strict_bind", Timing.WHEN_BOUND),
+        (RESTART, "lacks_strict_bind changes_config", Timing.NOW),
+        (RELOAD, "is_rolling lacks_strict_bind", Timing.NOW),
+        (RELOAD, "is_rolling has_workers", Timing.IN_TURN),
+        (RELOAD, "is_starting_up", Timing.WHEN_READY),
+        (RELOAD, "is_starting_up changes_leader", Timing.NOW),
+        (FileAction.REWRITE, "is_rolling has_workers is_starting_up", Timing.NOW),
+    ],
+)
+def test_a_change_waits_only_if_applying_it_now_could_cause_an_outage(action, flags, timing):
+    assert choose_timing(Change(action=action, **dict.fromkeys(flags.split(), True))) is timing
