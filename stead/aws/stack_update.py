@@ -37,7 +37,7 @@ async def preview_changes(
         raise LimitError(
             "template",
             f"is {len(text.encode())} bytes, but AWS can compare at most {TEMPLATE_MAX}",
-            next="shorten the file passed to --file",
+            next="aws cloudformation deploy --s3-bucket BUCKET --no-execute-changeset …",
         )
     existing_names = await fetch_parameter_names(aws, stack)
     reused_parameters = [

@@ -110,7 +110,8 @@ def image(
           --sha256 HEX > image.yaml
       aws cloudformation deploy --stack-name stead-image --template-file image.yaml \\
           --capabilities CAPABILITY_IAM
-      stead aws template --image /stead/prod/image --service acme/web > fleet.yaml
+      stead aws template --image /stead/prod/image --url https://depot.example.org \\
+          --service acme/web > fleet.yaml
     """
     keys = tuple(map(read_public_key, key_files))
     if not keys:

@@ -20,7 +20,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, KeyKind, PublicSigningKey, parse_key
 from hart.root import Root
 from hart.toml import dumps
-from stead.aws.stack_update import preview_changes
+from stead.aws.stack_update import TEMPLATE_MAX, preview_changes
 from stead.aws.template.changes import read_changes
 from stead.aws.template.elements import Template
 from stead.aws.template.fleet import Fleet
@@ -28,7 +28,7 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.module import render_module
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.cli import declare
-from steadlib.cli.console import show_json, show_rows, standard_output, warn
+from steadlib.cli.console import format_json, show_rows, standard_output, warn
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import TrustError, UsageError
 from steadlib.limits import KEY_TEXT_MAX
@@ -191,6 +191,13 @@ TEMPLATE_OPTIONS: Final = {
                 "Allow SSH (port 22) from this CIDR range, such as 203.0.113.0/24 [default: none]."
             ),
         ),
+        option_spec(
+            "--no-session-manager",
+            "session_manager",
+            flag_value=False,
+            default=True,
+            help="Omit the IAM permissions for logging in through AWS Session Manager.",
+        ),
     ),
     "Load balancer": (
         option_spec(
@@ -349,7 +356,7 @@ TEMPLATE_OPTIONS: Final = {
             "depot_url",
             default="",
             metavar="URL",
-            help="URL of the depot that the hosts use.",
+            help="URL of the depot that the hosts install packages from. See also --depot.",
         ),
         option_spec(
             "--token",
@@ -425,7 +432,7 @@ def template(
     \b
     Example:
       stead aws template --archive s3://acme-stead/stead-0.2.0-x86_64-linux-HEX.tar.gz \\
-          --sha256 HEX --service acme/web > fleet.yaml
+          --sha256 HEX --url https://depot.example.org --service acme/web > fleet.yaml
       aws cloudformation deploy --stack-name fleet --template-file fleet.yaml \\
           --capabilities CAPABILITY_IAM
     """
@@ -442,12 +449,21 @@ def template(
     if stack_name:
         show_changes(stack_name, document, as_json=as_json or format_ == "json")
         return
-    if as_json or format_ == "json":
-        show_json(document)
-        return
+    if format_ == "terraform":
+        text = render_module(document, fleet.ring)
+    else:
+        is_json = as_json or format_ == "json"
+        text = format_json(document, indent=2) + "\n" if is_json else render_yaml(document)
+        _warn_about_size(text)
     with standard_output() as out:
-        out.write(
-            render_module(document, fleet.ring) if format_ == "terraform" else render_yaml(document)
+        out.write(text)
+
+
+def _warn_about_size(text: str) -> None:
+    if (size := len(text.encode())) > TEMPLATE_MAX:
+        warn(
+            f"the template is {size} bytes, but CloudFormation accepts more than {TEMPLATE_MAX} "
+            "only from S3; next: add --s3-bucket BUCKET to aws cloudformation deploy"
         )
 
 
@@ -485,11 +501,24 @@ def build_fleet(
         fleet.host_file, thing=f"--file {host_file.name}" if host_file is not None else "--service"
     )
     packages = [spec.ident for spec in desired.services.values()]
+    _check_depot(fleet, [spec.ident for spec in desired.services.values() if not spec.url])
     _warn_about_missing_settings(fleet, has_file=bool(file_text))
     origin_keys = tuple(map(read_public_key, key_files))
     if not origin_keys:
         origin_keys = find_origin_keys(packages)
     return replace(fleet, origin_keys=origin_keys)
+
+
+def _check_depot(fleet: Fleet, packages: Sequence[Ident]) -> None:
+    """Raise UsageError if hosts cannot get these packages, whose services name no depot."""
+    if fleet.depot_address or not packages:
+        return
+    advice = "pass --url URL for an existing depot, or --depot AMI to create one"
+    if not fleet.custom_image:
+        raise UsageError(
+            str(packages[0]), "cannot be installed, because the hosts have no depot", next=advice
+        )
+    warn(f"the hosts have no depot, so they can run only packages in the image; next: {advice}")
 
 
 def _warn_about_missing_settings(fleet: Fleet, *, has_file: bool) -> None:

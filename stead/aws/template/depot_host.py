@@ -47,6 +47,7 @@ from stead.aws.template.roles import (
     Permissions,
     arn,
     build_role,
+    build_session_manager_statements,
     build_wheel_statements,
 )
 from stead.aws.template.user_data import encode_user_data
@@ -67,6 +68,7 @@ def build_depot_resources(fleet: Fleet, permissions: Permissions) -> dict[str, R
             *build_depot_statements(fleet, permissions),
             *build_wheel_statements(fleet),
             *build_archive_statements(fleet),
+            *build_session_manager_statements(fleet),
         ],
     )
     # The logical IDs of the resources that must exist before the host starts.

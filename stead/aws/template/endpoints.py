@@ -35,6 +35,7 @@ def list_required_services(fleet: Fleet) -> list[str]:
         "events": bool(fleet.notify),
         "logs": fleet.cloudwatch,
         "ssm": True,  # Parameter Store holds the cluster's key and the reason for a failed launch.
+        "ssmmessages": fleet.session_manager,
         # Members of the cluster verify the identity of new hosts.
         "sts": bool(fleet.fingerprint or fleet.member_roles),
     }

@@ -149,6 +149,7 @@ class Fleet:
     vpc: str = ""  # The ID of an existing VPC. If empty, the stack creates one.
     subnets: tuple[str, ...] = ()
     ssh: str = ""  # The CIDR range that may connect to port 22.
+    session_manager: bool = True  # Whether operators can log in through Session Manager.
     depot_url: str = ""
     depot_token: str = ""  # "aws-sts" if hosts authenticate to the depot with their IAM role.
     depot_image: str = ""  # The AMI of the depot host, or empty for no depot host.

@@ -8,6 +8,8 @@ the host's services, does that (see scaling/core/launch.py).
   where it survives a stack rollback, and to the event buses given with `--notify`.
 - Each host reports only its first failure, so that later attempts do not cancel an instance refresh
   that is meant to repair the fleet.
+- AWS reports throttling with HTTP 400, which `curl --retry` does not repeat, so the script retries
+  by error code. If a call still fails, the next run of the unit repeats it.
 - A host that fails during an instance refresh cancels the refresh and abandons its own launch,
   because rollouts stay frozen until the refresh has finished. Other hosts keep retrying.
 
@@ -43,9 +45,13 @@ WantedBy=multi-user.target
 # The script has no comments because user data is limited to 16 KiB. Its functions are:
 # - `meta` reads a path from the instance metadata service.
 # - `part` extracts one field from the role's credentials.
-# - `call` sends a signed request to an AWS API. It passes the credentials on standard input, where
-#   other users cannot see them. `json` and `scaling` call a JSON API and the Auto Scaling API.
-# - `signal` sends SUCCESS or FAILURE to CloudFormation.
+# - `send` sends a signed request to an AWS API, and appends the HTTP status to the response. It
+#   passes the credentials on standard input, where other users cannot see them.
+# - `call` repeats `send` after temporary errors. It returns 0 if AWS accepted the call, 3 if the
+#   call is unnecessary (the stack expects no signal, or no refresh is running), and 1 otherwise.
+#   `json` and `scaling` call a JSON API and the Auto Scaling API.
+# - `once FILE` runs a call until it is accepted or unnecessary, and stores the response in FILE.
+# - `signal` sends SUCCESS to CloudFormation if the file `ready` exists, and FAILURE otherwise.
 # - `reason` extracts the error from the log. It replaces the characters that JSON would have to
 #   escape, and the braces that Parameter Store rejects.
 # - `report` publishes the first failure and cancels a running instance refresh.
@@ -58,42 +64,60 @@ meta() {
   http -H "X-aws-ec2-metadata-token: $token" "$imds/meta-data/$1"
 }
 part() { printf %s "$role" | sed -n 's/.*"'"$1"'" *: *"\([^"]*\)".*/\1/p'; }
-call() {
+send() {
   api=$1; shift
   role=$(meta "iam/security-credentials/$(meta iam/security-credentials/)")
   printf 'user = "%s:%s"\nheader = "x-amz-security-token: %s"\n' "$(part AccessKeyId)" "$(part SecretAccessKey)" "$(part Token)" |
-    http -K - --aws-sigv4 "aws:amz:$region:$api" "$@" "$(printenv AWS_ENDPOINT_URL || echo "https://$api.$region.$domain")/"
+    curl -sS -m 20 -w ' %{http_code}' -K - --aws-sigv4 "aws:amz:$region:$api" "$@" "$(printenv AWS_ENDPOINT_URL || echo "https://$api.$region.$domain")/"
 }
+call() {
+  for delay in 0 2 4 8; do
+    [ $delay = 0 ] || sleep $delay
+    reply=$(send "$@")
+    case $reply in
+      *'"ErrorCode"'*) ;;
+      *' 200') printf '%s\n' "$reply"; return;;
+      *'>ValidationError<'*|*'>ActiveInstanceRefreshNotFound<'*) return 3;;
+      *Throttl*|*LimitExceeded*|*TooMany*|*RequestTimeout*|*' 429'|*' '[05]??) ;;
+      *) break;;
+    esac
+  done
+  printf '%s\n' "The call to $1 failed: $reply" >&2; return 1
+}
+once() { file=$1; shift; [ -e $file ] || { reply=$("$@") || [ $? = 3 ] && printf %s "$reply" > $file; }; }
 json() { call "$1" -H 'Content-Type: application/x-amz-json-1.1' -H "X-Amz-Target: $2" -d "$3"; }
 scaling() { call autoscaling -d "Version=2011-01-01&$1"; }
 signal() {
-  [ -z "$stack" ] || [ -e $state/signalled ] || call cloudformation -d Version=2010-05-15 \
-    -d "Action=SignalResource&StackName=$stack&LogicalResourceId=HostScaling&UniqueId=$id&Status=$1" ||
-    echo 'CloudFormation did not accept the signal. This is normal unless the stack is being created.'
+  [ -e ready ] && result=SUCCESS || result=FAILURE
+  [ -z "$stack" ] || once $result call cloudformation -d Version=2010-05-15 \
+    -d "Action=SignalResource&StackName=$stack&LogicalResourceId=HostScaling&UniqueId=$id&Status=$result"
 }
 reason() { { grep '^error: ' log || tail -n 3 log; } | tail -n 3 | tr -cs ' -~' ' ' | tr '"\\{}' "'/()" | cut -c -1000; }
 report() {
-  mkdir reported 2> /dev/null || return
-  detail=$(printf '{"ring":"%s","instance":"%s","because":"%s"}' "$ring" "$id" "$1$(reason)" | sed 's/ "}/"}/; s/"/\\"/g')
-  json ssm AmazonSSM.PutParameter '{"Name":"'$parameter'","Type":"String","Overwrite":true,"Value":"'"$detail"'"}'
+  [ -s detail ] || printf '{"ring":"%s","instance":"%s","because":"%s"}' "$ring" "$id" "$1$(reason)" | sed 's/ "}/"}/; s/"/\\"/g' > detail
+  detail=$(cat detail)
+  once stored json ssm AmazonSSM.PutParameter '{"Name":"'$parameter'","Type":"String","Overwrite":true,"Value":"'"$detail"'"}'
+  n=0
   for bus in $buses; do
-    json events AWSEvents.PutEvents \
+    once event$((n += 1)) json events AWSEvents.PutEvents \
       '{"Entries":[{"Source":"stead","DetailType":"launch failed","EventBusName":"'$bus'","Detail":"'"$detail"'"}]}'
   done
-  signal FAILURE
-  group=$(scaling "Action=DescribeAutoScalingInstances&InstanceIds.member.1=$id" |
-    sed -n 's/.*<\(AutoScalingGroupName\)>\([^<]*\).*/\1=\2/p')
-  scaling "Action=DescribeInstanceRefreshes&$group&MaxRecords=1" | grep -Eq '<Status>(Pending|InProgress|Cancelling)<' || return
-  scaling "Action=CancelInstanceRefresh&$group"
+  signal
+  once instance scaling "Action=DescribeAutoScalingInstances&InstanceIds.member.1=$id" || return
+  group=$(sed -n 's/.*<\(AutoScalingGroupName\)>\([^<]*\).*/\1=\2/p' instance)
+  once refresh scaling "Action=DescribeInstanceRefreshes&$group&MaxRecords=1" &&
+    grep -Eq '<Status>(Pending|InProgress|Cancelling)<' refresh || return
+  once cancelled scaling "Action=CancelInstanceRefresh&$group"
   scaling "Action=CompleteLifecycleAction&$group&InstanceId=$id&LifecycleHookName=$hook&LifecycleActionResult=ABANDON" && touch done
 }
-id=$(meta instance-id) || exit
-if [ "$1" = signal ]; then signal SUCCESS > /dev/null 2>&1; touch $state/signalled; exit; fi
-mkdir -p -m 700 $state && cd $state || exit
-{ sleep $limit && ! systemctl -q is-active stead && report "Stead is not running after $limit s. Last output: "; } > /dev/null 2>&1 &
-{ (cd / && $install) 2>&1; echo $? > status; } | tee log
-kill $! 2> /dev/null
-if [ "$(cat status)" = 0 ]; then signal SUCCESS; touch done; else report > /dev/null; fi
+id=$(meta instance-id) && mkdir -p -m 700 $state && cd $state || exit
+if [ "$1" = signal ]; then touch ready; signal 2> /dev/null; exit 0; fi
+if ! grep -qsx 0 status; then
+  { sleep $limit && ! systemctl -q is-active stead && report "Stead is not running after $limit s. Last output: "; } > /dev/null 2>&1 &
+  { (cd / && $install) 2>&1; echo $? > status; } | tee log
+  kill $! 2> /dev/null
+fi
+if grep -qx 0 status; then touch ready; signal && touch done; else report > /dev/null; fi
 [ -e done ]
 """  # noqa: E501
 

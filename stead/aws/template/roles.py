@@ -24,6 +24,15 @@ READ_ACTIONS: Final = re.compile(
     r"(ec2|autoscaling|elasticloadbalancing|cloudwatch|servicediscovery):(Describe|List|Get)\w+|route53:GetChange"
 )
 UNSCOPED_ACTIONS: Final = frozenset({"route53:ListHostedZonesByName", "route53:CreateHealthCheck"})
+# The calls of AWS's SSM Agent. The managed policy AmazonSSMManagedInstanceCore is not used, because
+# it would also let a host read every parameter in the account, including the keys of other rings.
+SESSION_MANAGER_ACTIONS: Final = (
+    "ssm:UpdateInstanceInformation",
+    "ssmmessages:CreateControlChannel",
+    "ssmmessages:CreateDataChannel",
+    "ssmmessages:OpenControlChannel",
+    "ssmmessages:OpenDataChannel",
+)
 REGION_AND_ACCOUNT: Final = "${AWS::Region}:${AWS::AccountId}"
 
 
@@ -183,6 +192,14 @@ def build_wheel_statements(fleet: Fleet) -> list[Statement]:
             "Resource": arn(f"s3:::{bucket}/{key}"),
         }
     ]
+
+
+def build_session_manager_statements(fleet: Fleet) -> list[Statement]:
+    """Return the IAM statements that let operators log in to an instance without an open port."""
+    if not fleet.session_manager:
+        return []
+    actions = list(SESSION_MANAGER_ACTIONS)
+    return [{"Sid": "SessionManager", "Effect": "Allow", "Action": actions, "Resource": "*"}]
 
 
 def build_role(name: str, statements: list[Statement]) -> dict[str, Resource]:

@@ -19,6 +19,7 @@ from stead.aws.template.roles import (
     Permissions,
     build_host_statements,
     build_role,
+    build_session_manager_statements,
     build_wheel_statements,
 )
 
@@ -42,6 +43,7 @@ def build_fleet_template(fleet: Fleet, permissions: Permissions) -> Template:
                     *build_host_statements(permissions, fleet),
                     *build_wheel_statements(fleet),
                     *build_archive_statements(fleet),
+                    *build_session_manager_statements(fleet),
                 ],
             ),
             **build_depot_resources(fleet, permissions),

@@ -35,16 +35,21 @@ def is_stack(owner: str) -> bool:
 
 
 async def find_volume_id(aws: Aws, owner: str) -> str:
-    """Return the ID of the depot's volume, or an empty string if the stack has none yet."""
+    """Return the ID of the depot's volume, or an empty string until the stack has created it.
+
+    CloudFormation lists the ID earlier, while it still waits for the volume to become available.
+    """
     if not is_stack(owner):
         return owner
     pages = aws.iter_pages("cloudformation", "ListStackResources", StackName=owner)
-    physical_ids: dict[str, str] = {
-        resource["LogicalResourceId"]: resource.get("PhysicalResourceId", "")
+    volume_ids: list[str] = [
+        resource.get("PhysicalResourceId", "")
         async for page in pages
         for resource in page["StackResourceSummaries"]
-    }
-    return physical_ids.get("DepotVolume", "")
+        if resource["LogicalResourceId"] == "DepotVolume"
+        and resource["ResourceStatus"] not in ("CREATE_IN_PROGRESS", "CREATE_FAILED")
+    ]
+    return volume_ids[0] if volume_ids else ""
 
 
 async def read_volume(aws: Aws, volume_id: str) -> DepotVolume:

@@ -6,16 +6,17 @@ import os
 import yaml
 
 from hart.toml import loads
+from stead.aws.stack_update import TEMPLATE_MAX
 from tests import forked
 from tests.stead.aws.template.fleets import WHEEL
 from tests.supervisor.clouds.aws.scaling.stack_group import render_user_data
 
 
-def template(*options):
+def template(*options, depot=("--url", "https://depot.example.org")):
     clean = {
         name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "STEAD_"))
     }
-    return forked.stead("aws", "template", "--wheel", WHEEL, *options, env=clean)
+    return forked.stead("aws", "template", "--wheel", WHEEL, *depot, *options, env=clean)
 
 
 def host_file(done):
@@ -61,3 +62,19 @@ def test_wrong_options_name_what_to_do():
         True,
         "",
     )
+
+
+def test_services_on_a_stock_image_need_a_depot(tmp_path):
+    done = template("--service", "acme/web", depot=())
+    assert (done.returncode, done.stdout) == (2, "")
+    file = tmp_path / "host.toml"
+    file.write_text('[service.web]\nident = "acme/web"\nurl = "https://depot.example.org"\n')
+    assert template("--file", str(file), depot=()).returncode == 0
+
+
+def test_a_template_above_the_inline_limit_comes_with_the_option_that_deploys_it():
+    options = ("--depot", "ami-1", "--depot-bucket", "--depot-database", "--nat-gateways", "3")
+    large = template(*options, "--json", depot=())
+    assert len(large.stdout.encode()) > TEMPLATE_MAX
+    assert "--s3-bucket" in large.stderr
+    assert "--s3-bucket" not in template().stderr

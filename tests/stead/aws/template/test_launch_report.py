@@ -17,7 +17,7 @@ from stead.aws.template.user_data import INSTALL_SCRIPT_PATH
 from steadlib.clouds.aws.client import with_aws
 from supervisor.clouds.aws.permissions import load_permissions
 from tests.stead.aws.template.fleets import FLEETS
-from tests.supervisor.clouds.aws.front import query_error
+from tests.supervisor.clouds.aws.front import json_answer, json_error, query_error
 from tests.supervisor.clouds.aws.scaling.stack_group import CREDENTIALS, StackGroup
 
 pytestmark = pytest.mark.slow
@@ -155,3 +155,60 @@ def test_the_installation_can_signal_before_its_services_are_healthy(tmp_path, g
     launch(f"{tmp_path}/launch signal; {FAILURE}")
     assert group.signals == [("i-new", "SUCCESS")]
     assert len(group.notifications) == 1
+
+
+def fail_calls(aws, action, response):
+    """Give this response to the calls of an action, until `aws.rules.pop(0)`."""
+    aws.rules.insert(0, lambda call: response if call.action == action else None)
+
+
+@pytest.mark.parametrize(
+    "response", [query_error("Throttling"), query_error("InternalFailure", status=500)]
+)
+def test_a_temporary_error_is_retried_at_once(aws, group, launch, response):
+    responses = [response]
+    aws.rules.insert(0, lambda _: responses.pop() if responses else None)
+    assert not launch("true")
+    assert group.signals == [("i-new", "SUCCESS")]
+
+
+@pytest.mark.parametrize("code", ["Throttling", "AccessDenied"])
+def test_the_unit_repeats_a_refused_signal_without_installing_again(aws, group, launch, code):
+    fail_calls(aws, "SignalResource", query_error(code))
+    assert launch("true")
+    aws.rules.pop(0)
+    assert not launch(FAILURE)
+    assert group.signals == [("i-new", "SUCCESS")]
+
+
+def test_a_stack_that_expects_no_signal_is_called_once(aws, launch):
+    fail_calls(aws, "SignalResource", query_error("ValidationError"))
+    assert not launch("true")
+    assert aws.calls["cloudformation:SignalResource"] == 1
+
+
+def test_a_refused_early_signal_does_not_become_a_failure(tmp_path, aws, group, launch):
+    installation = f"set -e; {tmp_path}/launch signal; {FAILURE}"
+    fail_calls(aws, "SignalResource", query_error("Throttling"))
+    launch(installation)
+    aws.rules.pop(0)
+    launch(FAILURE)
+    assert group.signals == [("i-new", "SUCCESS")]
+
+
+@pytest.mark.parametrize(
+    ("action", "response"),
+    [
+        ("PutParameter", json_error("TooManyUpdates")),
+        ("PutEvents", json_answer({"Entries": [{"ErrorCode": "ThrottlingException"}]})),
+        ("SignalResource", query_error("Throttling")),
+    ],
+)
+def test_the_next_attempt_completes_a_failure_report(aws, group, launch, action, response):
+    fail_calls(aws, action, response)
+    launch(FAILURE)
+    aws.rules.pop(0)
+    launch("echo 'error: another reason'; exit 1")
+    assert group.notifications == [stored_failure()]
+    assert stored_failure()["because"] == "error: no depot"
+    assert group.signals == [("i-new", "FAILURE")]

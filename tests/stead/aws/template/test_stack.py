@@ -224,6 +224,7 @@ def test_hosts_without_a_way_to_the_internet_reach_what_their_options_use():
         "logs",
         "secretsmanager",
         "ssm",
+        "ssmmessages",
     }
     assert [each["Ref"] for each in names["s3"]["RouteTableIds"]] == [
         "Routes",
@@ -248,7 +249,7 @@ def test_hosts_without_a_way_to_the_internet_reach_what_their_options_use():
 )
 def test_each_service_of_the_role_has_an_endpoint(options):
     """Except for what operators can ask for later: alarms and secrets."""
-    fleet = replace(FLEETS["endpoints"], more_endpoints=(), **options)
+    fleet = replace(FLEETS["endpoints"], more_endpoints=(), session_manager=False, **options)
     given = {
         action.partition(":")[0]
         for each in build_host_statements(load_permissions(), fleet)
@@ -342,7 +343,7 @@ def test_a_permission_without_a_known_scope_is_not_given():
 
 def test_a_depot_without_state_reaches_its_own_storage_alone():
     """And only the depot reaches that."""
-    fleet = FLEETS["depot-without-state"]
+    fleet = replace(FLEETS["depot-without-state"], session_manager=False)
     found = resources(fleet, "IAM::Policy")["DepotPolicy"]["PolicyDocument"]["Statement"]
     for_volume = {
         "cloudformation:ListStackResources",

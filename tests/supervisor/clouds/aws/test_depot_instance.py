@@ -23,6 +23,7 @@ class Account:
             [{"InstanceId": "i-old", "Device": device, "State": "attached"}] if device else []
         )
         self.events, self.calls_left = [], 4
+        self.volume_status = "CREATE_COMPLETE"
 
     def advance(self):
         if self.events == ["SUCCESS"]:
@@ -43,7 +44,11 @@ class Account:
         if self.has_volume:
             yield {
                 "StackResourceSummaries": [
-                    {"LogicalResourceId": "DepotVolume", "PhysicalResourceId": "vol-1"}
+                    {
+                        "LogicalResourceId": "DepotVolume",
+                        "PhysicalResourceId": "vol-1",
+                        "ResourceStatus": self.volume_status,
+                    }
                 ]
             }
 
@@ -108,3 +113,12 @@ def test_a_volume_that_stays_in_use_is_never_taken():
     with pytest.raises(UnavailableError, match="vol-1 is in-use"):
         attach(account, "vol-1")
     assert account.events == []
+
+
+def test_a_volume_is_not_attached_while_the_stack_is_creating_it():
+    """CloudFormation waits until a new volume is available, which an attached volume is not."""
+    account = Account()
+    account.volume_status = "CREATE_IN_PROGRESS"
+    with pytest.raises(UnavailableError):
+        attach(account)
+    assert "attach" not in account.events

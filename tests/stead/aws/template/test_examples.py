@@ -1,0 +1,94 @@
+"""Every documented `stead aws template` command yields a fleet that an operator can use."""
+
+import re
+import shlex
+from dataclasses import replace
+
+import pytest
+
+from stead.aws.cli import image, template
+from stead.aws.template.stack import build_fleet_template
+from supervisor.clouds.aws.permissions import load_permissions
+from tests.paths import PROJECT
+from tests.stead.aws.template.fleets import BALANCING, FLEETS, SHA256
+from tests.supervisor.clouds.aws.scaling.stack_group import render_user_data
+
+PAGES = [
+    *sorted(PROJECT.glob("docs/guides/aws*.md")),
+    *sorted(PROJECT.glob("docs/reference/aws*.md")),
+    PROJECT / "examples/ec2/README.md",
+]
+TEXTS = {
+    "template --help": template.template.help,
+    "image --help": image.image.help,
+    **{page.name: page.read_text() for page in PAGES},
+}
+EXAMPLE = re.compile(r"^[ $]*stead aws template (-(?:\\\n|[^>\n])+)", re.MULTILINE)
+PLACEHOLDERS = {
+    "\\\n": "",
+    "HEX": SHA256,
+    "$sha256": SHA256,
+    "$archive": "stead.tar.gz",
+    "$image": "ami-1",
+    "$listener": f"{BALANCING}:listener/app/shop/1/2",
+}
+# The minimal policy in the Systems Manager User Guide.
+SESSION_MANAGER = {
+    "ssm:UpdateInstanceInformation",
+    "ssmmessages:CreateControlChannel",
+    "ssmmessages:CreateDataChannel",
+    "ssmmessages:OpenControlChannel",
+    "ssmmessages:OpenDataChannel",
+}
+
+
+def list_actions_by_policy(document):
+    return {
+        name: {
+            action
+            for statement in resource["Properties"]["PolicyDocument"]["Statement"]
+            for action in statement["Action"]
+        }
+        for name, resource in document["Resources"].items()
+        if resource["Type"] == "AWS::IAM::Policy"
+    }
+
+
+def generate(example, monkeypatch):
+    """Return the template that a command line describes, whatever its output format."""
+    for placeholder, value in PLACEHOLDERS.items():
+        example = example.replace(placeholder, value)
+    monkeypatch.setattr(template, "find_origin_keys", lambda _: ())
+    options = template.template.make_context("template", shlex.split(example)).params
+    for name in ("as_json", "format_", "stack_name"):
+        del options[name]
+    files = [options.pop(name) for name in ("host_file", "services", "key_files")]
+    return build_fleet_template(template.build_fleet(*files, options), load_permissions())
+
+
+@pytest.mark.parametrize(
+    "source", ["template --help", "image --help", "aws.md", "aws-template.md", "README.md"]
+)
+def test_the_examples_are_found(source):
+    assert EXAMPLE.search(TEXTS[source])
+
+
+@pytest.mark.parametrize("source", TEXTS)
+def test_each_example_has_a_depot_and_session_manager(source, monkeypatch):
+    for example in EXAMPLE.findall(TEXTS[source]):
+        document = generate(example, monkeypatch)
+        assert re.search(r"--url https?://depot", render_user_data(document)), example
+        for actions in list_actions_by_policy(document).values():
+            assert actions >= SESSION_MANAGER, example
+
+
+@pytest.mark.parametrize("is_enabled", [True, False])
+def test_session_manager_comes_with_its_endpoint(is_enabled):
+    fleet = replace(FLEETS["endpoints"], session_manager=is_enabled)
+    document = build_fleet_template(fleet, load_permissions())
+    assert ("SsmmessagesEndpoint" in document["Resources"]) == is_enabled
+    granted = SESSION_MANAGER if is_enabled else set()
+    assert {
+        name: actions & SESSION_MANAGER
+        for name, actions in list_actions_by_policy(document).items()
+    } == {"HostPolicy": granted, "DepotPolicy": granted}
