@@ -23,6 +23,7 @@ from builder.plan.model import TEMPLATE, Plan, in_place
 from builder.plan.render import build_example_context
 from hart.checks.core.check_file import parse_checks
 from hart.config.schema import Schema, default_problems
+from hart.runtime.legacy_hooks import LEGACY_HOOKS
 from hart.runtime.probes import POLLED_KINDS, PROBES
 from hart.template.absent_bind import AbsentBind
 from hart.template.engine import (
@@ -33,6 +34,7 @@ from hart.template.engine import (
     untested_leaders,
 )
 from hart.template.habitat import translate
+from hart.template.joined_lines import JOINED_LINES_WARNING, find_joined_line
 from hart.template.shellplace import ShellPlace, places
 from hart.toml import loads
 from steadlib.errors import ErrorCode, FormatError, PlanError, SteadError, TemplateError
@@ -60,12 +62,6 @@ BINARY_FILE_MESSAGE = (
     "is a binary file, but every file in config/ and hooks/ must be a template: "
     "copy it to $out in a build step and refer to it as {{pkg.path}}/NAME"
 )
-OLD_HOOKS = {
-    "health_check": "health-check",
-    "post_run": "post-run",
-    "post_stop": "post-stop",
-    "file_updated": "file-updated",
-}
 
 
 class Severity(StrEnum):
@@ -349,7 +345,11 @@ def check_service(plan: Plan, plan_files: Folder, *, strict: bool) -> list[PlanF
     for hook, file in plan_files.hook_files.items():
         if hook in HOOKS:
             continue
-        suggestion = OLD_HOOKS.get(hook) or find_nearest(hook, HOOKS)
+        if hook in LEGACY_HOOKS and not strict:
+            message = f"is a deprecated name: rename the hook to {LEGACY_HOOKS[hook]}"
+            findings.append(make_warning(f"hooks/{file}", message))
+            continue
+        suggestion = LEGACY_HOOKS.get(hook) or find_nearest(hook, HOOKS)
         hint = (
             f", did you mean {suggestion!r}?"
             if suggestion
@@ -384,6 +384,8 @@ def check_templates(
             findings.append(make_error(file, exception.cause, _get_error_line(exception)))
             continue
         findings += _check_habitat_support(text, file)
+        if not strict and (line := find_joined_line(text, name=file)):
+            findings.append(make_warning(file, JOINED_LINES_WARNING, line))
         if context is not None:
             optional_binds = [name for name in plan.binds_optional if name in text]
             # With an undefined name, rendering would fail whichever binds are present.

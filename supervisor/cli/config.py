@@ -273,7 +273,7 @@ def is_assignment(word: str) -> bool:
 def assignments_to_toml(assignments: Iterable[str]) -> bytes:
     """Convert KEY=VALUE arguments to a TOML document.
 
-    The supervisor later converts the values to the types in the package's schema.
+    The supervisor later converts the values to the types in the package's schema or defaults.
     """
     table: dict[str, object] = {}
     for key, _, raw_value in (assignment.partition("=") for assignment in assignments):

@@ -26,7 +26,6 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from hart.config.schema import Schema
 from hart.config.secret_reference import SecretReference, references
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
@@ -118,10 +117,12 @@ class Effect:
 @handler(allows_empty_group=True)
 async def apply(host: Host, request: ApplyConfig, say: ProgressCallback) -> ConfigResult:
     group = resolve_config_group(host, request.group)
+    prepared = find_release_to_configure(host, group)
     edit = ConfigEdit(
         group=group,
         body=request.body,
-        schema=find_schema(host, group),
+        schema=prepared.schema if prepared is not None else None,
+        default_config=prepared.default_config if prepared is not None else "",
         is_from_command_line=request.is_from_command_line,
         replaces_all=request.replace,
         unset_keys=tuple(request.unset),
@@ -733,8 +734,8 @@ def find_group_release(host: Host, group: ServiceGroup) -> PreparedRelease | Non
     return None
 
 
-def find_schema(host: Host, group: ServiceGroup) -> Schema | None:
-    """Return the configuration schema of the group's package.
+def find_release_to_configure(host: Host, group: ServiceGroup) -> PreparedRelease | None:
+    """Return the release whose schema and defaults determine the types of the group's values.
 
     If the group's release is not known yet, use the installed package that has the service's name,
     provided there is exactly one.
@@ -751,7 +752,7 @@ def find_schema(host: Host, group: ServiceGroup) -> Schema | None:
             prepared = prepare_release(
                 host, ServiceSpec(ident=ident), host.installed_packages.get(ident)
             )
-    return prepared.schema if prepared is not None else None
+    return prepared
 
 
 def prepare_installed_release(host: Host, spec: ServiceSpec) -> PreparedRelease:

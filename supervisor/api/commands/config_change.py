@@ -16,10 +16,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from hart.config.declared_types import convert_to_declared_types, map_variables_to_keys
+from hart.config.default_types import convert_to_default_types
 from hart.config.layers import key_path, merge
 from hart.config.schema import Schema
 from hart.config.secret_reference import new_references
-from hart.toml import dumps
+from hart.toml import dumps, loads
 from steadlib.errors import ConflictError, DeniedError, FormatError, InputError, NotFoundError
 from supervisor.base import clock
 from supervisor.base.text import flatten_table
@@ -48,6 +49,7 @@ class ConfigEdit:
     restore_id: str = ""  # The point-in-time restore that makes this change, if any.
     privileged: bool = False  # Whether the change may add references to secrets.
     schema: Schema | None = None  # The schema of the group's package, if known.
+    default_config: str = ""  # The default.toml of the group's package, if known.
     # Whether the values came from command-line arguments, where environment variables may be given
     # without their table.
     is_from_command_line: bool = False
@@ -85,7 +87,7 @@ def apply_edit(
 ) -> ConfigDocument:
     """Return the document that results from applying the change to `current_document`."""
     group = edit.group
-    submitted = coerce_to_schema(edit, parse_document(group, version, edit.body))
+    submitted = convert_types(edit, parse_document(group, version, edit.body))
     document = replace(
         submitted,
         author=edit.by,
@@ -121,20 +123,24 @@ def contains_edit(document: ConfigDocument | None, edit: ConfigEdit) -> bool:
     return apply_edit(values_only, document, document.version + 1) is document
 
 
-def coerce_to_schema(edit: ConfigEdit, document: ConfigDocument) -> ConfigDocument:
-    """Convert the submitted values to the types that the schema declares.
+def convert_types(edit: ConfigEdit, document: ConfigDocument) -> ConfigDocument:
+    """Convert the submitted values to the types that the schema or the defaults have.
 
     This must happen before they are stored, because members that run an earlier version of Stead do
     not convert values.
     """
-    if edit.schema is None:
+    if edit.schema is None and not edit.is_from_command_line:
         return document
-    table = document.parse_table(edit.group)
-    converted = convert_to_declared_types(
-        map_variables_to_keys(table, edit.schema) if edit.is_from_command_line else table,
-        edit.schema,
-        from_command_line=edit.is_from_command_line,
-    )
+    table = converted = document.parse_table(edit.group)
+    if edit.schema is not None:
+        converted = convert_to_declared_types(
+            map_variables_to_keys(table, edit.schema) if edit.is_from_command_line else table,
+            edit.schema,
+            from_command_line=edit.is_from_command_line,
+        )
+    if edit.is_from_command_line:
+        defaults = loads(edit.default_config, thing="default.toml")
+        converted = convert_to_default_types(converted, defaults, edit.schema)
     return document if values_equal(converted, table) else replace(document, text=dumps(converted))
 
 
@@ -157,7 +163,7 @@ def find_hidden_keys(
             if not values_equal(visible.get(key), value)
         }
 
-    submitted_document = coerce_to_schema(edit, parse_document(edit.group, 1, edit.body))
+    submitted_document = convert_types(edit, parse_document(edit.group, 1, edit.body))
     submitted = submitted_document.parse_table(edit.group)
     base = read_table_or_empty(current_document, edit.group)
     remaining = (

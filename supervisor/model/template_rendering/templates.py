@@ -10,15 +10,18 @@ import codecs
 import errno
 import hashlib
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from hart.editor_files import is_editor_file
+from hart.runtime.legacy_hooks import LEGACY_HOOKS
 from hart.runtime.processes import PROCESS_HOOK_PREFIX
 from hart.template.engine import Template, compile_template
 from hart.template.habitat import without_originals
-from steadlib.errors import LimitError, TemplateError
+from hart.template.joined_lines import JOINED_LINES_WARNING, find_joined_line
+from steadlib.errors import LimitError, SteadError, TemplateError
 from steadlib.files import is_absent, translate_os_errors
 from steadlib.limits import MIB, TEMPLATES_MAX
 from supervisor.model.lifecycle.processes import make_token_key
@@ -95,13 +98,17 @@ def load_templates(
 
     config_files = list_templates("config")
     templates = {}
-    for file in list_templates("hooks"):
-        # In a plan directory, a hook may have a file extension, as in `run.sh`.
-        name = file.name.split(".")[0] if config_from is not None else file.name
-        is_service_hook = name in HOOK_NAMES - {"install", "uninstall"} or name.startswith(
-            PROCESS_HOOK_PREFIX
-        )
-        if file.parent == source / "hooks" and is_service_hook:
+    # In a plan directory, a hook may have a file extension, as in `run.sh`.
+    hook_files = {
+        file.name.split(".")[0] if config_from is not None else file.name: file
+        for file in list_templates("hooks")
+        if file.parent == source / "hooks"
+    }
+    for legacy_name, name in LEGACY_HOOKS.items():
+        if legacy_name in hook_files:
+            hook_files.setdefault(name, hook_files[legacy_name])
+    for name, file in hook_files.items():
+        if name in HOOK_NAMES - {"install", "uninstall"} or name.startswith(PROCESS_HOOK_PREFIX):
             templates[f"hooks/{name}"] = compile_file(file, hook=True)
     for file in config_files:
         path = f"config/{file.relative_to(source / 'config')}"
@@ -115,11 +122,24 @@ def load_templates(
 
 def template_paths(package: Path) -> set[str]:
     """Return the output paths of a package's templates within the service directory."""
-    return {
-        str(file.relative_to(package))
-        for part in ("hooks", "config")
-        for file in _list_files(package / part)
+    paths = {str(file.relative_to(package)) for file in _list_template_files(package)}
+    return paths | {
+        f"hooks/{name}" for legacy, name in LEGACY_HOOKS.items() if f"hooks/{legacy}" in paths
     }
+
+
+def list_joined_line_warnings(package: Path) -> list[str]:
+    """Return a warning for each template that joins lines which Habitat 1.6 keeps apart."""
+    warnings = []
+    for file in _list_template_files(package):
+        with suppress(SteadError):  # The service's start reports an invalid template.
+            if line := find_joined_line(_read(file), name=str(file)):
+                warnings.append(f"{file.relative_to(package)}:{line}: {JOINED_LINES_WARNING}")
+    return warnings
+
+
+def _list_template_files(package: Path) -> list[Path]:
+    return [*_list_files(package / "hooks"), *_list_files(package / "config")]
 
 
 def _list_files(directory: Path) -> list[Path]:

@@ -414,3 +414,22 @@ def test_a_time_zone_that_this_host_does_not_know_is_a_warning(
             "is not in this host's time zone database" in each.message for each in outcome.findings
         ),
     ) == ([], count)
+
+
+@pytest.mark.parametrize(
+    ("text", "lines"),
+    [
+        ("# note\n{{~#if cfg.a}}\nb\n{{~/if}}\nc\n", [2]),
+        ("{{#each cfg.a}}\r\nb\r\n  {{~/each}}\r\nc", [3]),
+        ("a\n{{#if cfg.a}}\nb\n{{/if}}\nc\n", []),
+        ("a\n{{#if cfg.a~}}\nb\n{{/if~}}\nc\n", []),
+        ("a\n{{~#if cfg.a~}}\nb\n{{~/if~}}\nc\n", []),  # Habitat 1.6 joins these lines too.
+        ("a\n{{~#if cfg.a}} b{{/if}}\n{{~cfg.a}}\nc\n", []),
+        ("{{~#if cfg.a}}\nb\n{{~/if}}\n", []),  # There is no other line to join.
+    ],
+)
+def test_a_habitat_plan_gets_a_warning_where_a_tilde_joins_lines(text, lines) -> None:
+    findings = check_plan_directory(PLAN, folder(config={"a.conf": text}), strict=False)
+    assert [(finding.file, finding.line) for finding in findings] == [
+        ("config/a.conf", line) for line in lines
+    ]

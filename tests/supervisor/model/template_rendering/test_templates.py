@@ -113,3 +113,10 @@ def test_what_an_editor_leaves_in_the_folder_of_a_plan_is_not_read(tmp_path: Pat
         b"new",
         ["config/a"],
     )
+
+
+def test_a_hook_with_its_current_name_wins_over_the_habitat_1_name(tmp_path: Path) -> None:
+    files = {"hooks__post-run": "new", "hooks__post_run": "old", "hooks__post_stop": "old"}
+    source = package(tmp_path, hooks__run="", **files)
+    rendered = load_templates(source, config_from=None, strict=False).render(CONTEXT)
+    assert (rendered["hooks/post-run"], rendered["hooks/post-stop"]) == (b"new", b"old")

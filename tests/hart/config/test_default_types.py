@@ -1,0 +1,52 @@
+"""Words from the command line get the types of the package's defaults."""
+
+import json
+
+import pytest
+
+from hart.config.default_types import convert_to_default_types
+from hart.config.schema import Schema
+from steadlib.errors import ConfigError
+
+
+def convert(value, default, schema=None):
+    return convert_to_default_types({"a": {"b": value}}, {"a": {"b": default}}, schema)["a"]["b"]
+
+
+@pytest.mark.parametrize(
+    ("value", "default", "expected"),
+    [
+        ("False", True, False),
+        ("no", True, False),
+        (1, False, True),
+        ("0.5", 1, 0.5),
+        ("auto", 4, "auto"),
+        ("3.10", "3.9", "3.10"),
+        (12, "", "12"),
+        (False, "", False),
+        ('["a", "b"]', ["a"], ["a", "b"]),
+        ("80, 443", [8080], [80, 443]),
+        (80, [8080], [80]),
+        ("", ["a"], []),
+        ("{ c = 1 }", {}, {"c": 1}),
+        ({"secret": "env:A"}, False, {"secret": "env:A"}),
+        ("False", None, "False"),
+    ],
+)
+def test_a_word_is_converted(value, default, expected):
+    assert json.dumps(convert(value, default)) == json.dumps(expected)
+
+
+@pytest.mark.parametrize(("value", "default"), [("hush", False), ("[hush", []), ("hush", {})])
+def test_a_word_that_would_change_its_meaning_is_refused_without_being_quoted(value, default):
+    with pytest.raises(ConfigError) as raised:
+        convert(value, default)
+    assert raised.value.thing == "a.b"
+    assert "hush" not in f"{raised.value} {raised.value.next}"
+
+
+@pytest.mark.parametrize(("node", "expected"), [({}, False), ({"type": ["string", "boolean"]}, "no")])
+def test_a_type_in_the_schema_takes_precedence(node, expected):
+    document = {"type": "object", "properties": {"a": {"properties": {"b": node}}}}
+    schema = Schema.load(json.dumps(document), thing="schema")
+    assert convert("no", default=True, schema=schema) == expected

@@ -1,0 +1,37 @@
+"""Packages that were written for Habitat 1.6 keep their meaning, or get a warning."""
+
+import pytest
+
+from hart.root import Root
+from tests.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.supervisor.simulated_supervisor import simulated
+
+pytestmark = pytest.mark.slow
+JOINED = "# A comment.\n{{~#if cfg.word}}\nrequirepass x\n{{~/if}}\n"
+
+
+def test_loading_runs_the_old_health_hook_and_names_a_template_that_joins_lines(tmp_path):
+    root = Root(tmp_path / "root")
+    files = {"hooks/health_check": "#!/bin/sh\n", "service.toml": "", "config/a.conf": JOINED}
+    lay_package(root, "t/web/1.0/20260101000000", files=files, metafiles={"TEMPLATES": "lenient"})
+    with simulated(root) as host:
+        done = host.stead("svc", "load", "t/web")
+        assert done.returncode == 0, done.stderr
+        assert "config/a.conf:2" in done.stderr
+        host.until("the hook has run", lambda: host.started("web", "health-check"))
+
+
+def test_a_word_gets_the_type_of_its_default(tmp_path):
+    root = Root(tmp_path / "root")
+    files = {
+        "default.toml": DEFAULT + 'debug = true\ndeny = ["a"]\n',
+        "config/words": "{{toJson cfg.debug}} {{toJson cfg.deny}}",
+        "service.toml": "",
+    }
+    lay_package(root, "t/web/1.0/20260101000000", files=files)
+    with simulated(root) as host:
+        host.load("t/web")
+        done = host.stead("config", "apply", "web", "debug=False", 'deny=["a","b"]')
+        assert done.returncode == 0, done.stderr
+        rendered = (root.service("web") / "config/words").read_text()
+        assert "".join(rendered.split()) == 'false["a","b"]'
