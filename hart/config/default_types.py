@@ -41,7 +41,9 @@ def convert_to_default_types(
             nodes_by_key = schema.document.properties(applicable) if schema else {}
             other_nodes = schema.document.others(applicable) if schema else []
             return {
-                key: convert(item, default.get(key), nodes_by_key.get(key, other_nodes), (*path, key))
+                key: convert(
+                    item, default.get(key), nodes_by_key.get(key, other_nodes), (*path, key)
+                )
                 for key, item in value.items()
             }
         if get_allowed_types(applicable) or not isinstance(value, str | int):

@@ -24,6 +24,7 @@ from supervisor.monitoring.cloudwatch import CloudWatch
 from supervisor.monitoring.drift.drift_repair import DriftRepair
 from supervisor.monitoring.incidents.finding_watch import SymptomWatch
 from supervisor.monitoring.incidents.host_watch import HostWatch
+from supervisor.monitoring.incidents.waits import WaitWatch
 from supervisor.monitoring.metrics.sampler import Sampler
 from supervisor.monitoring.notifications.notifier import Notifier
 from supervisor.monitoring.notifications.stored_webhook import StoredWebhook
@@ -75,7 +76,7 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
         sends_proof=settings.aws_identity,
         say=partial(host.journal.write, "secret"),
     )
-    problem_checks = []
+    problem_checks = [WaitWatch(host, host.lifecycle).list_overdue]
     if settings.ring_snapshot:
         keeper = SnapshotKeeper(host, settings.ring_snapshot)
         problem_checks.append(keeper.list_problems)

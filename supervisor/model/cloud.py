@@ -221,6 +221,7 @@ class InstanceLifecycle(HostPart):
 
     name = "instance lifecycle"
     risk_reason = ""  # The reason why this host may be terminated soon.
+    wait_reason = ""  # The reason why this new host has not been put in service yet.
 
     @property
     def stop_timeout_s(self) -> float:

@@ -720,8 +720,18 @@ class Ring:
         """The reason why a host named by `--join` may not be a reachable member, or ""."""
         if self.discovery_runner is None:
             return ""
-        known_addresses = {*self._own_addresses, *self._live_addresses()}
-        return self.discovery_runner.explain_not_joined(known_addresses)
+        return self.discovery_runner.explain_not_joined(self._known_addresses)
+
+    async def recheck_missing_hosts(self, *, awaits_launches: bool) -> None:
+        """Update `missing_hosts_reason` with the cloud provider's current list of instances."""
+        if self.discovery_runner is not None:
+            await self.discovery_runner.refresh_instances(
+                self._known_addresses, awaits_launches=awaits_launches
+            )
+
+    @property
+    def _known_addresses(self) -> set[Address]:
+        return {*self._own_addresses, *self._live_addresses()}
 
     def _refresh_address(self) -> None:
         """Detect an address change, and apply it to both the announcement and the templates."""

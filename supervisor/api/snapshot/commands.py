@@ -23,6 +23,7 @@ from supervisor.api.snapshot.content import (
     encrypt,
     select_records,
 )
+from supervisor.api.snapshot.keeper import FORCE_ADVICE, SnapshotKeeper
 from supervisor.api.snapshot.rules import Verdict, decide_merge, find_diverged, find_newer
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import summarize_names
@@ -80,19 +81,45 @@ async def save(host: Host, request: SaveSnapshot, _: ProgressCallback) -> Snapsh
 
 @handler()
 async def restore(host: Host, request: RestoreSnapshot, _: ProgressCallback) -> SnapshotRestored:
-    path = Path(request.path)
+    if request.path:
+        restored = await restore_file(host, Path(request.path), force=request.force)
+    elif host.settings.ring_snapshot:
+        await host.sync.wait_for_initial_sync(timeout_s=60.0)
+        restored = await host.parts[SnapshotKeeper].restore_now(force=request.force)
+    else:
+        raise UsageError(
+            "FILE",
+            "is required, because this supervisor runs without --ring-snapshot",
+            next="stead ring snapshot restore FILE",
+        )
+    snapshot, count, secret_count = restored
+    own_key = host.ring.identity.key.public_key
+    missing = [
+        f"{group}/{name}"
+        for group, name, _, secret in transfer.list_secrets(host)
+        if own_key not in secret.readers
+    ]
+    return SnapshotRestored(
+        groups=snapshot.groups, records=count, secrets=secret_count, missing_secrets=missing
+    )
+
+
+async def restore_file(host: Host, path: Path, *, force: bool) -> tuple[Snapshot, int, int]:
+    """Restore a file, and return its snapshot and the numbers of restored records and secrets."""
     if (snapshot := await read_snapshot(host, path)) is None:
         raise NotFoundError(
             str(path),
             "is empty or does not exist",
             next="specify a file created by `stead ring snapshot save`",
         )
+    if host.ring.missing_hosts_reason and not force:
+        await host.ring.recheck_missing_hosts(awaits_launches=True)
     ring = transfer.view_ring(host)
-    if ring.incomplete_reason:
+    if ring.incomplete_reason and not force:
         raise UnavailableError(
             "the ring",
             f"may have hosts with newer state: {ring.incomplete_reason}",
-            next="stead ring status",
+            next=FORCE_ADVICE.format(command=f"stead ring snapshot restore {path}"),
         )
     if decide_merge(snapshot, ring) is Verdict.UNRELATED:
         cause = "already has services or settings and shares no history with the snapshot"
@@ -111,13 +138,5 @@ async def restore(host: Host, request: RestoreSnapshot, _: ProgressCallback) -> 
     count = await transfer.restore_records(host, snapshot)
     await transfer.restore_releases(host, snapshot)
     secret_count = await transfer.restore_secrets(host, snapshot)
-    own_key = host.ring.identity.key.public_key
-    missing = [
-        f"{group}/{name}"
-        for group, name, _, secret in transfer.list_secrets(host)
-        if own_key not in secret.readers
-    ]
     host.journal.write("ring", "snapshot", f"restored {count} records from {path}")
-    return SnapshotRestored(
-        groups=snapshot.groups, records=count, secrets=secret_count, missing_secrets=missing
-    )
+    return snapshot, count, secret_count

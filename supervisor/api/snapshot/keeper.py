@@ -30,7 +30,15 @@ from supervisor.api.snapshot.content import (
     encrypt,
     select_records,
 )
-from supervisor.api.snapshot.rules import RestoreProgress, Verdict, must_await_store, plan_restore
+from supervisor.api.snapshot.rules import (
+    LAUNCH_WAIT_S,
+    RestoreProgress,
+    RingView,
+    Verdict,
+    compute_recheck_interval_s,
+    must_await_store,
+    plan_restore,
+)
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
@@ -38,7 +46,7 @@ from supervisor.base.text import summarize_names
 from supervisor.gossip.keys.keyring import NONCE
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure
-from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
+from supervisor.monitoring.incidents.core.incidents import RING_GROUP, IncidentKind, Symptom
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
@@ -54,7 +62,9 @@ CLOSE_TIMEOUT_S: Final = 15.0
 # The delay before reporting an incident. Hosts that are launched together may wait several minutes
 # for each other.
 INCIDENT_DELAY_S: Final = 300.0
-INCIDENT_GROUP: Final = "stead.ring"
+FORCE_ADVICE: Final = (
+    "stead ring join --explain; if those hosts have no newer state: {command} --force"
+)
 ATTEMPTS: Final = 3  # Other hosts may write between this host's read and its write.
 
 
@@ -77,6 +87,9 @@ class SnapshotKeeper(HostPart):
         self._has_restored_secrets = False
         self._missing_secrets: list[str] = []
         self._last_error: SteadError | None = None
+        self._hosts_missing_since: float | None = None
+        self._next_recheck_at = 0.0
+        self._restored = (Snapshot(), 0, 0)  # The result of the last restore.
         # While this is true, changes to groups are rejected because the snapshot may be newer.
         self._may_be_outdated = not self._is_new
         host.ring.guard_writes(self._refuse_early_write)
@@ -121,6 +134,17 @@ class SnapshotKeeper(HostPart):
                 "ring", "snapshot", f"the last save to {self._url} timed out", level="warning"
             )
 
+    async def restore_now(self, *, force: bool) -> tuple[Snapshot, int, int]:
+        """Sync at once, and return the snapshot and the numbers of restored records and secrets.
+
+        With `force`, do not wait for missing hosts. Raise the error that prevents the sync.
+        """
+        self._restored = (Snapshot(), 0, 0)
+        self._next_recheck_at = 0.0
+        if error := await self._sync_and_report(force=force):
+            raise error
+        return self._restored
+
     def list_problems(self) -> list[Symptom]:
         if self._last_error is None:
             return []
@@ -133,7 +157,7 @@ class SnapshotKeeper(HostPart):
         return [
             Symptom(
                 kind=IncidentKind.BACKUP,
-                group=INCIDENT_GROUP,
+                group=RING_GROUP,
                 host=hostname,
                 failure=failure,
                 next_step=advice,
@@ -176,11 +200,12 @@ class SnapshotKeeper(HostPart):
                 next="try again later",
             )
 
-    async def _sync_and_report(self) -> None:
+    async def _sync_and_report(self, *, force: bool = False) -> SteadError | None:
+        """Sync with the snapshot, and return the error if that fails."""
         host = self._host
         previous_error = self._last_error
         try:
-            await self._sync_with_retries()
+            await self._sync_with_retries(force=force)
             self._may_be_outdated = False
             self._allow_services_to_start()
             self._check_secrets()
@@ -196,6 +221,7 @@ class SnapshotKeeper(HostPart):
                 self._allow_services_to_start()
             elif self._is_new:
                 host.sync.hold_services(f"the ring snapshot has not been restored: {error}")
+        return self._last_error
 
     def _allow_services_to_start(self) -> None:
         self._restore_pending_file.unlink(missing_ok=True)
@@ -214,14 +240,14 @@ class SnapshotKeeper(HostPart):
                 next=f"on a host that can read them: {command}",
             )
 
-    async def _sync_with_retries(self) -> None:
+    async def _sync_with_retries(self, *, force: bool) -> None:
         async with self._lock:
             for _ in range(ATTEMPTS):
-                if await self._sync():
+                if await self._sync(force=force):
                     return
         raise UnavailableError(self._url, "was not saved, because other hosts kept changing it")
 
-    async def _sync(self) -> bool:
+    async def _sync(self, *, force: bool) -> bool:
         """Restore what the ring lacks and save what the snapshot lacks.
 
         Return False if another host wrote the snapshot first.
@@ -238,7 +264,7 @@ class SnapshotKeeper(HostPart):
         stored = Snapshot()
         if version:  # The version is empty if the object does not exist yet.
             stored = await asyncio.to_thread(decrypt, data, keyring, thing=self._url)
-            await self._restore(stored)
+            await self._restore(stored, force=force)
         current = transfer.take_snapshot(host, stored)
         current = replace(current, hosts=current.hosts | {host.ring.identity.key.public_key})
         self._missing_secrets = transfer.list_missing_secrets(host, current)
@@ -261,9 +287,27 @@ class SnapshotKeeper(HostPart):
         await transfer.restore_records(host, current)  # This publishes a new lineage record.
         return True
 
-    async def _restore(self, stored: Snapshot) -> None:
-        host = self._host
+    async def _view_ring(self) -> RingView:
+        """Return the view of the ring, after checking that its missing hosts still exist."""
+        host, now = self._host, clock.now()
         ring = transfer.view_ring(host)
+        if ring.is_serving or not ring.incomplete_reason:
+            self._hosts_missing_since = None
+            return ring
+        if self._hosts_missing_since is None:
+            self._hosts_missing_since = now
+        if now >= self._next_recheck_at and not host.shutdown_reason:
+            self._next_recheck_at = now + compute_recheck_interval_s(len(host.ring.list_peers()))
+            await host.ring.recheck_missing_hosts(
+                awaits_launches=now - self._hosts_missing_since < LAUNCH_WAIT_S
+            )
+        return transfer.view_ring(host)
+
+    async def _restore(self, stored: Snapshot, *, force: bool) -> None:
+        host = self._host
+        ring = await self._view_ring()
+        if force:
+            ring = replace(ring, incomplete_reason="")
         progress = RestoreProgress(
             is_new=self._is_new,
             is_stopping=bool(host.shutdown_reason),
@@ -275,7 +319,7 @@ class SnapshotKeeper(HostPart):
             raise UnavailableError(
                 "the ring",
                 f"may still have hosts: {ring.incomplete_reason}",
-                next="stead ring status",
+                next=FORCE_ADVICE.format(command="stead ring snapshot restore"),
             )
         if plan.verdict is Verdict.UNRELATED:
             raise ConflictError(
@@ -288,16 +332,18 @@ class SnapshotKeeper(HostPart):
             )
         if count := await transfer.restore_records(host, stored):
             host.journal.write("ring", "snapshot", f"restored {count} records from {self._url}")
+        self._restored = (stored, count, 0)
         self._may_be_outdated = False
         if plan.restores_releases:
             await transfer.restore_releases(host, stored)
             self._has_restored_releases = True
         if not plan.restores_secrets:
             return
-        if count := await transfer.restore_secrets(
+        if secret_count := await transfer.restore_secrets(
             host, stored, removes_former_hosts=plan.removes_former_hosts
         ):
             self._has_restored_secrets = True
+            self._restored = (stored, count, secret_count)
             host.journal.write(
-                "ring", "snapshot", f"this host is now a reader of {count} more secrets"
+                "ring", "snapshot", f"this host is now a reader of {secret_count} more secrets"
             )

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from enum import Enum, auto
+from typing import Final
 
 from hart.ident import Ident
 from steadlib.errors import SteadError, UnavailableError
@@ -19,6 +20,11 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.records import Records, content_hash
 from supervisor.model.spec.spec import ServiceGroup
+
+RECHECK_MIN_S: Final = 10.0
+# How long a restore waits for instances that have not entered service. Hosts that are launched
+# together find each other within this time. A later one has no state, and simply joins the ring.
+LAUNCH_WAIT_S: Final = 60.0
 
 
 class Verdict(Enum):
@@ -103,6 +109,14 @@ def plan_restore(snapshot: Snapshot, ring: RingView, progress: RestoreProgress) 
         # Remove readers only once, or two sides of a partition would keep removing each other.
         removes_former_hosts=not progress.has_restored_secrets and not ring.incomplete_reason,
     )
+
+
+def compute_recheck_interval_s(member_count: int) -> float:
+    """Return how often a waiting host asks the cloud provider about the missing instances.
+
+    All hosts together stay below about one query per second.
+    """
+    return max(RECHECK_MIN_S, float(member_count))
 
 
 def must_await_store(error: SteadError, ring: RingView) -> bool:

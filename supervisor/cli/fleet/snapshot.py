@@ -43,22 +43,29 @@ def save(file: Path, root: str | None, *, as_json: bool) -> int:
 
 
 @declare.command("ring snapshot restore", "Restore a snapshot after losing all hosts")
-@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
+@click.argument(
+    "file", required=False, type=click.Path(path_type=Path, exists=True, dir_okay=False)
+)
+@click.option(
+    "--force", is_flag=True, help="Restore even if hosts that --join lists have not responded."
+)
 @root_option
 @json_option
-def restore(file: Path, root: str | None, *, as_json: bool) -> int:
+def restore(file: Path | None, root: str | None, *, force: bool, as_json: bool) -> int:
     """Restore a snapshot after all hosts of a ring have been lost.
 
     Run this command on the first new host, before you load any services. State in the ring that is
     newer than the snapshot is kept. The exit code is 12 if this host cannot read a secret.
 
+    Without FILE, restore the object in the supervisor's --ring-snapshot option.
+
     Example:  stead ring snapshot restore prod.snapshot
     """
-    result = send(root, RestoreSnapshot(path=str(file.absolute())))
+    result = send(root, RestoreSnapshot(path=str(file.absolute()) if file else "", force=force))
     text = "nothing was restored: the ring has the same or newer state"
     if result.records or result.secrets:
         groups = summarize_names(result.groups) if result.groups else "the ring"
-        text = f"restored {groups} from {file}"
+        text = f"restored {groups} from {file or 'the ring snapshot'}"
     show_outcome(result, text, as_json=as_json)
     if missing := result.missing_secrets:
         warn(

@@ -17,7 +17,15 @@ from random import Random
 from typing import Final
 
 from steadlib.limits import DISCOVERY_INTERVAL_S, RING_JOINS_MAX
-from supervisor.gossip.discovery.source import ErrorReporter, LogCallback, PeerSource, truncate
+from supervisor.base.text import summarize_names
+from supervisor.gossip.discovery.source import (
+    ErrorReporter,
+    InstanceSource,
+    LogCallback,
+    PeerSource,
+    list_accepted,
+    truncate,
+)
 from supervisor.gossip.messages import Address
 from supervisor.gossip.wire.receive_budget import TokenBucket
 
@@ -59,6 +67,8 @@ class DiscoveryRunner:
             for source in sources
         }
         self._addresses_changed = asyncio.Event()
+        # The instances that are still contacted, but that this host no longer waits for.
+        self._not_awaited: set[Address] = set()
 
     def get_error(self, source: PeerSource) -> str:
         """Return the source's current error message, or an empty string if it has none."""
@@ -77,9 +87,32 @@ class DiscoveryRunner:
                 return f"{source.name}: {error}"
             if source.name not in self.discovered:
                 return f"{source.name} has not responded yet"
-            if self.discovered[source.name].difference(own_addresses):
-                return f"none of the hosts discovered by {source.name} has responded yet"
+            if missing := self.discovered[source.name].difference(own_addresses, self._not_awaited):
+                names = summarize_names(_name_hosts(source, missing))
+                return f"{source.name} lists hosts that have not responded: {names}"
         return ""
+
+    async def refresh_instances(
+        self, known_addresses: Collection[Address], *, awaits_launches: bool
+    ) -> None:
+        """Query the cloud sources now, so that `explain_not_joined` names no terminated instance.
+
+        Unless `awaits_launches` is true, it also stops naming instances that are not in service.
+        """
+        not_awaited: set[Address] = set()
+        for source in self.sources:
+            if isinstance(source, InstanceSource) and await source.query_once():
+                addresses = list_accepted(source.candidates)
+                self._set_discovered(source, addresses)
+                if not awaits_launches:
+                    missing = addresses.difference(known_addresses)
+                    not_awaited |= await source.find_not_in_service(missing)
+        self._not_awaited = not_awaited
+
+    def _set_discovered(self, source: PeerSource, addresses: frozenset[Address]) -> None:
+        if self.discovered.get(source.name) != addresses:
+            self.discovered[source.name] = addresses
+            self._addresses_changed.set()
 
     async def run(self) -> None:
         """Run the sources and the join loop until cancelled."""
@@ -94,9 +127,7 @@ class DiscoveryRunner:
             try:
                 async for addresses in source.addresses():
                     error_reporter.update("")
-                    if self.discovered.get(source.name) != addresses:
-                        self.discovered[source.name] = addresses
-                        self._addresses_changed.set()
+                    self._set_discovered(source, addresses)
             except Exception as error:  # noqa: BLE001  bad input must not be fatal
                 error_reporter.update(f"{type(error).__name__}: {truncate(str(error))}")
             await asyncio.sleep(self._retry_s)
@@ -124,6 +155,13 @@ class DiscoveryRunner:
             else:
                 self._addresses_changed.clear()
                 wait_s = min_wait_s
+
+
+def _name_hosts(source: PeerSource, addresses: Collection[Address]) -> list[str]:
+    """Return the instance names of these addresses, or the IP addresses if there are no names."""
+    candidates = source.candidates if isinstance(source, InstanceSource) else ()
+    names = {candidate.address: candidate.name for candidate in candidates if candidate.accepted}
+    return sorted(names.get(address, address[0]) for address in addresses)
 
 
 def _report_source_status(log: LogCallback, name: str, status: str) -> None:

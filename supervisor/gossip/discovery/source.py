@@ -9,7 +9,7 @@ it proves that it has the ring key.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from ipaddress import ip_address
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
@@ -53,6 +53,23 @@ class ExplainedSource(PeerSource, Protocol):
     async def query_once(self) -> bool:
         """Perform one lookup immediately and return whether it succeeded."""
         ...
+
+
+@runtime_checkable
+class InstanceSource(ExplainedSource, Protocol):
+    """A source of cloud instances, which polls rarely once this host is in a ring."""
+
+    async def find_not_in_service(self, addresses: Collection[Address]) -> set[Address]:
+        """Return the addresses of the instances that are known not to have entered service."""
+        ...
+
+
+def list_accepted(candidates: Iterable[Candidate]) -> frozenset[Address]:
+    return frozenset(
+        candidate.address
+        for candidate in candidates
+        if candidate.accepted and candidate.address is not None
+    )
 
 
 def parse_peer(text: str) -> tuple[str, int]:

@@ -184,4 +184,5 @@ class SnapshotRestored(Struct, kw_only=True):
 
 
 class RestoreSnapshot(Request[SnapshotRestored], tag="ring snapshot restore"):
-    path: str
+    path: str  # If empty, the object in `--ring-snapshot` is restored.
+    force: bool = False  # Whether to restore although discovered hosts have not responded.

@@ -1,4 +1,4 @@
-"""Periodically check certificates, projects and first service starts, and publish the symptoms.
+"""Periodically check certificates, projects, first starts and waits, and publish the symptoms.
 
 A `Symptom` is a currently observed failure. The published record has the stored name `findings`.
 """
@@ -65,7 +65,14 @@ class SymptomWatch(HostPart):
                 symptoms += check_joins(host, bootstrap_services)
             else:
                 symptoms += check_joins(host, ())
-            symptoms += [symptom for check in self._other_checks for symptom in check()]
+            # A wait is not reported if the checks above already report its service.
+            reported = {(symptom.group, symptom.topic) for symptom in symptoms if symptom.host}
+            symptoms += [
+                symptom
+                for check in self._other_checks
+                for symptom in check()
+                if reported.isdisjoint({(symptom.group, ""), (symptom.group, symptom.topic)})
+            ]
             before = self._symptoms
             self._symptoms = {symptom.key: self._keep_start_time(symptom) for symptom in symptoms}
             if before != self._symptoms:

@@ -18,10 +18,12 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.jobs import all_jobs
+from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.incidents.core import findings, host_problems
 from supervisor.monitoring.incidents.core.incidents import (
     Symptom,
+    build_halted_rollout_symptom,
     build_host_symptom,
     build_lost_host_symptom,
     detect_symptoms,
@@ -45,7 +47,7 @@ def get_rollout_statuses(observed: ObservedRollouts) -> dict[str, RolloutSituati
 
 
 def collect_all_symptoms(
-    host: HostPort, rollout_statuses: Mapping[str, str]
+    host: HostPort, observed: ObservedRollouts, rollout_statuses: Mapping[str, str]
 ) -> tuple[list[Symptom], set[str]]:
     """Return all current symptoms, and the keys of the incidents that have not recovered yet."""
     jobs = (
@@ -54,7 +56,21 @@ def collect_all_symptoms(
     symptoms, unrecovered_keys = detect_symptoms(host.census, jobs, rollout_statuses, clock.wall())
     symptoms += iter_host_symptoms(host)
     symptoms += iter_lost_host_symptoms(host, rollout_statuses)
+    symptoms += iter_halted_rollout_symptoms(observed, rollout_statuses)
     return symptoms, unrecovered_keys
+
+
+def iter_halted_rollout_symptoms(
+    observed: ObservedRollouts, rollout_statuses: Mapping[str, str]
+) -> Iterator[Symptom]:
+    for name, state in rollout_statuses.items():
+        if state == RolloutState.HALTED and (
+            rollout := observed.get_rollout(ServiceGroup.parse(name))
+        ):
+            view = observed.view(rollout.group)
+            stalled_s = observed.seconds_since_progress(rollout, view)
+            reason = assess_rollout(rollout, view, stalled_s).reason
+            yield build_halted_rollout_symptom(name, reason, since=round(clock.wall() - stalled_s))
 
 
 def iter_host_symptoms(host: HostPort) -> Iterator[Symptom]:

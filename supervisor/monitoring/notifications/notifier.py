@@ -151,7 +151,9 @@ class Notifier(HostPart):
     def _update_alerts(self, state: RingState, rules: IncidentRules, now: float) -> list[Event]:
         """Update the incidents and alerts from the current symptoms, and return the due events."""
         rollout_statuses = {group: rollout.status for group, rollout in state.rollouts.items()}
-        symptoms, unrecovered_keys = collect_all_symptoms(self._host, rollout_statuses)
+        symptoms, unrecovered_keys = collect_all_symptoms(
+            self._host, self._rollouts, rollout_statuses
+        )
         self._incidents = update_incidents(self._incidents, symptoms, unrecovered_keys, now)
         self._alerts, events = update_alerts(self._alerts, self._incidents, rules, now)
         return events

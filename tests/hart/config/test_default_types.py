@@ -45,7 +45,9 @@ def test_a_word_that_would_change_its_meaning_is_refused_without_being_quoted(va
     assert "hush" not in f"{raised.value} {raised.value.next}"
 
 
-@pytest.mark.parametrize(("node", "expected"), [({}, False), ({"type": ["string", "boolean"]}, "no")])
+@pytest.mark.parametrize(
+    ("node", "expected"), [({}, False), ({"type": ["string", "boolean"]}, "no")]
+)
 def test_a_type_in_the_schema_takes_precedence(node, expected):
     document = {"type": "object", "properties": {"a": {"properties": {"b": node}}}}
     schema = Schema.load(json.dumps(document), thing="schema")

@@ -101,7 +101,7 @@ def list_incidents(host: Host) -> IncidentList:
     rollout_states = {
         name: situation.state for name, situation in get_rollout_statuses(host.rollouts).items()
     }
-    symptoms, _ = collect_all_symptoms(host, rollout_states)
+    symptoms, _ = collect_all_symptoms(host, host.rollouts, rollout_states)
     # Symptoms form one incident if they share their kind, service group and silence.
     grouped: dict[tuple[str, str, str], list[Symptom]] = {}
     for symptom in symptoms:

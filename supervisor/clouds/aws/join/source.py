@@ -10,9 +10,10 @@ that its AWS configuration specifies a region.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from contextlib import suppress
 from random import Random
+from typing import Final
 
 from steadlib.clouds.aws.client import Aws, CallTarget
 from steadlib.errors import NotFoundError, SteadError, with_next
@@ -20,9 +21,19 @@ from steadlib.limits import EC2_TICK_S
 from supervisor.clouds.aws.join.core.candidates import choose_candidates
 from supervisor.clouds.aws.join.core.polling import compute_poll_interval_s
 from supervisor.clouds.aws.join.core.selector import GROUP_TAG, Selector, parse_selector
-from supervisor.gossip.discovery.source import BACKOFF, Candidate, ErrorReporter, LogCallback
+from supervisor.gossip.discovery.source import (
+    BACKOFF,
+    Candidate,
+    ErrorReporter,
+    LogCallback,
+    list_accepted,
+)
 from supervisor.gossip.messages import Address
 from supervisor.model.cloud import DiscoveryRing
+
+SCALING_IDS_MAX: Final = 50  # AWS's limit on the IDs in one DescribeAutoScalingInstances call.
+# The prefixes of the lifecycle states of an instance that is launching or in a warm pool.
+NOT_IN_SERVICE: Final = ("Pending", "Warmed:")
 
 
 class Ec2Source:
@@ -70,11 +81,7 @@ class Ec2Source:
                 tries = 0 if has_joined else tries + 1
                 polled_at = now()
                 jitter = self._random.uniform(0.8, 1.2)
-                yield frozenset(
-                    candidate.address
-                    for candidate in self.candidates
-                    if candidate.accepted and candidate.address is not None
-                )
+                yield list_accepted(self.candidates)
             await asyncio.sleep(EC2_TICK_S)
 
     async def query_once(self) -> bool:
@@ -94,6 +101,37 @@ class Ec2Source:
         self._coordinator.record_call(self.name, works=True)
         self.candidates = choose_candidates(instances, self._selector, own_id)
         return True
+
+    async def find_not_in_service(self, addresses: Collection[Address]) -> set[Address]:
+        """Return the addresses of the instances that Auto Scaling has not put in service.
+
+        Instances outside an Auto Scaling group are omitted, as are those whose lookup fails.
+        """
+        address_by_id = {
+            candidate.name.partition(" ")[0]: candidate.address
+            for candidate in self.candidates
+            if candidate.accepted and candidate.address and candidate.address in addresses
+        }
+        ids = list(address_by_id)
+        not_in_service: set[Address] = set()
+        with suppress(SteadError):
+            for start in range(0, len(ids), SCALING_IDS_MAX):
+                response = await self._aws.call(
+                    "autoscaling",
+                    "DescribeAutoScalingInstances",
+                    InstanceIds=ids[start : start + SCALING_IDS_MAX],
+                    at=self._call_target,
+                )
+                states = {
+                    instance["InstanceId"]: instance["LifecycleState"]
+                    for instance in response["AutoScalingInstances"]
+                }
+                not_in_service.update(
+                    address
+                    for instance_id, address in address_by_id.items()
+                    if states.get(instance_id, "").startswith(NOT_IN_SERVICE)
+                )
+        return not_in_service
 
     async def _get_own_instance_id(self) -> str:
         """Return this host's instance ID.

@@ -304,6 +304,7 @@ class AutoScaling(InstanceLifecycle):
             hooks = await self._fetch_hooks(*transitions)
         if hooks or enters_warm_pool:
             await self._complete_launch(hooks, enters_warm_pool=enters_warm_pool)
+        self.wait_reason = ""
 
     async def _complete_launch(self, hooks: list[LifecycleHook], *, enters_warm_pool: bool) -> None:
         """Wait for a launch decision and complete the hooks with it, sending heartbeats meanwhile.
@@ -345,7 +346,8 @@ class AutoScaling(InstanceLifecycle):
                 if last_failure_at is not None:
                     since_failure_s = clock.wall() - last_failure_at
                 decision = decide_launch(replace(launching, since_failed_launch_s=since_failure_s))
-            self._log(f"{LAUNCH_MESSAGES[decision.action]}: {decision.reason}")
+            self.wait_reason = f"{LAUNCH_MESSAGES[decision.action]}: {decision.reason}"
+            self._log(self.wait_reason)
             if decision.action is not LaunchAction.WAIT:
                 if enters_warm_pool and decision.action is LaunchAction.CONTINUE:
                     await self._pool.go_idle()

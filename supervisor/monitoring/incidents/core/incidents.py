@@ -32,6 +32,9 @@ UNHEALTHY_DELAY_S: Final = 30.0
 GROUP_DOWN_DELAY_S: Final = 5.0  # Longer than a crashed service needs to restart.
 DOWN_IN_ROLLOUT_S: Final = 60.0
 HOST_PROBLEM_DELAY_S: Final = 20.0  # Longer than the interval between a host's checks of itself.
+# How long a wait for another party may last before it is reported. This allows for slow starts.
+WAIT_DEADLINE_S: Final = 600.0
+RING_GROUP: Final = "stead.ring"  # The group of incidents that concern no service.
 RECENT_S: Final = 86_400.0  # A change within this period is considered a possible cause.
 MAX_REASONS_LISTED: Final = 3  # The maximum number of distinct failure reasons listed for a group.
 
@@ -300,6 +303,18 @@ def build_host_symptom(
         failure=failure,
         next_step=command,
         report_after_s=0.0 if group else HOST_PROBLEM_DELAY_S,
+    )
+
+
+def build_halted_rollout_symptom(group: str, reason: str, *, since: int) -> Symptom:
+    """Build the symptom for a halted rollout, which has already been announced as an event."""
+    return Symptom(
+        kind=IncidentKind.DEGRADED,
+        group=group,
+        topic="rollout",
+        failure=ServiceFailure(reason=f"the rollout is halted: {reason}", since=since),
+        next_step=f"stead rollout status {group}",
+        report_after_s=WAIT_DEADLINE_S,
     )
 
 

@@ -68,7 +68,7 @@ def test_services_on_a_stock_image_need_a_depot(tmp_path):
     done = template("--service", "acme/web", depot=())
     assert (done.returncode, done.stdout) == (2, "")
     file = tmp_path / "host.toml"
-    file.write_text('[service.web]\nident = "acme/web"\nurl = "https://depot.example.org"\n')
+    file.write_text('[service.web]\nident = "acme/web"\nbldr_url = "https://depot.example.org"\n')
     assert template("--file", str(file), depot=()).returncode == 0
 
 

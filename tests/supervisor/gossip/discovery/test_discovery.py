@@ -211,10 +211,7 @@ def test_a_host_without_members_knows_whether_join_may_still_find_some() -> None
     follow.discovered["--peer db-1"] = frozenset([other])
     assert follow.explain_not_joined([me]) == "--join dns:ring has not responded yet"
     follow.discovered["--join dns:ring"] = frozenset([me, other])
-    assert (
-        follow.explain_not_joined([me])
-        == "none of the hosts discovered by --join dns:ring has responded yet"
-    )
+    assert follow.explain_not_joined([me]).endswith(": 192.0.2.2")
     follow.discovered["--join dns:ring"] = frozenset([me])
     assert follow.explain_not_joined([me]) == ""
     source.error_reporter = ErrorReporter(print, "", 1.0)
