@@ -70,7 +70,8 @@ def _convert_word(value: str | int, default: object, key: str) -> object:
             return [_convert_word(item, item_default, key) for item in items]
         case list() | dict():
             return _parse_collection(word, default, key)
-    return value
+        case _:
+            return value
 
 
 def _parse_collection(word: str, default: list[Any] | dict[str, Any], key: str) -> object:

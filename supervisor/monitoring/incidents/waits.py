@@ -48,7 +48,7 @@ def describe_service_wait(service: Service) -> str:
     if machine.state is ServiceState.INITIALIZING or service.preparation.is_fetching:
         return describe_status(service, brief=True)
     if service.job is not None:
-        return service.job.blocked_reason
+        return service.job.last_error
     if machine.state is not ServiceState.READY:
         return ""  # Starting, draining and stopping have their own timeouts.
     return service.registration.wait_reason or service.configuration.degraded_reason

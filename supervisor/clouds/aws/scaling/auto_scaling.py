@@ -346,8 +346,10 @@ class AutoScaling(InstanceLifecycle):
                 if last_failure_at is not None:
                     since_failure_s = clock.wall() - last_failure_at
                 decision = decide_launch(replace(launching, since_failed_launch_s=since_failure_s))
-            self.wait_reason = f"{LAUNCH_MESSAGES[decision.action]}: {decision.reason}"
-            self._log(self.wait_reason)
+            message = f"{LAUNCH_MESSAGES[decision.action]}: {decision.reason}"
+            self._log(message)
+            # A host without services enters service by itself after LAUNCH_IDLE_S.
+            self.wait_reason = message if ready_by_service or isolation_reason else ""
             if decision.action is not LaunchAction.WAIT:
                 if enters_warm_pool and decision.action is LaunchAction.CONTINUE:
                     await self._pool.go_idle()

@@ -23,6 +23,7 @@ def replace_fleet(fleet, lifecycle_state):
     fleet.until_serving()
     first.apply("web.default", 1, 'word = "saved"', wait_s=0)
     fleet.until_serving(word="saved")
+    fleet.until("the rollout ends", lambda: not first.ask("deploy status", group="web")["open"])
     fleet.remove_host(first)
     fleet.aws.instances[SILENT] = Instance("10.0.0.99", lifecycle_state=lifecycle_state)
     return fleet.add_hosts(2, load=False)
@@ -106,3 +107,14 @@ def test_a_halted_rollout_is_an_incident_until_it_is_aborted(fleet):
     assert is_reported()
     assert a.stead("rollout", "abort", "web.default").returncode == 0
     fleet.until("the incident ends", lambda: not is_reported(), within_s=60)
+
+
+def test_a_job_waits_only_if_a_run_is_due(fleet):
+    host = fleet.add_host()
+    assert host.stead("svc", "load", "t/web", "--every", "1d").returncode == 0
+    fleet.wait(650)
+    assert list_incidents(host) == []
+    options = ("--force", "--every", "1m", "--topology", "leader")
+    assert host.stead("svc", "load", "t/web", *options).returncode == 0
+    fleet.until("the wait is reported", lambda: list_incidents(host), within_s=750)
+    assert [row["event"] for row in list_incidents(host)] == ["degraded"]
