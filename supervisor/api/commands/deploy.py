@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -53,8 +53,8 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
 from supervisor.cluster.rollout import freeze
 from supervisor.cluster.rollout.core import status
-from supervisor.cluster.rollout.core.closing import abort_if_orphaned
 from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Mode, Result, Rollout
+from supervisor.cluster.rollout.core.handover import abort_without_members, hand_over
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, find_last_good_state
 from supervisor.cluster.rollout.core.simulation import (
     Injection,
@@ -233,7 +233,9 @@ async def propose_rollout(
         urgent=urgent,
         renew=store_again,
     )
-    if not host.proposer.is_queued(rollout):
+    if not rollout.roster:
+        say(f"{group} has no members now; its next host will run the rollout to {rollout.target}")
+    elif not host.proposer.is_queued(rollout):
         say(
             f"started the rollout of {group} to {rollout.target} on {len(rollout.roster)} members: "
             f"{rollout.policy.describe()}"
@@ -327,6 +329,12 @@ async def simulate(host: Host, request: RehearseRollout, say: ProgressCallback) 
         why="simulation",
         policy=resolve_policy(host, group, request.policy),
     )
+    if not rollout.roster:
+        raise NotFoundError(
+            f"group {group}",
+            "has no members to simulate",
+            next=f"stead svc load ORIGIN/{group.service}",
+        )
     profiles = _build_member_profiles(host, group, rollout, candidates)
     seed = request.seed
     count = min(request.runs, SIMULATION_RUNS_MAX)
@@ -343,15 +351,17 @@ def _build_member_profiles(
     host: Host, group: ServiceGroup, rollout: Rollout, candidates: Iterable[RolloutCandidate]
 ) -> list[MemberProfile]:
     """Describe the participating members for a simulation, using their last measured durations."""
-    members_by_id = {member.sys.member_id: member for member in host.census.members(group)}
+    members = host.census.members(group)
+    start_s = {member.sys.member_id: member.startup_duration_s for member in members}
+    drain_s = {member.sys.member_id: member.drain_s for member in members}
     return [
         MemberProfile(
             id=candidate.id,
             name=candidate.name,
             running_state=candidate.running_state,
             serving=candidate.serving,
-            start_s=members_by_id[candidate.id.hex()].startup_duration_s or DEFAULT_START_S,
-            drain_s=members_by_id[candidate.id.hex()].drain_s or host.ring.propagation_s,
+            start_s=start_s.get(candidate.id.hex()) or DEFAULT_START_S,
+            drain_s=drain_s.get(candidate.id.hex()) or host.ring.propagation_s,
         )
         for candidate in candidates
         if rollout.position_of(candidate.id) is not None
@@ -439,6 +449,9 @@ async def wait_for_rollback(
     host: Host, rollout: Rollout, request: RolloutCommand[RolloutStatus], say: ProgressCallback
 ) -> RolloutStatus:
     """Wait for a rollout like `wait_for_rollout`, but treat a rollback as success."""
+    if not rollout.roster:
+        with suppress(ConflictError):  # A new member has closed the rollout.
+            await host.proposer.write(abort_without_members(rollout, clock.wall()), over=rollout)
     try:
         reply = await wait_for_rollout(host, rollout, request.wait_s, say)
     except ServiceError as error:
@@ -558,17 +571,10 @@ async def skip(host: Host, request: SkipHost, _: ProgressCallback) -> RolloutSta
     group = resolve_group(host, request.group)
     rollout = require_open_rollout(host, group)
     member = find_member(rollout, request.host)
-    if len(rollout.roster) == 1:
-        # Skipping the only member aborts the rollout, provided that the member is unreachable.
-        reachable = {peer.id for peer in host.ring.members if peer.health <= MemberHealth.SUSPECT}
-        if (aborted := abort_if_orphaned(rollout, reachable, clock.wall())) is None:
-            raise ConflictError(
-                f"rollout of {group}",
-                "has no other member to continue with",
-                next=f"stead rollout abort {group}",
-            )
-        return build_status(host, await host.proposer.write(aborted, over=rollout))
     reason = append_reason(host, f"by {format_author(host, request)}", request.why)
+    if len(rollout.roster) == 1:
+        revision = _skip_only_member(host, rollout, member, reason)
+        return build_status(host, await host.proposer.write(revision, over=rollout))
 
     def remove_member(latest: Rollout) -> Rollout:
         if latest.position_of(member) is None:
@@ -576,10 +582,7 @@ async def skip(host: Host, request: SkipHost, _: ProgressCallback) -> RolloutSta
                 f"host {request.host}", f"is no longer part of the rollout of {latest.group}"
             )
         return latest.with_member_skipped(
-            member,
-            reason,
-            absent=host.ring.get_member_health(member)
-            not in (MemberHealth.ALIVE, MemberHealth.SUSPECT),
+            member, reason, absent=not is_member_reachable(host, member)
         )
 
     updated = await host.proposer.write_command(rollout, remove_member)
@@ -587,6 +590,27 @@ async def skip(host: Host, request: SkipHost, _: ProgressCallback) -> RolloutSta
         "change", group.service, updated.command_reason, group=str(group), change=rollout.id
     )
     return build_status(host, updated)
+
+
+def _skip_only_member(host: Host, rollout: Rollout, member: MemberId, reason: str) -> Rollout:
+    """Hand the rollout over to the group's other members, or abort it if there are none."""
+    if host.rollouts.get_if_rolling_back(rollout.group) is None:
+        is_reachable = is_member_reachable(host, member)
+        remaining = rollout.with_member_skipped(member, reason, absent=not is_reachable)
+        others = [peer for peer in host.proposer.candidates(rollout.group) if peer.id != member]
+        if (revision := hand_over(remaining, others)) is not None:
+            return revision
+    if is_member_reachable(host, member):
+        raise ConflictError(
+            f"rollout of {rollout.group}",
+            "has no other member to continue with",
+            next=f"stead rollout abort {rollout.group}",
+        )
+    return abort_without_members(rollout, clock.wall())
+
+
+def is_member_reachable(host: Host, member: MemberId) -> bool:
+    return host.ring.get_member_health(member) in (MemberHealth.ALIVE, MemberHealth.SUSPECT)
 
 
 def find_member(rollout: Rollout, text: str) -> MemberId:

@@ -46,6 +46,8 @@ In both directions:
 
 - A member that fails while running anything but the base returns to the base immediately, in any
   phase, without waiting for other members.
+- A member that has never served withdraws instead of failing if another member can verify the
+  target, because the fault may lie with its host.
 - A member that reboots during its turn, before the new instance has received requests, starts the
   base first. It then repeats the switch with a warm-up.
 - A member finishes its current step before it follows a newer document. Only a rollback command or
@@ -54,7 +56,9 @@ In both directions:
   continues without it, so that a dead host cannot keep the others on a bad release. The rollback
   first waits for twice the policy's deadline, which is long enough for a turn and its reversal.
 - A member that has left the ring or unloaded its service is at rest. If it returns, it takes no
-  part in this rollout.
+  part in this attempt.
+- If no member of the roster is left, the group's other members continue the rollout (see
+  handover.py).
 
 The rollout is paused if a member runs an older Stead version that ignores one of the rollout's
 options or cannot read the document.
@@ -74,12 +78,14 @@ from supervisor.cluster.rollout.core.document import ABSENT, Mode, Result, Rollo
 from supervisor.cluster.rollout.core.positions import (
     PositionSet,
     first_position,
+    iter_positions,
     only_position,
     positions_before,
 )
 from supervisor.cluster.rollout.core.progress import (
     RolloutProgress,
     View,
+    can_verify_target,
     has_withdrawn,
     is_at_risk,
     is_initialized,
@@ -98,6 +104,7 @@ from supervisor.model.spec.update_policy import Policy
 
 REBOOT_WAIT_S: Final = 600.0  # How long a rollout waits for a host that was shut down cleanly.
 ROLLBACK_BLOCKERS_SHOWN: Final = 3  # The number of members named in a reason for waiting.
+NO_MEMBERS_LEFT: Final = "no members are left in the rollout"
 
 
 class RolloutAction(StrEnum):
@@ -135,9 +142,16 @@ class RolloutAction(StrEnum):
     ALARM = "alarm"  # Record that an alarm fired.
     PAUSE = "pause"  # Record that the rollout is paused.
     REORDER = "reorder"  # Record that a member moves to the front.
+    HAND_OVER = "hand over"  # Replace a roster that has no members left with the current members.
     # Propose the desired state again, because this member serves a different state and needs a
     # turn.
     FOLLOW_UP = "follow up"
+
+
+# The actions with which a member that has not completed its turn blames a release.
+BLAMING_ACTIONS: Final = frozenset(
+    {RolloutAction.FAIL, RolloutAction.REFUSE, RolloutAction.REPORT_FAILED_RELEASE}
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +160,8 @@ class RolloutDecision:
 
     `member` is the member to skip or move to the front, and `also_skipped` lists further members to
     skip with their reasons. `state` is the state to prepare. `out_of_rotation` means that the
-    service receives no traffic in the meantime.
+    service receives no traffic in the meantime. `result` is the result to close the rollout with;
+    a handover uses it only if no member can take over.
     """
 
     action: RolloutAction
@@ -214,6 +229,8 @@ class MemberInputs:
     has_migration_hooks: bool = False
     started_release: Ident | None = None  # The release of the newest process, if it is running.
     has_served: bool = True  # Whether the service has ever been healthy on this host, in any state.
+    # The group's other serving members. This is empty once the service has been healthy here.
+    serving_peers: frozenset[MemberId] = frozenset()
     # Whether the old and the new instance were both lost, as in a reboot, while the old one was
     # still serving, and the old one is not back yet.
     is_restarting_base: bool = False
@@ -263,7 +280,7 @@ def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDeci
             RolloutAction.WITHDRAW_AFTER_ABSENCE, "the rollout continued without this host"
         )
     if step in ACTIVE_STEPS:
-        return _decide_active_step(rollout, me, view)
+        return _discount_never_served(_decide_active_step(rollout, me, view), rollout, me, view)
     if rollout is None:
         return RolloutDecision(RolloutAction.WAIT, "there has been no rollout")
     if not rollout.open:
@@ -290,7 +307,25 @@ def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDeci
             me.spec_mismatch_reason or "the service was stopped or unloaded on this host",
         )
     progress = RolloutProgress(rollout, me.id, me.local_state, view)
-    return _decide_in_roster(progress, position, me)
+    return _discount_never_served(_decide_in_roster(progress, position, me), rollout, me, view)
+
+
+def _discount_never_served(
+    decision: RolloutDecision, rollout: Rollout | None, me: MemberInputs, view: View
+) -> RolloutDecision:
+    """Replace a failure with a withdrawal if it is no evidence against the target."""
+    has_served = me.has_served or me.serving or not me.local_state.report.never_served
+    if has_served or decision.action not in BLAMING_ACTIONS or rollout is None or not rollout.open:
+        return decision
+    progress = RolloutProgress(rollout, me.id, me.local_state, view)
+    # A serving member outside the roster takes over if all members of the roster withdraw.
+    reported = {entry.id for entry in rollout.roster if progress.report(entry) is not None}
+    if not progress.where(can_verify_target) and me.serving_peers <= reported:
+        return decision
+    return RolloutDecision(
+        RolloutAction.WITHDRAW,
+        f"this host has never served, so its failure does not count: {decision.reason}",
+    )
 
 
 def _decide_in_roster(
@@ -469,9 +504,11 @@ def _decide_outside_roster(rollout: Rollout, me: MemberInputs, view: View) -> Ro
     }
     all_gone = all(view.has_departed(entry) or entry.id in overdue for entry in rollout.roster)
     if all_gone and rollout.position_of(me.id) is None:
-        return RolloutDecision(
-            RolloutAction.CLOSE, "no members are left in the rollout", result=Result.ABORTED
-        )
+        progress = RolloutProgress(rollout, me.id, me.local_state, view)
+        if progress.is_rolling_back or progress.exceeds_failure_budget:
+            return _close_after_rollback(progress)
+        if me.should_run:
+            return RolloutDecision(RolloutAction.HAND_OVER, NO_MEMBERS_LEFT)
     return RolloutDecision(
         RolloutAction.WAIT,
         me.opt_out_reason
@@ -693,9 +730,12 @@ def find_turn_blocker(progress: RolloutProgress, position: int, me: MemberInputs
     )
     if entry is not None:
         return f"waiting for {entry.name} ({progress.step(entry)})"
-    canary_count = rollout.policy.canary
-    if position >= canary_count:
-        entry = progress.first_entry(unfinished & positions_before(canary_count))
+    # A member that has withdrawn verifies nothing, so the next one becomes a canary.
+    canaries = list(
+        islice(iter_positions(progress.where_not(has_withdrawn)), rollout.policy.canary)
+    )
+    if canaries and position > canaries[-1]:
+        entry = progress.first_entry(unfinished & positions_before(canaries[-1] + 1))
         if entry is not None:
             return f"waiting for canary {entry.name} ({progress.step(entry)})"
     if me.has_migration_hooks and not progress.where(is_initialized):
@@ -795,7 +835,7 @@ def _acts_for_group(progress: RolloutProgress, member_id: MemberId) -> bool:
 
 
 def _decide_close(progress: RolloutProgress) -> RolloutDecision | None:
-    """Return the decision that closes the rollout, or None if it has not finished."""
+    """Return the decision that closes or hands over the rollout, or None if it is in progress."""
     rollout = progress.rollout
     if progress.keeps_failed_target and not progress.where_not(RolloutProgress.is_at_rest):
         return RolloutDecision(
@@ -803,21 +843,20 @@ def _decide_close(progress: RolloutProgress) -> RolloutDecision | None:
         )
     cannot_succeed = progress.is_rolling_back or progress.exceeds_failure_budget
     if cannot_succeed and not progress.where_not(RolloutProgress.is_settled):
-        return RolloutDecision(
-            RolloutAction.CLOSE,
-            progress.describe_rollback_cause(),
-            result=Result.ABORTED if rollout.mode is Mode.BACK else Result.ROLLED_BACK,
-        )
+        return _close_after_rollback(progress)
     if not progress.all_done:
         return None
     if not progress.where_not(has_withdrawn):
         # All members have withdrawn, so none has verified the target.
-        return RolloutDecision(
-            RolloutAction.CLOSE, "no members are left in the rollout", result=Result.ABORTED
-        )
+        return RolloutDecision(RolloutAction.HAND_OVER, NO_MEMBERS_LEFT, result=Result.ABORTED)
     return RolloutDecision(
         RolloutAction.CLOSE, f"all {len(rollout.roster)} members are done", result=Result.DONE
     )
+
+
+def _close_after_rollback(progress: RolloutProgress) -> RolloutDecision:
+    result = Result.ABORTED if progress.rollout.mode is Mode.BACK else Result.ROLLED_BACK
+    return RolloutDecision(RolloutAction.CLOSE, progress.describe_rollback_cause(), result=result)
 
 
 def _compute_skip_limits(
