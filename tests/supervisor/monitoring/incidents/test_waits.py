@@ -25,7 +25,7 @@ def replace_fleet(fleet, lifecycle_state):
     fleet.until_serving(word="saved")
     fleet.until("the rollout ends", lambda: not first.ask("deploy status", group="web")["open"])
     fleet.remove_host(first)
-    fleet.aws.instances[SILENT] = Instance("10.0.0.99", lifecycle_state=lifecycle_state)
+    fleet.aws.instances[SILENT] = Instance(SILENT, "10.0.0.99", lifecycle_state=lifecycle_state)
     return fleet.add_hosts(2, load=False)
 
 
