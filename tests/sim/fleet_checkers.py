@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import Any, Final
 
 from hart.ident import Ident
+from supervisor.clouds.aws.scaling.refresh_freeze import REFRESH_FREEZE_S
 from supervisor.model.messages.deploy import RolloutState
 from tests.sim.fleet import Fleet
 from tests.sim.fleet_host import FleetHost
@@ -18,9 +19,10 @@ from tests.sim.fleet_operator import FILE_NAME, GROUP, Change, Kind, parse_numbe
 from tests.sim.fleet_service import Process, read_group_files
 
 FAILED_RESULTS: Final = (RolloutState.ROLLED_BACK, RolloutState.FAILED)
-# The time in which a fleet without faults must converge. It covers the longest documented wait,
-# which is ten minutes for a host that has stopped, and the rollout that follows.
-CONVERGENCE_S: Final = 900.0
+CONVERGENCE_S: Final = 600.0  # The time in which a fleet without faults must converge.
+# The longest time for which such a fleet may start no process. It exceeds the freeze that an
+# instance refresh leaves behind.
+STALL_S: Final = REFRESH_FREEZE_S + 50.0
 CONVERGENCE_POLL_S: Final = 2.0
 RECOVERY_POLL_S: Final = 0.5
 
@@ -124,10 +126,12 @@ class RegressionChecker:
 
 def await_convergence(fleet: Fleet, latest: Mapping[Kind, Change]) -> None:
     """Wait until all hosts serve one state that has every latest change that has not failed."""
-    deadline = fleet.now + CONVERGENCE_S
+    began_at = fleet.now
     while obstacle := find_obstacle(fleet, latest):
-        if fleet.now > deadline:
-            raise ViolationError(Rule.CONVERGENCE, f"after {CONVERGENCE_S:g} s, {obstacle}")
+        progress_at = max([began_at, *(process.started_at for process in fleet.processes[-1:])])
+        if fleet.now > min(began_at + CONVERGENCE_S, progress_at + STALL_S):
+            waited_s = fleet.now - began_at
+            raise ViolationError(Rule.CONVERGENCE, f"after {waited_s:.0f} s, {obstacle}")
         fleet.wait(CONVERGENCE_POLL_S)
     fleet.note("checker", "sees that the fleet has converged")
 
