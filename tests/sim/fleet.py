@@ -166,6 +166,9 @@ class Fleet:
             host.address: number for number, side in enumerate(sides) for host in side
         }
 
+    def isolate(self, host: FleetHost) -> None:
+        self.partition([host], [other for other in self.hosts if other is not host])
+
     def heal(self) -> None:
         self.note("network", "is healed")
         self.network.heal()

@@ -22,6 +22,7 @@ from tests.sim.fleet_operator import FleetOperator
 
 EPISODES: Final = (2, 3)
 HOSTS_MAX: Final = 4
+PAUSE_S: Final = 12.0  # The longest pause between two steps, unless a step has its own.
 # The time after which connected hosts know each other's changes, and the snapshot contains them.
 REPLICATION_S: Final = 10.0
 LAUNCH_S: Final = 300.0  # How long an instance refresh waits for a new host.
@@ -75,6 +76,7 @@ class Scenario:
             self._crash_service,
             self._partition,
             self._lose_packets,
+            *[self._interrupt_restart] * 3,
         ]
         if self.setup.has_snapshot:
             faults.append(self._replace_all_at_once)
@@ -123,7 +125,7 @@ class Scenario:
     def _choose_host(self) -> FleetHost:
         return self.chance.choice(self.fleet.hosts)
 
-    def _pause(self, longest_s: float = 12.0) -> None:
+    def _pause(self, longest_s: float = PAUSE_S) -> None:
         """Wait for a random time, with a preference for short ones."""
         self.fleet.wait(longest_s * self.chance.random() ** 2)
         self.regressions.collect_acknowledgements()
@@ -141,7 +143,9 @@ class Scenario:
         self.fleet.until("the ring is connected", lambda: all(map(is_connected, self.fleet.hosts)))
         self.fleet.wait(REPLICATION_S)
 
-    def _make_changes(self, host: FleetHost | None = None) -> None:
+    def _make_changes(
+        self, host: FleetHost | None = None, longest_pause_s: float = PAUSE_S
+    ) -> None:
         """Make one or two changes through one host, and let them take effect in part."""
         host, operator = host or self._choose_host(), self.operator
         changes: list[Callable[[], None]] = [
@@ -156,7 +160,7 @@ class Scenario:
             changes += [operator.add_bound_member] * 3
         for _ in range(self.chance.choice((1, 1, 2))):
             self.chance.choice(changes)()
-            self._pause()
+            self._pause(longest_pause_s)
 
     # --- Episodes
 
@@ -203,7 +207,6 @@ class Scenario:
         fleet = self.fleet
         self._make_changes()
         if self.chance.random() < 0.5:
-            self._converge()
             fleet.wait(REPLICATION_S)
             terminate = fleet.lose_host
         else:
@@ -218,7 +221,7 @@ class Scenario:
         fleet, host = self.fleet, self._choose_host()
         if self.chance.random() < 0.5:
             self._make_changes()
-        fleet.partition([host], [other for other in fleet.hosts if other is not host])
+        fleet.isolate(host)
         fleet.depot.answers = False
         fleet.aws.outages.add("s3")
         if self.chance.random() < 0.5:
@@ -246,6 +249,35 @@ class Scenario:
         for _ in range(self.chance.randint(1, 3)):
             self._choose_host().kill_supervisor()
             self._pause(6.0)
+
+    def _interrupt_restart(self) -> None:
+        """Disturb a member while Stead restarts it, which a fault at a random time rarely does."""
+        fleet = self.fleet
+        leaving: list[str] = []
+        fleet.balancer.on_deregister.append(leaving.append)
+        self._make_changes(longest_pause_s=0.0)
+        fleet.wait_for(lambda: leaving, 20.0)
+        for _ in range(self.chance.randint(1, 2)):
+            self._pause(5.0)
+            host = next((host for host in fleet.hosts if [host.name] == leaving[-1:]), None)
+            if host is not None:
+                self._disturb(host)
+        fleet.balancer.on_deregister.remove(leaving.append)
+
+    def _disturb(self, host: FleetHost) -> None:
+        match self.chance.choice(("kill", "power cut", "isolation", "kill in isolation")):
+            case "kill":
+                host.kill_supervisor()
+            case "power cut":
+                host.power_off()
+                self._pause(20.0)
+                host.power_on()
+            case fault:
+                self.fleet.isolate(host)
+                if fault == "kill in isolation":
+                    host.kill_supervisor()
+                self._pause(40.0)
+                self.fleet.heal()
 
     def _crash_service(self) -> None:
         self._make_changes()
