@@ -507,6 +507,9 @@ def _decide_outside_roster(rollout: Rollout, me: MemberInputs, view: View) -> Ro
         progress = RolloutProgress(rollout, me.id, me.local_state, view)
         if progress.is_rolling_back or progress.exceeds_failure_budget:
             return _close_after_rollback(progress)
+        if needs_switch and rollout.mode is Mode.PAUSED:
+            # The pause would keep this member from the last good state indefinitely.
+            return RolloutDecision(RolloutAction.CLOSE, NO_MEMBERS_LEFT, result=Result.ABORTED)
         if me.should_run:
             return RolloutDecision(RolloutAction.HAND_OVER, NO_MEMBERS_LEFT)
     return RolloutDecision(

@@ -429,8 +429,11 @@ def find_common_state(
     """Return the state that all members run, which may have been set outside a rollout.
 
     Return None if the members differ, or if a member of the last rollout is unreachable and might
-    differ.
+    differ. The same applies if that rollout lost its whole roster, because the remaining members
+    may have missed earlier rollouts.
     """
+    if not rollout.roster and rollout.result is not Result.DONE:
+        return None
     reachable = [
         member
         for member in candidates

@@ -75,6 +75,14 @@ def test_a_paused_rollout_stays_paused_after_a_handover():
     assert [entry.id for entry in revision.roster] == [NEWCOMER.id]
 
 
+@pytest.mark.parametrize(
+    ("state", "action"), [(OLD, RolloutAction.HAND_OVER), (situations.OTHER, RolloutAction.CLOSE)]
+)
+def test_a_host_in_an_outdated_state_does_not_take_over_a_paused_rollout(state, action):
+    me = replace(NEWCOMER_INPUTS, running_state=state)
+    assert decide(replace(CHANGE, mode=Mode.PAUSED), me, view(health=ALL_DEPARTED)).action is action
+
+
 def test_a_skipped_host_takes_over_only_if_it_is_reachable():
     skipped = CHANGE.with_member_skipped(IDS[0], "lost", absent=True)
     returned = RolloutCandidate(id=IDS[0], name="h1")
