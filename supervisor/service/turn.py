@@ -28,7 +28,7 @@ class Turn(ServicePart):
         step = TurnStep.ACTIVE if record.holds_turn else TurnStep.IDLE
         self._state = TurnState(report=TurnReport(record.turn_round, step), began_at=clock.now())
         self._cause = ""  # The reason why the service wants a turn, or "" if it wants none.
-        self._reason_changed_at = 0.0
+        self._created_at = self._reason_changed_at = clock.now()
         self._members: tuple[GroupMember, ...] = ()  # The group at the last decision.
         self._poll_task: asyncio.Task[None] | None = None
 
@@ -81,7 +81,7 @@ class Turn(ServicePart):
 
     @property
     def _carries_load(self) -> bool:
-        return self._service.serving and not self._service.registration.is_rejected
+        return self._service.serving and not self._service.registration.is_unhealthy_everywhere
 
     @property
     def _rollout_role(self) -> RolloutRole:
@@ -136,8 +136,16 @@ class Turn(ServicePart):
             wants_turn=bool(self._cause),
             is_healthy=is_healthy or is_stopped,
             has_failed=service.machine.outage is not None or bool(service.failing_processes),
+            is_group_known=self._is_group_known,
             rollout=self._rollout_role,
         )
+
+    @property
+    def _is_group_known(self) -> bool:
+        """Whether the census is complete, or the hosts that it lacks have had time to restart."""
+        ring = self._service.host.ring
+        is_recent = clock.now() - self._created_at < self._service.spec.policy.deadline_s
+        return not (is_recent and ring.had_peers and not ring.list_peers())
 
     @property
     def _is_busy(self) -> bool:

@@ -66,6 +66,20 @@ def test_a_new_bind_member_restarts_one_host_at_a_time(fleet):
     assert healthy_counts == [2, 2, 2]
 
 
+def test_hosts_that_have_not_yet_seen_their_targets_become_healthy_still_take_turns(fleet):
+    hosts, healthy_counts = start_group(fleet)
+    fleet.balancer.warm_up_s = 45  # By then, the hosts poll only every ten seconds.
+    for host in hosts:
+        host.ask("restart", name="web", wait_s=0)
+    fleet.until("all targets are initial", lambda: not fleet.balancer.healthy)
+    fleet.until("all targets are healthy", lambda: len(fleet.balancer.healthy) == 3)
+    fleet.balancer.warm_up_s = 5
+    healthy_counts.clear()
+    add_database(hosts[1])
+    fleet.until("all hosts use it", lambda: count_with_two_databases(hosts) == 3)
+    assert healthy_counts == [2, 2, 2]
+
+
 def test_a_group_that_updates_at_once_also_applies_a_bind_at_once(fleet):
     hosts, healthy_counts = start_group(fleet, strategy="at-once")
     add_database(hosts[1])

@@ -60,6 +60,7 @@ class TurnInputs:
     wants_turn: bool = False
     is_healthy: bool = True  # Whether it serves with its latest files, also at its load balancers.
     has_failed: bool = False
+    is_group_known: bool = True  # False while a new supervisor has not reached its former peers.
     rollout: RolloutRole = RolloutRole.NONE
 
 
@@ -192,6 +193,8 @@ def _request_turn(state: TurnState, inputs: TurnInputs, others: Sequence[GroupMe
 
 def _find_turn_blocker(state: TurnState, inputs: TurnInputs, others: Sequence[GroupMember]) -> str:
     """Name a member that keeps this waiting member from beginning, or return ""."""
+    if not inputs.is_group_known:
+        return "no other host has responded since this supervisor started"
     restarting, ahead, down = [], [], []
     for member in others:
         name = member.sys.hostname

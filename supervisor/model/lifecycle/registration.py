@@ -68,6 +68,7 @@ class LoadBalancerResult:
     reason: str
     responded: bool = True
     recheck_s: float | None = None
+    is_unhealthy: bool = False  # Whether the target fails the load balancer's health check.
 
 
 def next_register_step(

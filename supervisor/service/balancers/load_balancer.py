@@ -196,6 +196,15 @@ class Registration(ServicePart):
             for name, result in self._results.items()
         )
 
+    @property
+    def is_unhealthy_everywhere(self) -> bool:
+        """Whether the service has load balancers, and fails the health checks of all of them.
+
+        A target that was still registering at the last poll may already receive requests.
+        """
+        results = [self._results.get(name) for name in self._active_balancer_names]
+        return bool(results) and all(result and result.is_unhealthy for result in results)
+
     def build_status_rows(self) -> list[BalancerRow]:
         """Return one row per load balancer for the service's status."""
         rows = []

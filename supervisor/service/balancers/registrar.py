@@ -20,6 +20,7 @@ from supervisor.model.lifecycle.registration import (
     LoadBalancerResult,
     RegistrationStep,
     TargetReading,
+    TargetState,
     get_poll_delay,
     next_deregister_step,
     next_register_step,
@@ -77,6 +78,7 @@ class Registrar:
             ok=False,
             reason=f"{self._target} is {reading}",
             recheck_s=get_poll_delay(now - self._waiting_since),
+            is_unhealthy=reading.state is TargetState.UNHEALTHY,
         )
 
     async def deregister(self, _: object = None) -> LoadBalancerResult:

@@ -87,6 +87,10 @@ def test_a_member_that_was_lost_while_the_group_was_idle_delays_no_later_round()
     assert state.report == TurnReport(4, TurnStep.ACTIVE)
 
 
+def test_a_supervisor_that_starts_in_a_partition_does_not_assume_that_it_is_alone() -> None:
+    assert decide(WAITING, wants_turn=True, is_group_known=False).report.step is TurnStep.WAITING
+
+
 def test_a_turn_ends_after_an_uninterrupted_health_period() -> None:
     state, steps = HOLDING, []
     for now, is_healthy in [(1, True), (9, False), (10, True), (19, True), (20, True)]:
