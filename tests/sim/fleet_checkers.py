@@ -25,11 +25,13 @@ CONVERGENCE_S: Final = 600.0  # The time in which a fleet without faults must co
 STALL_S: Final = REFRESH_FREEZE_S + 50.0
 CONVERGENCE_POLL_S: Final = 2.0
 RECOVERY_POLL_S: Final = 0.5
+BOOT_S: Final = 90.0  # A host may wait a minute for its ring before it starts its services.
 
 
 class Rule(StrEnum):
     BUDGET = "budget"
     NO_REGRESSION = "no regression"
+    RESTART_ALONE = "restart alone"
     CONVERGENCE = "convergence"
 
 
@@ -122,6 +124,12 @@ class RegressionChecker:
                     f"{process.host} starts {kind} {number} after acknowledging {acknowledged}"
                 )
                 self._fleet.fail(ViolationError(Rule.NO_REGRESSION, description))
+
+
+def await_service_after_boot(host: FleetHost) -> None:
+    """Wait for a host that served before its reboot, and that must now rely on its own disk."""
+    if not host.fleet.wait_for(host.serves, BOOT_S):
+        raise ViolationError(Rule.RESTART_ALONE, f"{host} does not serve after {BOOT_S:g} s")
 
 
 def await_convergence(fleet: Fleet, latest: Mapping[Kind, Change]) -> None:

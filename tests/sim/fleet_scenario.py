@@ -16,7 +16,12 @@ from random import Random
 from typing import Final
 
 from tests.sim.fleet import BALANCER, Fleet
-from tests.sim.fleet_checkers import BudgetChecker, RegressionChecker, await_convergence
+from tests.sim.fleet_checkers import (
+    BudgetChecker,
+    RegressionChecker,
+    await_convergence,
+    await_service_after_boot,
+)
 from tests.sim.fleet_host import FleetHost
 from tests.sim.fleet_operator import FleetOperator
 
@@ -224,12 +229,16 @@ class Scenario:
         fleet.isolate(host)
         fleet.depot.answers = False
         fleet.aws.outages.add("s3")
+        has_served = any(
+            (process.host, process.service) == (host.name, "web") for process in fleet.processes
+        )
         if self.chance.random() < 0.5:
             host.restart()
         else:
             host.power_off()
             host.power_on()
-        fleet.wait_for(host.serves, 90.0)
+        if has_served:
+            await_service_after_boot(host)
         self._pause()
         fleet.aws.outages.clear()
         fleet.depot.answers = True
