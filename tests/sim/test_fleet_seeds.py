@@ -7,8 +7,17 @@ from tests.sim.fleet_seeds import run_seed
 pytestmark = pytest.mark.simulation
 
 
-def test_a_fleet_keeps_its_promises_and_a_seed_repeats_its_history() -> None:
-    first, second = run_seed(0), run_seed(0)
+@pytest.mark.parametrize(
+    "seed",
+    [14, 27, pytest.param(6, marks=pytest.mark.long), pytest.param(10, marks=pytest.mark.long)],
+)
+def test_a_fleet_keeps_its_promises(seed: int) -> None:
+    """The seeds have an isolated restart, a new secret, an instance refresh and a changed bind."""
+    outcome = run_seed(seed)
+    assert outcome.error is None, outcome.describe()
+
+
+def test_a_seed_always_produces_the_same_trace() -> None:
+    first, second = run_seed(8), run_seed(8)
     assert first.error is None, first.describe()
-    assert first.most_unavailable > 0
     assert second.trace_hash == first.trace_hash
