@@ -4,7 +4,7 @@ A command line has only words, and a template treats every non-empty string as t
 not be stored as a string. A type in the package's schema takes precedence (see declared_types.py).
 
 - A word that is not a number stays a string, as in `workers=auto`.
-- `false`, `true` and `0` never become strings, because they may be meant for `{{#if}}`.
+- `false` and `0` never become strings, because they may be meant for `{{#if}}`.
 - Errors do not quote the value, which may be confidential.
 
 This module performs no I/O.
@@ -64,6 +64,8 @@ def _convert_word(value: str | int, default: object, key: str) -> object:
             return float(word) if DECIMAL.fullmatch(word) else parse_word(word)
         case str() if value and not isinstance(value, bool):
             return word
+        case list() if value is False or (value == 0 and not _lists_numbers(default)):
+            return value
         case list() if not word.lstrip().startswith("["):
             item_default = default[0] if default else None
             items = filter(None, map(str.strip, word.split(",")))
@@ -72,6 +74,10 @@ def _convert_word(value: str | int, default: object, key: str) -> object:
             return _parse_collection(word, default, key)
         case _:
             return value
+
+
+def _lists_numbers(default: list[Any]) -> bool:
+    return bool(default) and isinstance(default[0], int | float)
 
 
 def _parse_collection(word: str, default: list[Any] | dict[str, Any], key: str) -> object:

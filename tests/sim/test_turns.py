@@ -174,6 +174,13 @@ def test_no_host_restarts_while_it_could_not_start_without_its_bind(fleet, strat
     fleet.until_serving(password="two")
 
 
+def test_a_bind_for_another_release_delays_no_restart(fleet):
+    hosts, healthy_counts = start_group(fleet, binds=["db:db.default", "cache:redis.default"])
+    use_secret(fleet, hosts[0], healthy_counts)
+    set_password(hosts[0], "two")
+    fleet.until_serving(password="two")
+
+
 def test_a_turn_outlasts_its_supervisor(fleet):
     hosts, healthy_counts = start_group(fleet)
     restarting = []

@@ -3,6 +3,7 @@
 import pytest
 
 from hart.root import Root
+from supervisor.model.template_rendering import other_version, templates
 from tests.supervisor.real_supervisor import DEFAULT, lay_package
 from tests.supervisor.simulated_supervisor import simulated
 
@@ -35,3 +36,17 @@ def test_a_word_gets_the_type_of_its_default(tmp_path):
         assert done.returncode == 0, done.stderr
         rendered = (root.service("web") / "config/words").read_text()
         assert "".join(rendered.split()) == 'false["a","b"]'
+
+
+def test_an_upgrade_that_recognizes_an_old_hook_name_restarts_nothing(tmp_path, monkeypatch):
+    root = Root(tmp_path / "root")
+    lay_package(root, "t/web/1.0/20260101000000", files={"hooks/post_run": "#!/bin/sh\n"})
+    with simulated(root) as host:
+        with monkeypatch.context() as older_version:
+            older_version.setattr(templates, "LEGACY_HOOKS", {})
+            older_version.setattr(other_version, "build", lambda: "older")
+            pid = host.load("t/web")["pid"]
+        host.kill_supervisor()
+        host.wait(30)
+        assert host.row("web")["pid"] == pid
+        assert (root.service("web") / "hooks/post-run").exists()

@@ -54,7 +54,7 @@ WantedBy=multi-user.target
 # - `signal` sends SUCCESS to CloudFormation if the file `ready` exists, and FAILURE otherwise.
 # - `reason` extracts the error from the log. It replaces the characters that JSON would have to
 #   escape, and the braces that Parameter Store rejects.
-# - `report` publishes the first failure and cancels a running instance refresh.
+# - `report` publishes the first failure and, for ten minutes, cancels a running instance refresh.
 # The last lines run the installation, with a background timer that reports a timeout.
 SCRIPT_BODY: Final = r"""
 imds=$(printenv AWS_EC2_METADATA_SERVICE_ENDPOINT || echo http://169.254.169.254)/latest
@@ -103,11 +103,12 @@ report() {
       '{"Entries":[{"Source":"stead","DetailType":"launch failed","EventBusName":"'$bus'","Detail":"'"$detail"'"}]}'
   done
   signal
+  [ -z "$(find detail -mmin +10)" ] || return
   once instance scaling "Action=DescribeAutoScalingInstances&InstanceIds.member.1=$id" || return
   group=$(sed -n 's/.*<\(AutoScalingGroupName\)>\([^<]*\).*/\1=\2/p' instance)
   once refresh scaling "Action=DescribeInstanceRefreshes&$group&MaxRecords=1" &&
     grep -Eq '<Status>(Pending|InProgress|Cancelling)<' refresh || return
-  once cancelled scaling "Action=CancelInstanceRefresh&$group"
+  once cancelled scaling "Action=CancelInstanceRefresh&$group" || return
   scaling "Action=CompleteLifecycleAction&$group&InstanceId=$id&LifecycleHookName=$hook&LifecycleActionResult=ABANDON" && touch done
 }
 id=$(meta instance-id) && mkdir -p -m 700 $state && cd $state || exit

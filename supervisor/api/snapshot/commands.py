@@ -112,7 +112,7 @@ async def restore_file(host: Host, path: Path, *, force: bool) -> tuple[Snapshot
             "is empty or does not exist",
             next="specify a file created by `stead ring snapshot save`",
         )
-    if host.ring.missing_hosts_reason and not force:
+    if not force:
         await host.ring.recheck_missing_hosts(awaits_launches=True)
     ring = transfer.view_ring(host)
     if ring.incomplete_reason and not force:

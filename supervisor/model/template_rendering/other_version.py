@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from hashlib import blake2b
 from typing import Final, Protocol
 
+from hart.runtime.legacy_hooks import LEGACY_HOOKS
 from steadlib.about import build
 from steadlib.errors import InputError
 from steadlib.version import VERSION
@@ -63,6 +64,12 @@ def get_stead_version() -> str:
 def find_differing_files(before: Mapping[str, str], after: Mapping[str, str]) -> list[str]:
     """Return the files that both versions render, but with different content."""
     return sorted(path for path, digest in after.items() if before.get(path, digest) != digest)
+
+
+def find_added_legacy_hooks(before: Mapping[str, str], after: Mapping[str, str]) -> list[str]:
+    """Return the hooks that an earlier version may have ignored because of their old names."""
+    paths = (f"hooks/{name}" for name in LEGACY_HOOKS.values())
+    return [path for path in paths if path in after and path not in before]
 
 
 def find_differing_inputs(

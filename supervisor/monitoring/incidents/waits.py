@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING
 from supervisor.base import clock
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.template_rendering.secret_values import redact_secrets
+from supervisor.model.template_rendering.secrets import list_secret_texts
 from supervisor.monitoring.incidents.core.incidents import (
     RING_GROUP,
     WAIT_DEADLINE_S,
@@ -54,6 +56,13 @@ def describe_service_wait(service: Service) -> str:
     return service.registration.wait_reason or service.configuration.degraded_reason
 
 
+def _redact(service: Service, reason: str) -> str:
+    """Redact a reason. Before the first rendering, it cannot quote any output of the service."""
+    if service.run.cfg is None:
+        return redact_secrets(reason, list_secret_texts(service.run))
+    return service.secrets.redact(reason)
+
+
 class WaitWatch:
     """The tracker of how long each of this host's waits has lasted."""
 
@@ -86,7 +95,7 @@ class WaitWatch:
                 yield Wait(
                     group=str(service.spec.service_group),
                     topic=name,
-                    reason=service.secrets.redact(reason),
+                    reason=_redact(service, reason),
                     next_step=f"{command} why {name}",
                 )
         if reason := self._lifecycle.wait_reason:

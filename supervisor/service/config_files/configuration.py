@@ -17,7 +17,7 @@ from supervisor.model.groups.census import Census, ConfigReport
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.lifecycle import order
 from supervisor.model.lifecycle.events import UP_STATES
-from supervisor.model.spec.spec import BindingMode
+from supervisor.model.spec.spec import BindingMode, select_binds
 from supervisor.model.template_rendering.config_fallback import apply_newest_valid
 from supervisor.model.template_rendering.config_state import ConfigState, build_config_report
 from supervisor.model.template_rendering.core.binds import get_visible_census, resolve_binds
@@ -248,11 +248,12 @@ class ServiceConfiguration:
     @property
     def lacks_strict_bind(self) -> bool:
         """Whether a start would have to wait for a bind to get a member."""
-        service = self._service
+        service, prepared = self._service, self._service.run.prepared
+        if prepared is None or service.spec.binding_mode is not BindingMode.STRICT:
+            return False
+        binds = select_binds(service.spec, prepared.declared_binds).binds
         census = service.host.sync.render_census
-        return service.spec.binding_mode is BindingMode.STRICT and not all(
-            census.serving_members(bind.group) for bind in service.spec.binds
-        )
+        return not all(census.serving_members(bind.group) for bind in binds)
 
     @property
     def start_error(self) -> InputError | None:

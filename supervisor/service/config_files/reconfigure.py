@@ -28,6 +28,7 @@ from supervisor.model.template_rendering.core.restart_or_reload import FileActio
 from supervisor.model.template_rendering.core.timing import Change, Timing, choose_timing
 from supervisor.model.template_rendering.other_version import (
     digest_inputs,
+    find_added_legacy_hooks,
     find_differing_files,
     get_stead_version,
     is_caused_by_upgrade,
@@ -271,6 +272,7 @@ class Reconfiguration(ServicePart):
         if record.run.by == get_stead_version():  # `by` is the version that rendered the files.
             return
         changed = find_differing_files(record.run.applied, rendering.digests)
+        changed += find_added_legacy_hooks(record.run.applied, rendering.digests)
         # Templates from `config_from` can change at any time.
         if changed and not service.spec.config_from:
             inputs = digest_inputs(

@@ -212,3 +212,22 @@ def test_the_next_attempt_completes_a_failure_report(aws, group, launch, action,
     assert group.notifications == [stored_failure()]
     assert stored_failure()["because"] == "error: no depot"
     assert group.signals == [("i-new", "FAILURE")]
+
+
+def test_the_next_attempt_repeats_a_refused_cancellation(aws, group, launch):
+    group.start_refresh()
+    fail_calls(aws, "CancelInstanceRefresh", query_error("Throttling"))
+    assert launch(FAILURE)
+    aws.rules.pop(0)
+    assert not launch(FAILURE)
+    assert group.refreshes[0]["Status"] == "Cancelled"
+
+
+def test_an_old_failure_does_not_cancel_the_refresh_that_repairs_it(tmp_path, aws, group, launch):
+    fail_calls(aws, "DescribeAutoScalingInstances", query_error("AccessDenied"))
+    launch(FAILURE)
+    aws.rules.pop(0)
+    os.utime(tmp_path / "state" / "detail", (0, 0))
+    group.start_refresh()
+    launch(FAILURE)
+    assert group.refreshes[0]["Status"] == "InProgress"

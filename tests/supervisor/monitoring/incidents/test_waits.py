@@ -2,6 +2,7 @@
 
 import pytest
 
+from hart.config.redacted import REDACTED
 from tests.sim.fleet import BALANCER, simulated_fleet
 from tests.sim.fleet_aws import Instance
 
@@ -88,6 +89,7 @@ def test_a_long_wait_of_a_service_is_an_incident_until_it_ends(fleet, options, o
         ("degraded", "web.default"),
         ("degraded", "stead.ring"),
     }
+    assert REDACTED not in [row["because"] for row in list_incidents(host)]
     assert host.stead("svc", "load", "--force", "t/web", *way_out).returncode == 0
     fleet.until("the incidents end", lambda: not list_incidents(host), within_s=90)
 
