@@ -53,6 +53,7 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
 from supervisor.cluster.rollout import freeze
 from supervisor.cluster.rollout.core import status
+from supervisor.cluster.rollout.core.closing import predict_rollback_result
 from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Mode, Result, Rollout
 from supervisor.cluster.rollout.core.handover import abort_without_members, hand_over
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, find_last_good_state
@@ -593,14 +594,18 @@ async def skip(host: Host, request: SkipHost, _: ProgressCallback) -> RolloutSta
 
 
 def _skip_only_member(host: Host, rollout: Rollout, member: MemberId, reason: str) -> Rollout:
-    """Hand the rollout over to the group's other members, or abort it if there are none."""
-    if host.rollouts.get_if_rolling_back(rollout.group) is None:
-        is_reachable = is_member_reachable(host, member)
+    """Hand the rollout over to the group's other members, or close it if that is impossible."""
+    progress = host.rollouts.progress(rollout)
+    is_reachable = is_member_reachable(host, member)
+    if not is_reachable and rollout.mode not in ROLLBACK_MODES and progress.must_close_as_rollback:
+        return predict_rollback_result(rollout, progress.view, wall_s=clock.wall())
+    if not progress.is_attempt_rolling_back:
         remaining = rollout.with_member_skipped(member, reason, absent=not is_reachable)
         others = [peer for peer in host.proposer.candidates(rollout.group) if peer.id != member]
-        if (revision := hand_over(remaining, others)) is not None:
+        revision = hand_over(remaining, others, has_no_healthy_base=progress.has_no_healthy_base)
+        if revision is not None:
             return revision
-    if is_member_reachable(host, member):
+    if is_reachable:
         raise ConflictError(
             f"rollout of {rollout.group}",
             "has no other member to continue with",

@@ -114,6 +114,12 @@ async def resolve_release(
         spec.ident if not requested_release and spec is not None else Ident.parse(requested_release)
     )
     running_families = {member.pkg.family for member in host.census.members(group)}
+    if not running_families:
+        rollout = host.rollouts.get_rollout(group)
+        if rollout is not None and rollout.desired.release is not None:
+            running_families.add(rollout.desired.release.family)
+        if spec is not None:
+            running_families.add(spec.ident.family)
     if running_families and ident.family not in running_families:
         raise ConflictError(
             f"release {ident}",

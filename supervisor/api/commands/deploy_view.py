@@ -96,7 +96,12 @@ def resolve_known_group(host: Host, text: str) -> ServiceGroup:
 
 
 def require_known_group(host: Host, group: ServiceGroup) -> None:
-    if not host.census.members(group) and str(group) not in host.rollouts.list_groups():
+    """Raise NotFoundError unless the group has a member, a rollout or a stranded local service."""
+    if (
+        not host.census.members(group)
+        and str(group) not in host.rollouts.list_groups()
+        and host.proposer.find_stranded_service(group, include_waiting=True) is None
+    ):
         raise NotFoundError(
             f"group {group}",
             "has no service in this ring",
@@ -258,7 +263,7 @@ async def wait_for_rollout(
     """Wait for a rollout to finish, reporting progress, and return its status.
 
     Return immediately if `wait_s` is zero. A queued request starts only after the current rollout
-    has been rolled back.
+    has been rolled back. A rollout without members is never awaited, because no host may ever join.
     """
     last_progress_key: tuple[object, ...] = ()
     reverting = host.rollouts.get_if_rolling_back(rollout.group)
@@ -277,7 +282,7 @@ async def wait_for_rollout(
         if latest is None or not host.proposer.is_same_request(rollout, latest):
             # The rollout was superseded. Keep waiting only if the proposer will submit it again.
             return latest is None or not host.proposer.will_resubmit(latest)
-        if not latest.open:
+        if not latest.open or not latest.roster:
             return True
         situation = get_situation(host, latest)
         text = f"{situation.state}: {situation.reason}"
@@ -332,6 +337,16 @@ def raise_unless_done(host: Host, rollout: Rollout, latest: Rollout, waited_s: f
             next=status_command,
             error_code=ErrorCode.ROLLOUT_SUPERSEDED,
             superseded=True,
+        )
+    if latest.open and not latest.roster:
+        raise UnavailableError(
+            f"rollout of {group} to {latest.target}",
+            "cannot proceed because the group has no members; it stays open for the next member",
+            next=(
+                f"start the service with `stead svc start {group.service}`, or cancel the rollout "
+                f"with `stead rollout abort {group}`"
+            ),
+            error_code=ErrorCode.ROLLOUT_UNFINISHED,
         )
     if latest.open:
         raise UnavailableError(

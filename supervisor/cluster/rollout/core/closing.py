@@ -64,7 +64,9 @@ def build_handover_revision(
     wall_s: float,
 ) -> Rollout | None:
     """Return the revision that results from a handover, or None to keep waiting for a member."""
-    revision = hand_over(progress.rollout, candidates)
+    revision = hand_over(
+        progress.rollout, candidates, has_no_healthy_base=progress.has_no_healthy_base
+    )
     if revision is None and decision.result is not Result.OPEN:
         return _build_final_revision(progress.rollout, decision, progress, wall_s)
     return revision

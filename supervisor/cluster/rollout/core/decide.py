@@ -27,6 +27,7 @@ Rolling back:
 
 - No further turn begins after too many failures, a stop, or a rollback command. A member that still
   runs the base is settled immediately.
+- One failure is too many, whatever the budget, if all members are at rest and none is done.
 - Every other member (one that is done, failed after its turn, or was left in another state by an
   older rollout) reverts when fewer than k others may be active. An earlier member in the roster may
   be active unless it is at rest, and a later member unless it is settled. With k = 1, members thus
@@ -505,7 +506,7 @@ def _decide_outside_roster(rollout: Rollout, me: MemberInputs, view: View) -> Ro
     all_gone = all(view.has_departed(entry) or entry.id in overdue for entry in rollout.roster)
     if all_gone and rollout.position_of(me.id) is None:
         progress = RolloutProgress(rollout, me.id, me.local_state, view)
-        if progress.is_rolling_back or progress.exceeds_failure_budget:
+        if progress.must_close_as_rollback:
             return _close_after_rollback(progress)
         if needs_switch and rollout.mode is Mode.PAUSED:
             # The pause would keep this member from the last good state indefinitely.
@@ -850,6 +851,8 @@ def _decide_close(progress: RolloutProgress) -> RolloutDecision | None:
     if not progress.all_done:
         return None
     if not progress.where_not(has_withdrawn):
+        if progress.must_close_as_rollback:
+            return _close_after_rollback(progress)
         # All members have withdrawn, so none has verified the target.
         return RolloutDecision(RolloutAction.HAND_OVER, NO_MEMBERS_LEFT, result=Result.ABORTED)
     return RolloutDecision(

@@ -21,11 +21,14 @@ from supervisor.cluster.rollout.core.proposal import (
 from supervisor.gossip.messages import MemberHealth, MemberId
 
 
-def hand_over(rollout: Rollout, candidates: Collection[RolloutCandidate]) -> Rollout | None:
+def hand_over(
+    rollout: Rollout, candidates: Collection[RolloutCandidate], *, has_no_healthy_base: bool = False
+) -> Rollout | None:
     """Return the next attempt of a rollout, with the group's current members as its roster.
 
     Return None unless a reachable member is new or has rejoined the ring, because the members that
     withdrew from this attempt would withdraw again. Raise the errors of `refuse_oversized_group`.
+    `has_no_healthy_base` means that the base was never healthy on the previous members.
     """
     epochs = {entry.id: entry.membership_epoch for entry in rollout.roster}
     successors = {
@@ -47,7 +50,7 @@ def hand_over(rollout: Rollout, candidates: Collection[RolloutCandidate]) -> Rol
         roster=build_roster(rollout.id, members),
         skipped=skipped,
         # New members have never served, which must not be mistaken for a broken base.
-        base_proven=True,
+        base_proven=not has_no_healthy_base,
         command_reason=rollout.command_reason if rollout.mode is Mode.PAUSED else reason,
     )
 
@@ -57,13 +60,14 @@ def vacate_if_orphaned(
 ) -> Rollout | None:
     """Empty the roster of an open rollout whose hosts the ring does not know, or return None.
 
-    A rollback has nothing left to do, so it is closed instead.
+    A rollback has nothing left to do, so it is closed instead. The members' reports are lost with
+    their hosts, so their failures are forgotten and the base is assumed to have been healthy.
     """
     if not rollout.open or any(entry.id in ring_members for entry in rollout.roster):
         return None
     if rollout.forced_rollback_reason:
         return abort_without_members(rollout, now_s)
-    return replace(rollout, roster=()) if rollout.roster else None
+    return replace(rollout, roster=(), base_proven=True) if rollout.roster else None
 
 
 def abort_without_members(rollout: Rollout, now_s: float) -> Rollout:

@@ -197,7 +197,18 @@ class RolloutProgress:
 
     @property
     def exceeds_failure_budget(self) -> bool:
-        failure_count = self.where(has_failed).bit_count()
+        failed = self.where(has_failed)
+        is_final = bool(failed) and not self.where_not(RolloutProgress.is_at_rest)
+        return self._exceeds_budget(failed, is_final=is_final)
+
+    def _exceeds_budget(self, failed: PositionSet, *, is_final: bool) -> bool:
+        """Return whether the failures are too many. `is_final` means that no turn can follow.
+
+        The budget covers no failure if the target has succeeded on no member.
+        """
+        if failed and is_final and not self.where(is_done_in_attempt):
+            return True
+        failure_count = failed.bit_count()
         if self.rollout.alarm_reason:
             failure_count += 1
         return failure_count > self.rollout.policy.failure_budget
@@ -248,6 +259,16 @@ class RolloutProgress:
         revision of the same attempt.
         """
         return self.is_rolling_back or bool(self.where(has_seen_rollback))
+
+    @property
+    def must_close_as_rollback(self) -> bool:
+        """Whether a rollout that has no members left has failed and must not be handed over.
+
+        Reports on earlier revisions count, because lost members cannot acknowledge a new one.
+        """
+        return self.is_attempt_rolling_back or self._exceeds_budget(
+            self.where(has_failed_in_attempt), is_final=True
+        )
 
     @property
     def all_done(self) -> bool:
@@ -324,9 +345,9 @@ class RolloutProgress:
 
     def describe_failure(self) -> str:
         """Describe the first failure or the alarm, or return "" if there is neither."""
-        entry = self.first_entry(self.where(has_failed))
+        entry = self.first_entry(self.where(has_failed) or self.where(has_failed_in_attempt))
         if entry is not None:
-            report = self.report(entry)
+            report = self.last_report(entry)
             if report is not None:
                 return f"failed on {entry.name}: {report.reason}"
         return self.rollout.alarm_reason
@@ -372,6 +393,21 @@ def has_withdrawn(progress: RolloutProgress, entry: RosterEntry) -> bool:
 
 def has_failed(progress: RolloutProgress, entry: RosterEntry) -> bool:
     return (report := progress.report(entry)) is not None and report.failed
+
+
+def has_failed_in_attempt(progress: RolloutProgress, entry: RosterEntry) -> bool:
+    """Return whether the member has failed in this attempt, under any revision."""
+    report = progress.last_report(entry)
+    return report is not None and report.failed and progress.rollout.is_same_attempt(report)
+
+
+def is_done_in_attempt(progress: RolloutProgress, entry: RosterEntry) -> bool:
+    """Return whether the member's turn has succeeded in this attempt, under any revision."""
+    return (
+        (report := progress.last_report(entry)) is not None
+        and report.step is RolloutStep.DONE
+        and progress.rollout.is_same_attempt(report)
+    )
 
 
 def has_never_served(progress: RolloutProgress, entry: RosterEntry) -> bool:

@@ -210,6 +210,10 @@ def propose(
     replaced: tuple[str, ...] = ()
     if before is not None and before.open:
         replaced = (before.id, *before.replaced_ids)[:ROLLOUT_SUPERSEDED_MAX]
+    is_base_proven = before is not None and (before.base_proven or before.result is Result.DONE)
+    if before is not None and not roster and before.result is Result.ROLLED_BACK:
+        # No member is left to report that the state to which the group returned was healthy.
+        is_base_proven = True
     previous_head = before.channel_head if before is not None else None
     return Rollout(
         group=group,
@@ -224,7 +228,7 @@ def propose(
         quarantine=tuple(entry for entry in quarantine if entry.release != target.release),
         channel_head=head or previous_head or base.release,
         replaced_ids=replaced,
-        base_proven=before is not None and (before.base_proven or before.result is Result.DONE),
+        base_proven=is_base_proven,
         author=by,
         proposal_reason=why,
         proposed_at=at,

@@ -82,6 +82,8 @@ def assess_rollout(rollout: Rollout, view: View, stalled_s: float) -> RolloutSit
         state = RolloutState.ROLLING
     if state in (RolloutState.PAUSED, RolloutState.ROLLED_BACK):
         return RolloutSituation(state, reason, host)
+    if not rollout.roster:  # Clients do not wait for a halted rollout.
+        return RolloutSituation(RolloutState.HALTED, reason)
     if stalled_s >= rollout.policy.progress_s:
         return RolloutSituation(
             RolloutState.HALTED,

@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from hart.ident import Ident
 from hart.root import Root
+from steadlib.errors import ConflictError, UnavailableError
 from supervisor.api.snapshot.rules import build_initial_rollout
+from supervisor.base import clock
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
+from supervisor.cluster.rollout.core.steps import RolloutStep
+from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.spec import ServiceGroup
+from tests.supervisor.cluster.rollout.situations import CHANGE, NEW, report, view
 from tests.supervisor.real_supervisor import lay_package
 from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
 from tests.supervisor.simulated_depot import SimulatedDepot
@@ -88,3 +94,54 @@ def test_a_host_that_waits_for_a_bind_does_not_try_a_new_release(
     host.wait(30)
     assert host.ask("deploy status", group=GROUP)["desired_release"] == WEB
     assert get_result(host) == "done"
+
+
+def test_skipping_the_only_member_after_its_failure_quarantines_the_release(
+    host: Simulated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rollouts = host.inside.rollouts
+    rollout = replace(CHANGE, roster=CHANGE.roster[:1])
+    write = host.inside.proposer.write(rollout, over=rollouts.get_rollout(CHANGE.group))
+    host.soon(lambda: host.inside.tasks.create_task(write))
+    host.wait(1)
+    written = rollouts.get_rollout(CHANGE.group)
+    assert written is not None
+    failure = report(RolloutStep.FAILING, failed=True, mark=written.revision_id)
+    monkeypatch.setattr(rollouts, "view", lambda _: view(failure, health={0: MemberHealth.DEAD}))
+    assert host.ask("deploy skip", group=GROUP, host="h1")["result"] == "rolled back"
+    closed = rollouts.get_rollout(CHANGE.group)
+    assert closed is not None
+    assert closed.find_quarantine_entry(NEW.release)
+
+
+def test_nothing_waits_for_a_rollout_without_members(host: Simulated) -> None:
+    lay_package(host.root, WEB)
+    host.load("t/web", strategy="rolling")
+    host.ask("stop", name="web")
+    host.wait(5)
+    began = clock.now()
+    with pytest.raises(UnavailableError) as raised:
+        host.ask("config apply", group=GROUP, body=b"x = 1", wait_s=60)
+    assert clock.now() - began < 5
+    assert "has no members" in str(raised.value)
+    # Project commands wait for an open rollout unless it is paused or halted.
+    assert get_result(host) == "halted"
+    host.ask("start", name="web")
+    host.until("the rollout is done", lambda: get_result(host) == "done")
+
+
+def test_an_operator_replaces_a_first_release_that_is_blocked(tmp_path: Path) -> None:
+    lay_package(root := Root(tmp_path), WEB, metafiles={"BINDS": "db=port\n"})
+    with simulated(root, in_ring=True) as host:
+        host.load("t/web", strategy="rolling", binds=["db:db.default"], wait_s=0)
+        host.wait(5)
+        lay_package(root, WEB_2)
+        assert host.ask("deploy start", group=GROUP, release=WEB_2, wait_s=60)["result"] == "done"
+        assert serving(host) == WEB_2
+
+
+def test_a_group_without_members_rejects_another_package(host: Simulated) -> None:
+    other_release = WEB_2.replace("/web/", "/other/")
+    lay_package(host.root, other_release)
+    with pytest.raises(ConflictError, match="belongs to a different package"):
+        host.ask("deploy start", group=GROUP, release=other_release, wait_s=0)

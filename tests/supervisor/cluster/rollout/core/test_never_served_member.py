@@ -5,10 +5,12 @@ from dataclasses import replace
 import pytest
 
 from supervisor.cluster.rollout.core.decide import RolloutAction
+from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.model.spec.update_policy import Amount
 from tests.supervisor.cluster.rollout.situations import (
     CHANGE,
+    DONE,
     IDS,
     PREPARED,
     decided,
@@ -66,3 +68,19 @@ def test_the_next_member_replaces_it_as_the_canary():
         for number in (1, 2)
     ]
     assert actions == [RolloutAction.BEGIN, RolloutAction.WAIT]
+
+
+@pytest.mark.parametrize(
+    ("step", "third", "action", "result"),
+    [
+        (RolloutStep.FAILED, WITHDRAWN, RolloutAction.CLOSE, Result.ROLLED_BACK),
+        (RolloutStep.FAILED_AFTERWARDS, WITHDRAWN, RolloutAction.REVERT, Result.OPEN),
+        (RolloutStep.FAILED, PREPARED, RolloutAction.WAIT, Result.OPEN),
+        (RolloutStep.FAILED, DONE, RolloutAction.CLOSE, Result.DONE),
+    ],
+)
+def test_the_budget_covers_a_failure_only_if_a_member_succeeds(step, third, action, result):
+    member = me(step, failed=True)
+    seen = view(member.local_state.report, WITHDRAWN, third)
+    decision = decided(member, seen, policy=replace(CHANGE.policy, failure_budget=1))
+    assert (decision.action, decision.result) == (action, result)

@@ -15,8 +15,8 @@ from supervisor.cluster.rollout.core.decide import (
 from supervisor.cluster.rollout.core.document import Mode, Result
 from supervisor.cluster.rollout.core.handover import hand_over
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
-from supervisor.cluster.rollout.core.proposal import RolloutCandidate
-from supervisor.cluster.rollout.core.steps import LocalState, RolloutStep
+from supervisor.cluster.rollout.core.proposal import RolloutCandidate, propose
+from supervisor.cluster.rollout.core.steps import LocalState, RevisionId, RolloutStep
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.spec import ServiceSpec
 from tests.supervisor.api.snapshot.test_rules import ROLLBACK
@@ -113,3 +113,52 @@ def test_the_channel_repeats_an_aborted_rollout_unless_an_operator_aborted_it(mo
     aborted = replace(CHANGE, mode=mode, result=Result.ABORTED, channel_head=NEW.release)
     spec = ServiceSpec(ident=NEW.release.family)
     assert evaluate_channel_head(aborted, OLD.release, NEW.release, spec).target == target
+
+
+@pytest.mark.parametrize("skipped", IDS[:2])
+@pytest.mark.parametrize("me", [NEWCOMER_INPUTS, situations.me(RolloutStep.WITHDRAWN, number=2)])
+def test_a_skip_does_not_hide_a_rollback_from_the_remaining_hosts(skipped, me):
+    rollout = replace(
+        CHANGE.with_member_skipped(skipped, "lost", absent=True), revision_id=RevisionId(6, b"six")
+    )
+    seen = view(
+        report(RolloutStep.FAILED, failed=True),
+        report(RolloutStep.NOT_STARTED),
+        health=ALL_DEPARTED,
+    )
+    decision = decide(rollout, me, seen)
+    assert decision.result is Result.ROLLED_BACK
+    closed = build_revision(rollout, decision, me.id, me.local_state, seen, wall_s=0)
+    assert closed.find_quarantine_entry(NEW.release)
+
+
+def hand_over_to_newcomer(rollout, seen):
+    progress = RolloutProgress(rollout, NEWCOMER.id, LocalState(), seen)
+    decision = decide(rollout, NEWCOMER_INPUTS, seen)
+    return build_handover_revision(progress, decision, [NEWCOMER], wall_s=0)
+
+
+@pytest.mark.parametrize("never_served", [True, False])
+def test_a_handover_proves_only_a_base_that_may_have_been_healthy(never_served):
+    prepared = replace(situations.PREPARED, never_served=never_served)
+    seen = view(prepared, prepared, prepared, health=ALL_DEPARTED)
+    assert hand_over_to_newcomer(CHANGE, seen).base_proven is not never_served
+
+
+@pytest.mark.parametrize(
+    ("result", "is_proven"),
+    [(Result.FAILED, False), (Result.ROLLED_BACK, True), (Result.DONE, True)],
+)
+def test_the_previous_result_proves_the_base_of_a_rollout_without_members(result, is_proven):
+    rollout = propose(
+        CHANGE.group,
+        situations.OTHER,
+        before=replace(CHANGE, result=result),
+        candidates=[],
+        policy=CHANGE.policy,
+        change_id="y",
+        by="ann",
+        why="",
+        at=0,
+    )
+    assert hand_over_to_newcomer(rollout, View()).base_proven is is_proven
