@@ -41,6 +41,7 @@ RING: Final = "fleet"
 TIMESTAMP: Final = "20260101000000"
 DEADLINE_S: Final = 600.0
 POLL_S: Final = 0.25  # The interval at which `until` evaluates its condition.
+STARTUP_S: Final = 1.0  # A new process needs this long to pass a readiness probe or health check.
 LOG_LINES_SHOWN: Final = 80
 
 
@@ -57,7 +58,7 @@ class Fleet:
         self.world = World(seed)
         self.network = Network(self.world)
         self.depot = SimulatedDepot()
-        self.balancer = Balancer(self.world, lambda name: self._machines[name].serves("web"))
+        self.balancer = Balancer(self.world, self._passes_health_check)
         self.aws = fleet_aws.Account(self.world, self.balancer)
         self.hosts: list[FleetHost] = []
         self.processes: list[Process] = []
@@ -213,6 +214,12 @@ class Fleet:
             self._raise_failure()
 
     # --- Observations
+
+    def _passes_health_check(self, name: str) -> bool:
+        process = self._machines[name].process("web")
+        if process is None or not process.is_responding:
+            return False
+        return self.now - process.started_at >= STARTUP_S
 
     def record_start(self, process: Process) -> None:
         if self.is_closed:
