@@ -1,14 +1,18 @@
 """Three real supervisors under load lose no request, whatever makes their service restart."""
 
 import json
+from contextlib import ExitStack
 
 import pytest
 
+from hart.root import Root
 from tests.e2e.balancer import Traffic
 from tests.e2e.fleet import GROUP, fleet
 from tests.e2e.web import TEMPLATE
+from tests.ports import free_port
+from tests.released.releases import STEAD, code_of, python_for
 from tests.supervisor.real_command import stead
-from tests.supervisor.real_supervisor import lay_package
+from tests.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = pytest.mark.slow
 
@@ -69,3 +73,31 @@ def test_no_request_fails_through_each_cause_of_a_restart(tmp_path):
         assert hosts.all_serve(release)
         assert traffic.report.releases.keys() == {2, 3}
         assert (traffic.report.failed, traffic.report.most_away) == ([], 1)
+
+
+def test_a_secret_changes_in_a_ring_with_a_version_that_takes_no_turns(tmp_path):
+    older = (python_for(code_of("d3c39a4f", tmp_path), tmp_path / "python"), *STEAD)
+    ports = {name: free_port() for name in ("h1", "h2", "h3")}
+    with ExitStack() as stack:
+        hosts = []
+        for name, port in ports.items():
+            root = Root(tmp_path / name)
+            lay_package(root, "t/web/1.0/20260101000000")
+            options = [f"--hostname={name}", f"--listen-gossip=127.0.0.1:{port}"]
+            options += [f"--peer=127.0.0.1:{ports['h1']}", "--own-user", "--no-mdns"]
+            program = older if name == "h3" else ()
+            hosts.append(stack.enter_context(supervised(root, *options, stead=program)))
+            hosts[-1].load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
+        first = hosts[0]
+        first.until(
+            "all are known", lambda: first.ask("deploy status")["groups"][0]["members"] == 3
+        )
+        for value in ("one", "two"):  # The first value is rolled out, and the second takes turns.
+            arguments = ("config", "apply", "--secret", GROUP, "word", "--for", "h1,h2,h3")
+            result = stead(first.root, *arguments, stdin=value)
+            assert result.returncode == 0, result.stderr
+            for host in hosts:
+                host.until(
+                    f"it starts with {value}",
+                    lambda host=host, value=value: host.notes("web")[-1] == f"start {value}",
+                )

@@ -62,7 +62,7 @@ def both(host: Simulated) -> None:
             (
                 "supervisor.service.config_files.reconfigure",
                 "Reconfiguration",
-                "_render_and_choose_action",
+                "_choose_action",
             ),
             False,
         ),
