@@ -9,7 +9,6 @@ from random import Random
 import pytest
 
 from supervisor.cluster.certificates.core.schedule import CLAIM_S, Stage, rank_hosts
-from tests.marks import mark_long_after_first
 from tests.sim.certificate_world import DAY, HOUR, World, stage_of
 
 pytestmark = pytest.mark.simulation
@@ -134,8 +133,8 @@ def test_there_is_always_a_valid_certificate_and_few_requests(seed: int) -> None
     run_seed(seed)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("first", mark_long_after_first(range(100, 200, 10)))
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(100, 200, 10))
 def test_the_same_with_many_seeds(first: int) -> None:
     for seed in range(first, first + 10):
         run_seed(seed)

@@ -59,7 +59,7 @@ def describe_service_wait(service: Service) -> str:
 def _redact(service: Service, reason: str) -> str:
     """Redact a reason. Before the first rendering, it cannot quote any output of the service."""
     if service.run.cfg is None:
-        return redact_secrets(reason, list_secret_texts(service.run))
+        return str(redact_secrets(reason, list_secret_texts(service.run)))
     return service.secrets.redact(reason)
 
 
