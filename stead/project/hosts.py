@@ -7,9 +7,9 @@ which is a cluster of supervisors, the daemons that run the services.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -119,7 +119,6 @@ class Hosts(ExitStack):
         self.leaving: list[Host] = []
         self.unreachable: dict[Login, SteadError] = {}
         self.project_record = Record()
-        self._postpones_saves = False
 
     @property
     def connected(self) -> list[Host]:
@@ -260,31 +259,13 @@ class Hosts(ExitStack):
                 )
 
     def update_record(self, **changes: Any) -> None:
-        """Update the project record and write it to all hosts, unless saves are postponed."""
-        # When the hosts' copies differ, the one with the highest revision is used. The revision is
-        # a counter that jumps ahead to the current Unix time. After a restore onto new hosts, their
-        # record starts from scratch, but still gets a higher revision than that of the old hosts.
-        self.project_record = replace(
-            self.project_record,
-            revision=max(self.project_record.revision + 1, int(clock.wall())),
-            **changes,
-        )
-        if not self._postpones_saves:
-            map_concurrently(
-                self.connected,
-                lambda host: host.call(
-                    SaveRecord(service=self.project.service, value=to_plain(self.project_record))
-                ),
-            )
+        """Update the project record and write it to all hosts."""
+        revision = max(self.project_record.revision + 1, int(clock.wall()))
+        self.project_record = replace(self.project_record, revision=revision, **changes)
+        map_concurrently(self.connected, self.save_record)
 
-    @contextmanager
-    def postpone_saves(self) -> Iterator[None]:
-        """Keep changes to the record in memory until the first save after the block."""
-        self._postpones_saves = True
-        try:
-            yield
-        finally:
-            self._postpones_saves = False
+    def save_record(self, host: Host) -> None:
+        host.call(SaveRecord(service=self.project.service, value=to_plain(self.project_record)))
 
     def choose_running_host(self) -> Host:
         """Return a host that has the application loaded, preferring the data host.

@@ -2,29 +2,29 @@
 
 A project's hosts form a ring, which is a cluster. The data host is the one host that stores the
 project's data. The project record holds the project's state and deployment history, and is stored
-on the hosts. A bind is a named dependency on another service. A cutover is the step of a restore
-that switches from the live data to the restored data, and it either commits or rolls back.
+on the hosts. A bind is a named dependency on another service.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from hart.ident import Ident
 from stead.project import commit, data_rules, desired_state
 from stead.project.agent_protocol.operations import DescribePackage
-from stead.project.agent_protocol.replies import Package, StagedBackup
-from stead.project.backups.cutover_rules import Outcome
+from stead.project.agent_protocol.replies import Package
+from stead.project.backups import lineage
 from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.configuration.project_file import PROJECT_FILE, Login
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Hosts
 from stead.project.steps import (
+    abandoned_hosts,
     application,
     backing_services,
     backups,
@@ -33,20 +33,21 @@ from stead.project.steps import (
     packages,
     removal,
     restore,
-    restore_settings,
     ring,
     settings,
     web,
 )
 from stead.project.steps.build import Builder
-from stead.project.steps.cutover import Cutover
 from steadlib.cli.console import say
-from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
+from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
-from supervisor.model.projects.record import Deployment, Member, Record, replaces_newer_commit
-from supervisor.model.projects.services import select_project_services
+from supervisor.model.projects.record import (
+    Deployment,
+    Member,
+    Record,
+    replaces_newer_commit,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,10 +94,25 @@ class Result(Struct, kw_only=True):
     has_uncommitted_changes: bool
     hosts: list[str]
     addresses: list[str]
+    backup: str | UnsetType = UNSET  # The ID of the restored backup.
+    resumed: bool | UnsetType = UNSET  # Whether an earlier restore was only completed.
 
 
 def up(checkout: ProjectDirectory, request: Request) -> Result:
-    """Set up the hosts, build, deploy or restore, and then remove the hosts that are leaving."""
+    """Set up the hosts, build and deploy, and then remove the hosts that are leaving."""
+    with build_and_lock(checkout, request) as (context, deployment):
+        hosts = context.hosts
+        deployment = run_deployment(context, deployment)
+        finish_deployment(hosts, checkout, request)
+        mark_restore_finished(hosts)
+        return build_result(hosts, deployment, web.await_addresses(hosts))
+
+
+@contextmanager
+def build_and_lock(
+    checkout: ProjectDirectory, request: Request
+) -> Iterator[tuple[RunContext, Deployment]]:
+    """Set up the hosts, build the checkout, and hold the locks on all hosts during the block."""
     with Hosts(checkout.project, checkout.path, assume_yes=request.assume_yes) as hosts:
         builder, ports = connect.connect(
             hosts,
@@ -119,37 +135,32 @@ def up(checkout: ProjectDirectory, request: Request) -> Result:
         context = RunContext(
             hosts=hosts, checkout=checkout, request=request, builder=builder, used_ports=ports
         )
-        deployment = replace(working_tree, release=release, at=clock.wall())
-        deployment = (
-            run_deployment(context, deployment)
-            if request.restore_options is None
-            else run_restore(context, deployment, request.restore_options)
-        )
-        finish_deployment(hosts, checkout, request)
-        addresses = web.await_addresses(hosts)
-        if hosts.project_record.unfinished_restore:
-            hosts.update_record(unfinished_restore="", restored_backup="")
-        return Result(
-            service=hosts.project.service,
-            release=deployment.release,
-            commit=deployment.commit or None,
-            has_uncommitted_changes=deployment.dirty,
-            hosts=[str(host.ssh.login) for host in hosts.configured],
-            addresses=addresses,
-        )
+        yield context, replace(working_tree, release=release, at=clock.wall())
+
+
+def mark_restore_finished(hosts: Hosts) -> None:
+    record = hosts.project_record
+    if record.unfinished_restore or record.rolled_back_restore:
+        hosts.update_record(unfinished_restore="", restored_backup="", rolled_back_restore=None)
+
+
+def build_result(hosts: Hosts, deployment: Deployment, addresses: list[str]) -> Result:
+    return Result(
+        service=hosts.project.service,
+        release=deployment.release,
+        commit=deployment.commit or None,
+        has_uncommitted_changes=deployment.dirty,
+        hosts=[str(host.ssh.login) for host in hosts.configured],
+        addresses=addresses,
+    )
 
 
 def finish_deployment(hosts: Hosts, checkout: ProjectDirectory, request: Request) -> None:
     """Remove former hosts and old packages, save stead.toml, and schedule the backups."""
-    forgotten_ids = {
-        host_id
-        for host_id, member in removal.find_lost_hosts(hosts).items()
-        if Login.parse(member.login).label in request.hosts_to_forget
-    }
-    removal.revoke_lost_hosts(hosts, forgotten_ids)
+    removal.revoke_lost_hosts(hosts, request.hosts_to_forget)
     removal.remove_leaving_hosts(hosts, request.hosts_to_purge)
     checkout.save()
-    removal.stop_abandoned_hosts(hosts, request.hosts_to_forget)
+    abandoned_hosts.stop_returned(hosts, request.hosts_to_forget)
     removal.save_last_hosts(hosts)
     packages.prune(hosts)
     backups.schedule_backups(hosts)
@@ -185,7 +196,9 @@ def create_project_file(hosts: Hosts, checkout: ProjectDirectory) -> None:
 
 def lock_hosts(hosts: Hosts, checkout: ProjectDirectory, request: Request) -> None:
     """Lock all hosts, including those that are leaving, and read the status of their services."""
-    connect.connect_former_hosts(hosts, checkout.previous_hosts)
+    connect.connect_former_hosts(
+        hosts, checkout.previous_hosts, is_restore=request.restore_options is not None
+    )
     hosts.lock(request.command_name)
     logins = [member.login for member in hosts.project_record.hosts.values()]
     labels = [Login.parse(login).label for login in (*logins, *hosts.project_record.abandoned)]
@@ -229,6 +242,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     if is_growing:
         check_can_add_hosts(hosts, request)
     confirm_and_save_changes(context)
+    abandoned_hosts.reset_listed(hosts)
     join_ring(hosts)
     removal.save_last_hosts(hosts)
     removal.mark_lost_hosts_departed(hosts)
@@ -243,16 +257,9 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         # Keep tracking the data host even if this release has no data, because older data still
         # matters.
         if hosts.project_record.data_host or data.has_data(hosts, package):
-            hosts.update_record(data_host=hosts.data_host.id)
+            record_data_host(hosts)
         prepare_hosts(hosts)
-        current_binds = [host.services[project.service].binds for host in hosts.running]
-        start_release(
-            context,
-            deployment,
-            package,
-            current_binds,
-            taken=() if hosts.running else context.used_ports,
-        )
+        start_release(context, deployment, package)
     except ServiceError:
         if not any(
             host.services[project.service].release == deployment.release for host in hosts.running
@@ -264,6 +271,16 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         packages.prune(hosts)
         raise
     return deployment
+
+
+def record_data_host(hosts: Hosts) -> None:
+    """Record the data host, and start a new generation if it replaces another one."""
+    record, host_id = hosts.project_record, hosts.data_host.id
+    if record.data_host in ("", host_id):
+        hosts.update_record(data_host=host_id)
+    else:
+        generation = lineage.choose_next_generation([record.generation], clock.wall())
+        hosts.update_record(data_host=host_id, generation=generation, restore=None)
 
 
 def confirm_and_save_changes(context: RunContext) -> None:
@@ -290,199 +307,61 @@ def confirm_and_save_changes(context: RunContext) -> None:
         context.checkout.save()
 
 
-def run_restore(
-    context: RunContext, deployment: Deployment, options: restore.RestoreOptions
-) -> Deployment:
-    """Stage a backup, switch to its data, and return the deployment that now runs."""
-    hosts = context.hosts
-    project = hosts.project
-    old_record = hosts.project_record
-    if restore.is_already_restored(hosts, options):
-        say(
-            f"backup {old_record.restored_backup} has already been restored; "
-            "completing the remaining steps without restoring any data"
-        )
-        context.checkout.save()
-        return run_deployment(context, deployment)
-    ring.read_ring_keys(hosts)  # This raises an error early if the hosts are in different rings.
-    with restore.discard_staged_on_exit(hosts):
-        backup = restore.find_backup(hosts, options)
-        plan: list[str] = []
-        if has_been_deployed(old_record):
-            plan.append(f"stop {project.service} and replace its data and settings with {backup}")
-        with hosts.postpone_saves():
-            deployment = choose_deployment(hosts, deployment, context.request)
-            confirm_plan(
-                [*plan, *removal.plan_removal(hosts, may_abandon_data=True)], yes=hosts.assume_yes
-            )
-            package = install_on_hosts(context, deployment.release)
-        data_rules.reject_split_data(project, package)
-        staged = restore.stage_backup(hosts, options, backup, deployment.release, package)
-        confirm_plan(
-            describe_other_changes(hosts, staged, package, deployment), yes=hosts.assume_yes
-        )
-        cutover = Cutover(hosts, options.retry_command)
-        with add_hosts_for_restore(context, old_record, cutover):
-            if not old_record.hosts:
-                record_abandoned_hosts(hosts)
-            prepare_hosts(hosts)
-            backups.distribute_backup_key(hosts, backup.key)
-            run_cutover(context, cutover, deployment, package, backup.id, staged)
+def choose_deployment(hosts: Hosts, deployment: Deployment, request: Request) -> Deployment:
+    """Choose the deployment to roll out, and record it if it is a new build."""
+    if not request.should_build:
+        release = hosts.choose_running_host().services[hosts.project.service].release or ""
+        return hosts.project_record.find_deployment(release) or Deployment(release=release)
+    check_can_deploy(hosts, deployment, request)
+    record = hosts.project_record.with_deployment(deployment, list_releases(hosts))
+    hosts.update_record(deployments=record.deployments)
     return deployment
 
 
-def record_abandoned_hosts(hosts: Hosts) -> None:
-    """Record the unreachable former hosts, so that a later command can stop them if they return."""
-    hosts.update_record(
-        abandoned=tuple(
-            str(login)
-            for login, error in hosts.unreachable.items()
-            if not isinstance(error, NotFoundError)  # Stead is not installed on such a host.
-        )
-    )
+def list_releases(hosts: Hosts) -> set[str]:
+    """Return the releases that are running, or else the one that was deployed last."""
+    releases = {host.services[hosts.project.service].release for host in hosts.running}
+    last_deployed = {deployment.release for deployment in hosts.project_record.deployments[-1:]}
+    return set(filter(None, releases)) or last_deployed
 
 
-def run_cutover(
-    context: RunContext,
-    cutover: Cutover,
-    deployment: Deployment,
-    package: Package,
-    backup_id: str,
-    staged_backup: StagedBackup,
-) -> None:
-    """Switch from the live data to the staged backup, and start the deployment's release."""
-    hosts = context.hosts
+def find_newer_deployment(hosts: Hosts, deployment: Deployment) -> Deployment | None:
+    """Return a current deployment whose commit is newer than that of `deployment`."""
+    for current in filter(None, map(hosts.project_record.find_deployment, list_releases(hosts))):
+        relation = commit.compare_commits(hosts.project_dir, current.commit, deployment.commit)
+        if replaces_newer_commit(deployment, current, relation):
+            return current
+    return None
+
+
+def check_can_deploy(hosts: Hosts, deployment: Deployment, request: Request) -> None:
+    """Raise ConflictError if the deployment would replace another package or a newer commit."""
     project = hosts.project
-    current_binds = [host.services[project.service].binds for host in hosts.running]
-    # If the application stays on a host where it already runs, it keeps its port.
-    taken_ports = (
-        () if any(host in hosts.configured for host in hosts.running) else context.used_ports
-    )
-    binds = desired_state.choose_binds(project, package, current_binds[0] if current_binds else ())
-    # The hosts run this command themselves if the client disconnects after the cutover commits.
-    load_command = [
-        "svc",
-        "load",
-        deployment.release,
-        f"--name={project.service}",
-        *desired_state.build_load_options(project),
-        *(f"--bind={bind}" for bind in binds or [""]),  # An empty value means no binds.
-    ]
-    cutover.run(
-        backup_id,
-        staged_backup,
-        package,
-        load_command,
-        lambda: start_release(context, deployment, package, [binds], taken=taken_ports),
-    )
-
-
-def describe_other_changes(
-    hosts: Hosts, staged_backup: StagedBackup, package: Package, deployment: Deployment
-) -> list[str]:
-    """Describe what a restore changes on a running site, apart from the data."""
-    lines: list[str] = []
-    target = hosts.data_host
-    if (
-        hosts.project.allows_separate_data
-        and hosts.project_record.data_host not in ("", target.id)
-        and (files := data.list_files(hosts, target))
-    ):
-        lines.append(
-            f"move aside the files on {target.label} that are not in any backup: "
-            f"{summarize_names(files)}"
-        )
-    if names := restore_settings.list_changes(hosts, staged_backup, package):
-        lines.append(
-            f"revert the settings {summarize_names(names, limit=20)} to their values in the backup"
-        )
-    backup_commit = staged_backup.commit
-    if hosts.running and backup_commit and backup_commit != deployment.commit:
-        lines.append(
-            f"deploy {deployment.source} and run its release hook, although the backup was made "
-            f"with commit {backup_commit[:7]}"
-        )
-    return lines
-
-
-@contextmanager
-def add_hosts_for_restore(
-    context: RunContext, old_record: Record, cutover: Cutover
-) -> Iterator[None]:
-    """Add the new hosts to the project for a cutover.
-
-    If the cutover commits, save them in stead.toml. If it rolls back, remove them again.
-    """
-    hosts = context.hosts
-    added = [
-        host
-        for host in hosts.configured
-        if host.id not in old_record.hosts
-        and not select_project_services(hosts.project.service, host.services)
-    ]
-    try:
-        join_ring(hosts)
-        # A rollout that waits for a lost host would never finish.
-        if not removal.find_lost_hosts(hosts):
-            application.await_rollout(hosts)
-        yield
-    except SteadError:
-        if cutover.outcome is Outcome.ROLLED_BACK:
-            # Report the original error rather than a failure to clean up.
-            with suppress(SteadError):
-                removal.revert_additions(hosts, added, old_record)
-        raise
-    finally:
-        if cutover.outcome is Outcome.COMMITTED:
-            context.checkout.save()
-
-
-def choose_deployment(hosts: Hosts, deployment: Deployment, request: Request) -> Deployment:
-    """Choose the deployment to roll out, and record it if it is a new build.
-
-    Raise ConflictError if it would replace a newer commit.
-    """
-    project = hosts.project
-    running_releases = {host.services[project.service].release or "" for host in hosts.running}
-    if not request.should_build:
-        release = hosts.choose_running_host().services[project.service].release or ""
-        return hosts.project_record.find_deployment(release) or Deployment(release=release)
-    running_releases.discard("")
-    if not running_releases and hosts.project_record.deployments:
-        running_releases = {hosts.project_record.deployments[-1].release}
-    for release in running_releases:
-        if hosts.running and Ident.parse(release).family != Ident.parse(deployment.release).family:
+    family = Ident.parse(deployment.release).family
+    for release in list_releases(hosts):
+        if hosts.running and Ident.parse(release).family != family:
             next_step = (
                 f"rename the project in {PROJECT_FILE}; or run on the hosts: "
                 f"stead svc unload {project.service}"
             )
             raise ConflictError(
                 f"service {project.service}",
-                f"is running {release}, but this project builds "
-                f"{Ident.parse(deployment.release).family}",
+                f"is running {release}, but this project builds {family}",
                 next=next_step,
             )
-        current = hosts.project_record.find_deployment(release)
-        if current is None or request.force:
-            continue
-        relation = commit.compare_commits(hosts.project_dir, current.commit, deployment.commit)
-        if replaces_newer_commit(deployment, current, relation):
-            cause = (
-                f"is running {current.source}, deployed by {current.by}, which your checkout "
-                f"({deployment.source}) does not include"
-            )
-            raise ConflictError(
-                project.service,
-                cause,
-                next=(
-                    "git pull; or, to deploy your version anyway: "
-                    f"{project.format_command(request.command_name)} --force"
-                ),
-            )
-    hosts.update_record(
-        deployments=hosts.project_record.with_deployment(deployment, running_releases).deployments
-    )
-    return deployment
+    if not request.force and (current := find_newer_deployment(hosts, deployment)) is not None:
+        cause = (
+            f"is running {current.source}, deployed by {current.by}, which your checkout "
+            f"({deployment.source}) does not include"
+        )
+        command = project.format_command(request.command_name)
+        if request.restore_options is not None:
+            command = request.restore_options.retry_command
+        raise ConflictError(
+            project.service,
+            cause,
+            next=f"git pull; or, to deploy your version anyway: {command} --force",
+        )
 
 
 def install_on_hosts(context: RunContext, release: str) -> Package:
@@ -503,24 +382,21 @@ def prepare_hosts(hosts: Hosts) -> None:
     web.set_up_proxy(hosts)
 
 
-def start_release(
-    context: RunContext,
-    deployment: Deployment,
-    package: Package,
-    current_binds: Sequence[Sequence[str]],
-    *,
-    taken: Collection[int],
-) -> None:
-    """Start the backing services and deploy the release to all hosts.
+def read_config_changes(
+    hosts: Hosts, package: Package, taken_ports: Collection[int]
+) -> Mapping[str, object]:
+    config = settings.read_applied_config(hosts.data_host, hosts.project.group)
+    return desired_state.build_config_changes(hosts.project, package, config, taken_ports)
 
-    `current_binds` lists the application's current binds on each host. `taken` holds the ports that
-    the application cannot use.
-    """
+
+def start_release(context: RunContext, deployment: Deployment, package: Package) -> None:
+    """Start the backing services and deploy the release to all hosts."""
     hosts, project = context.hosts, context.hosts.project
+    current_binds = [host.services[project.service].binds for host in hosts.running]
     backing_services.start_stopped(hosts, package)
     binds = desired_state.choose_binds(project, package, current_binds[0] if current_binds else ())
-    config_changes = desired_state.build_config_changes(
-        project, package, settings.read_applied_config(hosts.data_host, project.group), taken
+    config_changes = read_config_changes(
+        hosts, package, () if hosts.running else context.used_ports
     )
     reason = (
         desired_state.find_restart_reason(current_binds, binds, config_changes)

@@ -58,7 +58,8 @@ def load_record(service: str) -> Record:
 def save_record(request: operations.SaveRecord) -> None:
     """Save the project's record on this host.
 
-    A value of None removes the host from the project, which also deletes the backup keys.
+    A value of None removes the host from the project, which also deletes the backup keys. Older
+    clients drop the fields that they do not know, so the lineage is kept unless it is given.
     """
     if request.value is None:
         for path in ensure_project_dir(request.service).iterdir():
@@ -66,9 +67,11 @@ def save_record(request: operations.SaveRecord) -> None:
             if path.is_file():
                 path.unlink()
     else:
+        stored = read_raw_record(operations.ReadRecord(request.service))
+        lineage = {key: stored[key] for key in ("generation", "restore") if key in stored}
         write_atomic(
             ensure_project_dir(request.service) / "record.json",
-            json.dumps(request.value, indent=2).encode(),
+            json.dumps({**lineage, **request.value}, indent=2).encode(),
             mode=0o600,
         )
 

@@ -32,6 +32,8 @@ from stead.project.agent_protocol.replies import (
     StagedBackup,
 )
 from stead.project.backups.cutover_rules import Outcome
+from stead.project.backups.lineage import Lineage
+from supervisor.model.projects.record import Restore
 
 # --- Hosts and their supervisors
 
@@ -362,6 +364,7 @@ class FindBackup(Operation[ChosenBackup], tag="find_backup"):
     place: str
     keys: Sequence[str]  # The encryption keys to try.
     snapshot: str
+    lineage: Lineage = Lineage()
 
 
 class StageBackup(Operation[StagedBackup], tag="stage_backup"):
@@ -384,6 +387,8 @@ class BeginCutover(Operation[None], tag="begin_cutover"):
     by: str
     coordinator: str  # The member ID of the host that decides the outcome.
     load: Sequence[str]  # The `svc load` command that starts the application afterwards.
+    restore: Restore | None = None
+    lost_members: Sequence[str] = ()  # The member IDs of the project's unreachable hosts.
 
 
 class ExchangeData(Operation[list[str]], tag="exchange_data"):

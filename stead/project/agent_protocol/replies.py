@@ -63,12 +63,14 @@ class ListedBackup(Struct, kw_only=True):
     id: str
     at: float
     host: str | UnsetType | None = UNSET
+    generation: int = 0
 
 
 class ChosenBackup(Struct, kw_only=True):
     """The backup selected for a restore, and the key that decrypts it.
 
-    `future` lists the IDs of any backups that are dated in the future.
+    `future` lists the IDs of any backups that are dated in the future. `newest_generation` is the
+    highest generation of any backup at the location.
     """
 
     id: str
@@ -76,6 +78,7 @@ class ChosenBackup(Struct, kw_only=True):
     is_complete: bool
     key: str
     future: list[str]
+    newest_generation: int = 0
 
 
 class GroupSettings(Struct, kw_only=True):

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import groupby
+from operator import attrgetter
 from typing import Final
 
 from supervisor.model.projects.backup_state import is_in_future
@@ -30,12 +31,14 @@ class Snapshot:
 
     `sequence` is 0 for backups that predate sequence numbers. `writer` has the form HOST@TIME,
     which gives the host that made the backup and the time since which it has held the data.
+    `generation` is the generation of that data (see lineage.py).
     """
 
     id: str
     at: float  # The Unix time of the backup.
     sequence: int = 0
     writer: str = ""
+    generation: int = 0
     is_complete: bool = True
 
     @property
@@ -58,8 +61,8 @@ def sort_snapshots(snapshots: Iterable[Snapshot], now_s: float) -> list[Snapshot
 def has_competing_writers(snapshots: Sequence[Snapshot]) -> bool:
     """Return whether the newest backup came from a host that had already been replaced.
 
-    This happens when a host that was abandoned in a restore is switched on again. `snapshots` must
-    be sorted.
+    This happens when an older version of Stead abandoned a host in a restore, without starting a
+    generation, and that host is switched on again. `snapshots` must be sorted.
     """
     # Collapse consecutive backups by the same writer, so that A, A, B, A becomes A, B, A.
     writer_sequence = [
@@ -80,9 +83,10 @@ def choose_expired(snapshots: Sequence[Snapshot], now_s: float) -> list[Snapshot
     """Return the backups that have expired under the retention policy.
 
     Backups dated in the future are kept and occupy no daily, weekly or monthly slot. This preserves
-    the history if the current time is what is wrong.
+    the history if the current time is what is wrong. Backups of an older generation never displace
+    those of a newer one, even if they were made later.
     """
-    newest_first = sort_snapshots(snapshots, now_s)[::-1]
+    newest_first = sorted(sort_snapshots(snapshots, now_s), key=attrgetter("generation"))[::-1]
     plausible = [snapshot for snapshot in newest_first if not is_in_future(snapshot.at, now_s)]
     complete = [snapshot for snapshot in newest_first if snapshot.is_complete]
     retained = {*newest_first[:KEEP_LAST], *complete[:1]}  # Always keep the newest complete backup.

@@ -4,8 +4,8 @@ A cutover stops the application, swaps in the restored data and settings, and st
 again. The host with the restored data is the coordinator. It chooses one of two outcomes and
 publishes the decision in the ring, which is the cluster of the project's hosts:
 
-- Committed: the application became ready with the restored data and may have accepted writes.
-  Nothing is undone after this point.
+- Committed: the restore's release became ready with the restored data and may have accepted
+  writes. Nothing is undone after this point, and nothing irreversible happens before it.
 - Rolled back: every host returns to its previous data, settings and services.
 
 The hosts can reach an outcome without the client, so an interrupted `stead restore` does not leave
@@ -21,6 +21,8 @@ from enum import StrEnum
 from typing import Final
 
 from msgspec import Struct
+
+from supervisor.model.projects.record import Restore
 
 COORDINATOR_LOST_S: Final = 60.0
 # The coordinator needs no longer than the application's startup timeout to decide.
@@ -63,7 +65,8 @@ class Journal(Struct, frozen=True, kw_only=True):
     `coordinator` is a ring member ID. `load` holds the arguments with which this host starts the
     application after a commit, and is empty if the host is leaving the project. `services`,
     `groups` and `record` are the state to roll back to. `exchanges` lists the directory swaps and
-    is written before the data is touched.
+    is written before the data is touched. `lost_members` are the member IDs of the project's
+    unreachable hosts, which stay in the ring until the commit.
     """
 
     id: str
@@ -74,6 +77,8 @@ class Journal(Struct, frozen=True, kw_only=True):
     services: Sequence[FormerService]
     groups: Mapping[str, Checkpoint]
     record: Mapping[str, object]  # The project's state and deployment history.
+    restore: Restore | None = None
+    lost_members: Sequence[str] = ()
     boot_id: str = ""
     exchanges: Sequence[Mapping[str, str]] = ()
     is_exchanged: bool = False  # Whether the restored data has been swapped in.
@@ -82,17 +87,20 @@ class Journal(Struct, frozen=True, kw_only=True):
 
 
 def decide_as_coordinator(
-    journal: Journal, published: Outcome | None, *, is_ready: bool
+    journal: Journal, published: Outcome | None, *, ready_release: str
 ) -> Outcome:
     """Decide the outcome on the coordinator.
 
-    An outcome that is already published is respected, because the other hosts may have rolled back
-    while the coordinator was unreachable.
+    `ready_release` is the application's release if it is ready, and otherwise empty. An outcome
+    that is already published is respected, because the other hosts may have rolled back while the
+    coordinator was unreachable.
     """
     if journal.outcome:
         return Outcome(journal.outcome)
     if published is not None:
         return published
+    # The journals of older versions do not name the release.
+    is_ready = ready_release == journal.restore.release if journal.restore else bool(ready_release)
     return Outcome.COMMITTED if journal.is_exchanged and is_ready else Outcome.ROLLED_BACK
 
 

@@ -18,9 +18,10 @@ from stead.project.cli.up import show_result
 from stead.project.configuration import project_directory
 from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE
 from stead.project.hosts import Hosts
+from stead.project.recovery import restore_project
 from stead.project.steps import backups
 from stead.project.steps.restore import RestoreOptions
-from stead.project.up import Request, up
+from stead.project.up import Request, build_and_lock
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_bytes
@@ -105,7 +106,7 @@ def show_backups(hosts: Hosts, *, as_json: bool) -> None:
     ]
     show_rows(
         rows,
-        ("id", "at", "host", "complete"),
+        ("id", "at", "host", "generation", "complete"),
         as_json=as_json,
         empty_message=f"no backups yet; next: {hosts.project.format_command('backup')}",
     )
@@ -223,7 +224,7 @@ def restore(
 ) -> None:
     """Deploy like `stead up`, but with the data, configuration and secrets from a backup.
 
-    The newest backup is used unless you pass an ID from `stead backup --list`.
+    The newest backup of the current data is used unless you pass an ID from `stead backup --list`.
 
     The backup is loaded and verified before any service is stopped. If the application does not
     start with the restored data, the restore is rolled back. The replaced data is kept on the host.
@@ -248,6 +249,10 @@ def restore(
         retry_args.append(f"--from={copy}")
     if key:
         retry_args.append(f"--key={key}")
+    if force:
+        retry_args.append("--force")
+    if partial:
+        retry_args.append("--partial")
     retry_command = checkout.project.format_command(shlex.join(retry_args))
     restore_options = RestoreOptions(
         retry_command=retry_command,
@@ -256,16 +261,15 @@ def restore(
         keys=keys,
         allows_differences=partial,
     )
-    result = up(
-        checkout,
-        Request(
-            command_name="restore",
-            assume_yes=yes,
-            force=force,
-            may_abandon_data=True,
-            restore_options=restore_options,
-        ),
+    request = Request(
+        command_name="restore",
+        assume_yes=yes,
+        force=force,
+        may_abandon_data=True,
+        restore_options=restore_options,
     )
+    with build_and_lock(checkout, request) as (context, deployment):
+        result = restore_project(context, deployment, restore_options)
     if hosts and not as_json:
         say(f"updated the hosts in {PROJECT_FILE}; commit the file")
         if checkout.project.backup_schedule != BACKUPS_DISABLED:

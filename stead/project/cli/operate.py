@@ -28,7 +28,7 @@ from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.preflight import PROGRAM
 from stead.project.ssh_transport.old_agent import format_logs_command
-from stead.project.steps import application, backups, settings, web
+from stead.project.steps import abandoned_hosts, application, backups, settings, web
 from steadlib.cli import declare
 from steadlib.cli.console import (
     say,
@@ -175,6 +175,11 @@ def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[st
     project = hosts.project
     problems = list_database_url_warnings(hosts, host)
     problems += describe_unlisted_hosts(hosts)
+    problems += [
+        f"{login.label} is back online and runs {project.service} with other data; "
+        f"next: {project.format_command('up')}"
+        for login in abandoned_hosts.list_running(hosts)
+    ]
     release = host.services[project.service].release
     overview: dict[str, object] = {
         "project": f"{project.name}, {project.environment}",
@@ -183,11 +188,8 @@ def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[st
     if (deployment := hosts.project_record.find_deployment(release)) is not None:
         age = describe_duration(max(0, round(clock.wall() - deployment.at)))
         overview["deployed"] = f"{deployment.source} by {deployment.by}, {age} ago"
-    if restore_command := hosts.project_record.unfinished_restore:
-        overview["restore"] = (
-            f"backup {hosts.project_record.restored_backup} was restored; "
-            f"to finish the remaining steps, run: {restore_command}"
-        )
+    if restore_summary := describe_restore(hosts):
+        overview["restore"] = restore_summary
     if rollout_summary := describe_incomplete_rollout(hosts, host):
         overview["rollout"] = rollout_summary
     overview["addresses"], certificate_problems = describe_domains(hosts, host)
@@ -207,6 +209,22 @@ def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[st
         else f"no webhook; to configure one: {project.format_command('notify')}"
     )
     return overview, problems
+
+
+def describe_restore(hosts: Hosts) -> str:
+    """Describe the last restore if it was rolled back or is unfinished, and otherwise return ""."""
+    record = hosts.project_record
+    if (failed := record.rolled_back_restore) is not None:
+        return (
+            f"the restore of backup {failed.backup} by {failed.by} at "
+            f"{clock.format_timestamp(failed.at)} was rolled back"
+        )
+    if record.unfinished_restore:
+        return (
+            f"backup {record.restored_backup} was restored; "
+            f"to finish the remaining steps, run: {hosts.project.format_command('up')}"
+        )
+    return ""
 
 
 def describe_unlisted_hosts(hosts: Hosts) -> list[str]:

@@ -79,19 +79,10 @@ def deploy(
     """Deploy a release to all hosts, together with the configuration in `config_changes`."""
     project = hosts.project
     options = desired_state.build_load_options(project)
-
-    def load_and_start(host: Host) -> None:
-        ident = choose_ident(hosts, host, release)
-        start_on_host(hosts, host, build_load_request(hosts, ident, binds, options), release)
-
     with explain_failure(hosts):
         if not hosts.running:
-            # There is nothing to roll out yet, so apply the configuration and start on one host.
-            if config_changes:
-                settings.apply_config(hosts, hosts.data_host, project.group, config_changes)
+            start_on_first_host(hosts, release, config_changes, binds)
             config_changes = {}
-            hosts.update_record(options=options, changing=False)
-            load_and_start(hosts.data_host)
         for host in hosts.running:
             # `desired` is the state that an operator requested, which is "up" or "down".
             if host.services[project.service].desired == "down":
@@ -107,17 +98,52 @@ def deploy(
             or any(host.services[project.service].release != release for host in hosts.running)
         ):
             roll_out(hosts, release, config_changes, message)
-        settings.share_secrets(hosts, project.group)
         # Start the remaining hosts last, once the release has proved healthy on the others.
-        if new_hosts := [host for host in hosts.configured if host not in hosts.running]:
-            settings.wait_for_replication(hosts.running[0], new_hosts)
-            map_concurrently(new_hosts, load_and_start)
-            unpin_services(hosts)
-        # Wait until the application is ready on every host.
-        map_concurrently(
-            hosts.configured,
-            lambda host: host.send(GetStatus(name=project.service, wait_s=START_TIMEOUT_S)),
-        )
+        start_on_other_hosts(hosts, release, binds)
+        unpin_services(hosts)
+        await_ready(hosts)
+
+
+def start_restored(
+    hosts: Hosts, release: str, config_changes: Mapping[str, object], binds: Sequence[str]
+) -> None:
+    """Start the unloaded application in a cutover, leaving the group's desired release unchanged.
+
+    If the group wants another release, the application stays pinned. A rollback of the cutover
+    thus has no rollout to undo, and no other release can migrate the restored data.
+    """
+    with explain_failure(hosts):
+        start_on_first_host(hosts, release, config_changes, binds)
+        start_on_other_hosts(hosts, release, binds)
+        await_ready(hosts)
+
+
+def start_on_first_host(
+    hosts: Hosts, release: str, config_changes: Mapping[str, object], binds: Sequence[str]
+) -> None:
+    """Apply the configuration, which needs no rollout yet, and start on the data host."""
+    if config_changes:
+        settings.apply_config(hosts, hosts.data_host, hosts.project.group, config_changes)
+    hosts.update_record(options=desired_state.build_load_options(hosts.project), changing=False)
+    load_and_start(hosts, hosts.data_host, release, binds)
+
+
+def start_on_other_hosts(hosts: Hosts, release: str, binds: Sequence[str]) -> None:
+    settings.share_secrets(hosts, hosts.project.group)
+    if new_hosts := [host for host in hosts.configured if host not in hosts.running]:
+        settings.wait_for_replication(hosts.running[0], new_hosts)
+        map_concurrently(new_hosts, lambda host: load_and_start(hosts, host, release, binds))
+
+
+def load_and_start(hosts: Hosts, host: Host, release: str, binds: Sequence[str]) -> None:
+    ident = choose_ident(hosts, host, release)
+    options = desired_state.build_load_options(hosts.project)
+    start_on_host(hosts, host, build_load_request(hosts, ident, binds, options), release)
+
+
+def await_ready(hosts: Hosts) -> None:
+    request = GetStatus(name=hosts.project.service, wait_s=START_TIMEOUT_S)
+    map_concurrently(hosts.configured, lambda host: host.send(request))
 
 
 def build_load_request(
@@ -142,6 +168,45 @@ def get_desired_release(hosts: Hosts, host: Host) -> str:
         return ""
 
 
+def is_restoring(hosts: Hosts, release: str) -> bool:
+    """Return whether the unfinished restore, if there is one, runs this release."""
+    record = hosts.project_record
+    return bool(record.unfinished_restore and record.restore and record.restore.release == release)
+
+
+def could_replace_release(hosts: Hosts, host: Host, release: str) -> bool:
+    """Return whether the group's last rollout could move a member to another release."""
+    try:
+        rollout = host.send(GetRollout(group=hosts.project.group))
+    except NotFoundError:
+        return False
+    return rollout.is_unfinished or (rollout.desired_release or release) != release
+
+
+def adopt_restored_release(hosts: Hosts, release: str) -> None:
+    """Make the restored release the group's desired release, without a way back.
+
+    The previous release must not return, because its release hook would migrate the restored data.
+    """
+    host = hosts.choose_running_host()
+    if not could_replace_release(hosts, host, release):
+        return
+    say(f"making {format_short_release(release)} the desired release")
+    request = StartRollout(
+        group=hosts.project.group,
+        release=release,
+        config=host.services[hosts.project.service].config or None,
+        despite=True,
+        now=True,
+        settled=True,
+        why=f"restore of backup {hosts.project_record.restored_backup}",
+        by=hosts.user_name,
+    )
+    host.send(request)
+    settings.wait_for_replication(host, hosts.running)
+    await_rollout(hosts)
+
+
 def choose_ident(hosts: Hosts, host: Host, release: str) -> str:
     """Return the ident that a host must load in order to start `release`.
 
@@ -152,6 +217,8 @@ def choose_ident(hosts: Hosts, host: Host, release: str) -> str:
     A host resolves a family to the release of the last successful rollout. If there was none, it
     uses its newest installed release, which may belong to another environment.
     """
+    if is_restoring(hosts, release) and could_replace_release(hosts, host, release):
+        return release
     family = Ident.parse(release).family
     installed = [
         ident
@@ -173,6 +240,10 @@ def unpin_services(hosts: Hosts) -> set[str]:
         for host in hosts.running
         if (ident := host.services[service].ident) and Ident.parse(ident).is_full
     }
+    releases = {str(ident) for ident in pinned.values()}
+    for release in releases:
+        if is_restoring(hosts, release):
+            adopt_restored_release(hosts, release)
     options = LoadOptions(name=service, strategy="rolling")
     map_concurrently(
         pinned,
@@ -181,7 +252,7 @@ def unpin_services(hosts: Hosts) -> set[str]:
         ),
     )
     map_concurrently(pinned, Host.refresh_services)
-    return {str(ident) for ident in pinned.values()}
+    return releases
 
 
 def has_other_desired_release(hosts: Hosts, unpinned_releases: set[str]) -> bool:

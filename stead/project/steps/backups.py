@@ -93,9 +93,9 @@ def distribute_backup_key(hosts: Hosts, restored_key: str = "") -> None:
     )
 
 
-def read_backup_state(hosts: Hosts) -> tuple[BackupState, float]:
-    """Return the backup state and the data host's current time."""
-    status = hosts.data_host.call(GetBackupStatus(hosts.project.service))
+def read_backup_state(hosts: Hosts, host: Host | None = None) -> tuple[BackupState, float]:
+    """Return the backup state and the current time of a host, by default the data host."""
+    status = (host or hosts.data_host).call(GetBackupStatus(hosts.project.service))
     return BackupState.from_wire({**status.state, "notes": status.notes}), status.now
 
 

@@ -110,9 +110,9 @@ def start_agents_or_raise(hosts: Hosts, connections: Sequence[Ssh]) -> None:
         raise error
 
 
-def connect_former_hosts(hosts: Hosts, previous: Sequence[Login]) -> None:
+def connect_former_hosts(hosts: Hosts, previous: Sequence[Login], *, is_restore: bool) -> None:
     """Connect to the hosts that are leaving the project, and upgrade Stead on them too."""
-    removal.start_agents_on_former_hosts(hosts, previous)
+    removal.start_agents_on_former_hosts(hosts, previous, is_restore=is_restore)
     surveys = install.survey_hosts([host.ssh for host in hosts.leaving])
     archives = install.plan_installs(surveys, yes=hosts.assume_yes)
     if archives:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from stead.project import commit
@@ -26,6 +26,7 @@ from steadlib.cli.console import say
 from steadlib.errors import ServiceError, SteadError
 from supervisor.model.messages.deploy import ListRollouts
 from supervisor.model.messages.service import StopService, UnloadService
+from supervisor.model.projects.record import Restore
 from supervisor.model.projects.services import list_project_groups, select_project_services
 
 
@@ -39,7 +40,7 @@ class Cutover:
     def __init__(self, hosts: Hosts, command: str) -> None:
         self._hosts = hosts
         self._retry_command = command
-        self._cutover_id = f"{hosts.project.service}-{secrets.token_hex(4)}"
+        self.id = f"{hosts.project.service}-{secrets.token_hex(4)}"
         self._coordinator = hosts.data_host
         self._other_hosts = [host for host in hosts.connected if host is not self._coordinator]
         # Until `run` is called, nothing has changed, which is the same state as after a rollback.
@@ -47,7 +48,8 @@ class Cutover:
 
     def run(
         self,
-        backup_id: str,
+        restore: Restore,
+        record_changes: Mapping[str, object],
         staged_backup: StagedBackup,
         package: Package,
         load_command: Sequence[str],
@@ -55,6 +57,7 @@ class Cutover:
     ) -> None:
         """Stop the project, swap in the restored data and settings, and call `start_application`.
 
+        `record_changes` is written to the project record, and is reverted in a rollback.
         `load_command` is the command that a host uses to load the application on its own if this
         process exits after the commit.
         """
@@ -64,15 +67,17 @@ class Cutover:
         is_move = hosts.project_record.data_host != coordinator.id
         self.outcome = None
         try:
-            self._begin_on_all_hosts(load_command)
+            self._begin_on_all_hosts(restore, load_command)
             hosts.update_record(
                 data_host=coordinator.id,
                 restoring="",  # This restore supersedes one that an older version left unfinished.
-                restored_backup=backup_id,
+                restore=restore,
+                rolled_back_restore=None,
+                restored_backup=restore.backup,
                 unfinished_restore=self._retry_command,
+                **record_changes,
             )
             self._stop_services()
-            removal.mark_lost_hosts_departed(hosts)
             coordinator.say("switching to the restored data")
             old_data_dirs = coordinator.call(ExchangeData(service))
             coordinator.say("restoring the settings")
@@ -99,19 +104,21 @@ class Cutover:
             else "the data is restored"
         )
 
-    def _begin_on_all_hosts(self, load_command: Sequence[str]) -> None:
+    def _begin_on_all_hosts(self, restore: Restore, load_command: Sequence[str]) -> None:
         """Make each host save the state that it needs to commit or roll back on its own."""
         hosts = self._hosts
+        lost_members = [member.member_id for member in removal.find_lost_hosts(hosts).values()]
         for host in (self._coordinator, *self._other_hosts):
             host.call(
                 BeginCutover(
                     service=hosts.project.service,
-                    name=self._cutover_id,
+                    name=self.id,
                     by=hosts.user_name,
                     coordinator=self._coordinator.member_id,
-                    load=load_command
-                    if host in hosts.configured
-                    else [],  # A leaving host stays down.
+                    # A leaving host stays down.
+                    load=load_command if host in hosts.configured else [],
+                    restore=restore,
+                    lost_members=lost_members,
                 )
             )
 
@@ -170,7 +177,7 @@ class Cutover:
                 )
         if len(settled) == len(self._other_hosts):
             # Every host has applied the outcome, so it no longer needs to be published.
-            coordinator.call(WithdrawOutcome(self._cutover_id))
+            coordinator.call(WithdrawOutcome(self.id))
             hosts.read_record()
             map_concurrently(hosts.connected, Host.refresh_services)
         return outcome

@@ -7,14 +7,13 @@ state as stored on the hosts, and lists its hosts. A former host is in one of th
 
 - Leaving: it is reachable.
 - Lost: it is unreachable. Once the project continues without it, it is marked as `departed`.
-- Abandoned: it belongs to an earlier ring that a restore has replaced.
+- Abandoned: it belongs to an earlier ring that a restore has replaced (see abandoned_hosts.py).
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import replace
 from typing import Final
 
 from msgspec import structs
@@ -28,15 +27,15 @@ from stead.project.agent_protocol.operations import (
     StopSupervisor,
     Uninstall,
 )
+from stead.project.backups import lineage
 from stead.project.backups.backup_location import DEFAULT_LOCATION
 from stead.project.configuration import variables
 from stead.project.configuration.project_file import PROJECT_FILE, Login
-from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import data, packages, settings
 from stead.project.steps.web import PROXY_GROUP
-from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, NotFoundError, SteadError, StorageError, UnavailableError
+from steadlib.cli.console import warn
+from steadlib.errors import ConflictError, NotFoundError, StorageError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
 from supervisor.base.text import summarize_names
 from supervisor.model.messages.config import ChangeSecretReaders
@@ -58,26 +57,40 @@ RING_KEY_WARNING: Final = (
 )
 
 
-def start_agents_on_former_hosts(hosts: Hosts, previous: Sequence[Login]) -> None:
-    """Connect to the hosts that are no longer listed in stead.toml.
+def start_agents_on_former_hosts(
+    hosts: Hosts, previous: Sequence[Login], *, is_restore: bool
+) -> None:
+    """Connect to the hosts that are no longer listed in stead.toml, and read the newest record.
 
-    If all hosts were replaced at once, the new hosts have no record of the old ones. In that case,
-    try the hosts of this machine's last deployment and those in `previous`.
+    A host that responds may have a newer record, which may name further hosts.
     """
     hosts_file = local_state.get_last_hosts_path(hosts.project_dir, hosts.project.service)
-    current_ids = {host.id for host in hosts.configured}
-    logins = [
-        member.login
-        for host_id, member in hosts.project_record.hosts.items()
-        if host_id not in current_ids
-    ]
-    if not hosts.project_record.hosts:
-        last_logins = hosts_file.read_text().split() if hosts_file.exists() else []
-        logins = list(dict.fromkeys([*last_logins, *map(str, previous)]))
-    former = [login for login in map(Login.parse, logins) if login not in hosts.project.hosts]
-    hosts.start_agents(hosts.log_in(former), leaving=True)
-    # The address may now belong to a different host.
+    last_logins = hosts_file.read_text().split() if hosts_file.exists() else []
+    attempted = set(hosts.project.hosts)
+    while True:
+        logins = lineage.list_hosts_to_consult(
+            hosts.project_record,
+            connected_ids={host.id for host in hosts.connected},
+            previous_logins=list(map(str, previous)),
+            last_logins=last_logins,
+            is_restore=is_restore,
+        )
+        pending = [login for login in map(Login.parse, logins) if login not in attempted]
+        if not pending:
+            break
+        attempted.update(pending)
+        hosts.start_agents(hosts.log_in(pending), leaving=True)
+    # An address may belong to an abandoned host, or to a different host than it used to.
     hosts.leaving[:] = [host for host in hosts.leaving if host.id in hosts.project_record.hosts]
+
+
+def list_unreachable_logins(hosts: Hosts) -> list[str]:
+    """Return the hosts that did not respond, without those on which Stead is not installed."""
+    return [
+        str(login)
+        for login, error in hosts.unreachable.items()
+        if not isinstance(error, NotFoundError)
+    ]
 
 
 def save_last_hosts(hosts: Hosts) -> None:
@@ -219,13 +232,16 @@ def mark_lost_hosts_departed(hosts: Hosts) -> None:
             hosts.data_host.send(DepartRing(member=member.member_id))
 
 
-def revoke_lost_hosts(hosts: Hosts, forgotten_ids: Collection[str]) -> None:
+def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
     """Revoke the lost hosts' access to secrets.
 
-    Unless a host is in `forgotten_ids`, it stays in the record so that it is stopped if it returns.
+    A host stays in the record so that it is stopped if it returns, unless it is one of
+    `forgotten_labels` or another host has taken over its address.
     """
+    reused_labels = {host.label for host in hosts.connected}
     for host_id, member in find_lost_hosts(hosts).items():
-        if not member.departed or host_id in forgotten_ids:
+        is_forgotten = Login.parse(member.login).label in {*forgotten_labels, *reused_labels}
+        if not member.departed or is_forgotten:
             # If another project may still use the host, it keeps its access to the shared secrets
             # of the reverse proxy and the webhook.
             other_projects = set(hosts.data_host.call(GetInventory()).projects)
@@ -239,7 +255,7 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_ids: Collection[str]) -> None:
         other_members = {
             other: entry for other, entry in hosts.project_record.hosts.items() if other != host_id
         }
-        if host_id in forgotten_ids:
+        if is_forgotten:
             hosts.update_record(hosts=other_members)
         else:
             hosts.update_record(
@@ -247,52 +263,6 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_ids: Collection[str]) -> None:
             )
             forget = f"{hosts.project.format_command('host remove')} --forget {member.login}"
             warn(f"{member.login} could not be stopped; if it is permanently lost: {forget}")
-
-
-def stop_abandoned_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
-    """Stop the project on hosts of a previous ring that have come back with stale data."""
-    project = hosts.project
-    for login in map(Login.parse, hosts.project_record.abandoned):
-        needs_stop = login.label not in forgotten_labels and login not in project.hosts
-        if needs_stop and (login in hosts.unreachable or not stop_on_abandoned_host(hosts, login)):
-            forget = f"{project.format_command('host remove')} --forget {login}"
-            say(
-                f"{login.label} is unreachable. If it comes back online, run "
-                f"{project.format_command('up')} to stop it; if it is permanently lost: {forget}"
-            )
-        else:
-            hosts.update_record(
-                abandoned=tuple(
-                    other for other in hosts.project_record.abandoned if other != str(login)
-                )
-            )
-
-
-def stop_on_abandoned_host(hosts: Hosts, login: Login) -> bool:
-    """Unload the project on a host outside its ring. Return False if it is unreachable."""
-    service = hosts.project.service
-    with Hosts(replace(hosts.project, hosts=(login,)), hosts.project_dir) as old_hosts:
-        try:
-            old_hosts.connect()
-        except SteadError as error:
-            # NotFoundError means that Stead is no longer installed on the host.
-            return isinstance(error, NotFoundError)
-        (host,) = old_hosts.configured
-        if host.id not in hosts.project_record.hosts and (
-            names := select_project_services(service, host.services)
-        ):
-            change = (
-                f"{host.label} is back online with data from before the restore: "
-                f"stop {service} on that host"
-            )
-            confirm_plan([change], yes=hosts.assume_yes)
-            for name in names:
-                host.send(UnloadService(name=name))
-            host.say(
-                f"{service} is stopped. Its data and secrets are kept; "
-                'to delete them, see "Remove" in docs/reference/installation.md'
-            )
-    return True
 
 
 def revoke_secret_access(hosts: Hosts, member_id: str, groups: Sequence[str]) -> None:
@@ -335,6 +305,13 @@ def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None
             )
 
 
+def serves_only_project(hosts: Hosts, host: Host) -> bool:
+    service = hosts.project.service
+    own_services = {*select_project_services(service, host.services), WEB_SERVER}
+    projects = set(host.call(GetInventory()).projects)
+    return host.services.keys() <= own_services and projects <= {service}
+
+
 def remove(hosts: Hosts, host: Host) -> bool:
     """Remove a leaving host from the project.
 
@@ -342,8 +319,7 @@ def remove(hosts: Hosts, host: Host) -> bool:
     """
     service = hosts.project.service
     project_services = select_project_services(service, host.services)
-    other_services = host.services.keys() - {*project_services, WEB_SERVER}
-    is_unused = not other_services and set(host.call(GetInventory()).projects) <= {service}
+    is_unused = serves_only_project(hosts, host)
     services_to_unload = list(project_services)
     groups = list(list_project_groups(service))
     if is_unused:
@@ -381,9 +357,9 @@ def revert_additions(hosts: Hosts, added: Sequence[Host], old_record: Record) ->
     for host in added:
         host.refresh_services()
         remove(hosts, host)
-    hosts.update_record(
-        **{name: value for name, value in structs.asdict(old_record).items() if name != "revision"}
-    )
+    fields = structs.asdict(old_record)
+    del fields["revision"], fields["rolled_back_restore"]
+    hosts.update_record(**fields)
     packages.prune(hosts)
 
 

@@ -25,12 +25,13 @@ from stead.project.agent_protocol.operations import (
 )
 from stead.project.agent_protocol.protocol import CHUNK_SIZE, PROJECTS_DIR
 from stead.project.agent_protocol.replies import Package, StagedBackup
+from stead.project.backups import lineage
 from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.project.hosts import Hosts, map_concurrently
-from stead.project.steps import backups
+from stead.project.steps import backups, removal
 from stead.project.steps.build import stream_archive
 from steadlib.cli.console import warn
-from steadlib.errors import NotFoundError, ServiceError, SteadError, UnavailableError
+from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
 from steadlib.files import walk
 from supervisor.base import clock
 
@@ -42,9 +43,9 @@ class RestoreOptions:
     """The user's options for a restore.
 
     `retry_command` is the command line that retries the restore. An empty `backup_id` selects the
-    newest backup. `local_copy` is an optional directory with a copy of the backups. `keys` are
-    tried before the keys stored on the hosts and on this machine. `allows_differences` lets the
-    restore continue even if some of the data cannot be restored.
+    newest backup of the current generation. `local_copy` is an optional directory with a copy of
+    the backups. `keys` are tried before the keys stored on the hosts and on this machine.
+    `allows_differences` lets the restore continue even if some of the data cannot be restored.
     """
 
     retry_command: str
@@ -63,6 +64,7 @@ class Backup:
     location: str
     key: str
     is_complete: bool
+    newest_generation: int  # The highest generation of any backup at the location.
 
     def __str__(self) -> str:
         return f"backup {self.id} from {clock.format_timestamp(self.at)}"
@@ -89,7 +91,11 @@ def find_backup(hosts: Hosts, options: RestoreOptions) -> Backup:
         location = make_backups_accessible(hosts, options)
         chosen = host.call(
             FindBackup(
-                service=project.service, place=location, keys=keys, snapshot=options.backup_id
+                service=project.service,
+                place=location,
+                keys=keys,
+                snapshot=options.backup_id,
+                lineage=read_lineage(hosts),
             )
         )
     except NotFoundError as error:
@@ -120,20 +126,47 @@ def find_backup(hosts: Hosts, options: RestoreOptions) -> Backup:
         location=location,
         key=chosen.key,
         is_complete=chosen.is_complete,
+        newest_generation=chosen.newest_generation,
     )
 
 
-def is_already_restored(hosts: Hosts, options: RestoreOptions) -> bool:
-    """Return whether an unfinished restore has already swapped in the requested backup."""
+def read_lineage(hosts: Hosts) -> lineage.Lineage:
     record = hosts.project_record
-    if not record.unfinished_restore or record.data_host != hosts.data_host.id:
+    holder = next((host for host in hosts.connected if host.id == record.data_host), None)
+    state = backups.read_backup_state(hosts, holder)[0] if holder else None
+    return lineage.describe_lineage(record, state, removal.list_unreachable_logins(hosts))
+
+
+def should_resume(hosts: Hosts, options: RestoreOptions, *, is_older_checkout: bool) -> bool:
+    """Return whether the command continues an unfinished restore instead of starting one.
+
+    Raise ConflictError if it could mean either.
+    """
+    project, record = hosts.project, hosts.project_record
+    if not record.unfinished_restore:
         return False
-    # `unfinished_restore` holds the command line of that restore. A different command that names a
-    # local copy may select another backup, so that backup has to be looked up.
-    if options.local_copy is None or options.retry_command == record.unfinished_restore:
-        return record.restored_backup.startswith(options.backup_id[:8])  # IDs have 8 characters.
-    with discard_staged_on_exit(hosts):
-        return find_backup(hosts, options).id == record.restored_backup
+    backup_id = options.backup_id
+    if options.local_copy is not None and not backup_id:
+        with discard_staged_on_exit(hosts):
+            backup_id = find_backup(hosts, options).id
+    action = lineage.choose_restore_action(
+        record,
+        backup_id,
+        target_id=hosts.data_host.id,
+        has_backup=lineage.has_own_backup(record, backups.read_backup_state(hosts)[0]),
+        is_older_checkout=is_older_checkout,
+    )
+    if action is lineage.RestoreAction.REFUSE:
+        raise ConflictError(
+            project.service,
+            f"has an unfinished restore of backup {record.restored_backup}, and newer backups",
+            next=(
+                f"to finish that restore and keep the current data: {project.format_command('up')}"
+                "; to restore a newer backup, pass its ID from "
+                f"{project.format_command('backup --list')}"
+            ),
+        )
+    return action is lineage.RestoreAction.RESUME
 
 
 def make_backups_accessible(hosts: Hosts, options: RestoreOptions) -> str:

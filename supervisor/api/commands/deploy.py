@@ -72,6 +72,7 @@ from supervisor.model.messages.deploy import (
     FreezeStatus,
     GetRollout,
     GetRolloutHistory,
+    IgnoreLostMembers,
     ListRollouts,
     PauseRollout,
     RehearsalSummary,
@@ -231,6 +232,7 @@ async def propose_rollout(
         policy=policy,
         head=release if requests_channel_head(request) else None,
         despite=request.despite,
+        settled=request.settled,
         urgent=urgent,
         renew=store_again,
     )
@@ -285,6 +287,12 @@ async def expedite(
     ):
         return None
     return await write_command(host, request, "expedited", urgent=True)
+
+
+@handler()
+async def ignore_lost_members(host: Host, request: IgnoreLostMembers, _: ProgressCallback) -> None:
+    for group in request.groups:
+        host.proposer.ignore_lost_members(ServiceGroup.parse(group), request.members)
 
 
 def refuse_at_once(host: Host, group: ServiceGroup) -> None:

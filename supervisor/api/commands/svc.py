@@ -179,6 +179,8 @@ async def load_spec(host: Host, request: LoadSpec, say: ProgressCallback) -> Ser
         host, spec, host_file.choose_initial_release(host, spec, request.release), say
     )
     load_admitted(host, spec, package, say, is_from_backup=bool(request.release))
+    if request.accepts_lost_binds and (service := host.services.get(spec.name)) is not None:
+        service.configuration.accept_lost_binds()
     return await wait_ready(host, spec.name, request.wait_s, say)
 
 

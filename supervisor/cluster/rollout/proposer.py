@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -78,6 +78,7 @@ class Proposer:
         # The IDs of rollouts that stem from the same request.
         self._related_ids: dict[ServiceGroup, set[str]] = {}
         self._config_locks = defaultdict[ServiceGroup, asyncio.Lock](asyncio.Lock)
+        self._ignored_members: dict[ServiceGroup, frozenset[str]] = {}
 
     # Tracking requests
 
@@ -527,6 +528,10 @@ class Proposer:
         """Raise the LimitError or OlderMemberError that `propose` would, without writing."""
         check_members_can_roll_out(group, policy or self.policy_of(group), self.candidates(group))
 
+    def ignore_lost_members(self, group: ServiceGroup, member_ids: Iterable[str]) -> None:
+        """Disregard these members in `uses_rolling_strategy` for as long as they do not respond."""
+        self._ignored_members[group] = frozenset(member_ids)
+
     def uses_rolling_strategy(self, group: ServiceGroup) -> bool:
         """Return whether the group's configuration changes are rolled out in batches.
 
@@ -539,10 +544,15 @@ class Proposer:
             and not service.is_unloading
             and service.spec.strategy is Strategy.ROLLING
         )
+        ignored_ids = self._ignored_members.get(group, frozenset())
         remaining_members = (
             member
             for member in self._sync.census.members(group)
-            if member.host_health is not MemberHealth.DEPARTED
+            if member.host_health is MemberHealth.ALIVE
+            or (
+                member.host_health is not MemberHealth.DEPARTED
+                and member.sys.member_id not in ignored_ids
+            )
         )
         return rolls_locally or any(
             member.strategy == Strategy.ROLLING for member in remaining_members

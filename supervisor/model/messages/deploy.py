@@ -216,6 +216,8 @@ class StartRollout(RolloutProposal[RolloutStatus], tag="deploy start"):
     replace: bool = False
     now: bool = False  # Ignore update windows and freezes.
     despite: bool = False  # Accept a release that is in quarantine.
+    # Whether the target becomes the last good state at once, which rules out a rollback.
+    settled: bool = False
 
 
 class RehearseRollout(RolloutProposal[RehearsalSummary], tag="deploy rehearse"):
@@ -247,6 +249,18 @@ class RollBack(RolloutCommand[RolloutStatus], tag="deploy rollback"):
 
 class SkipHost(RolloutCommand[RolloutStatus], tag="deploy skip"):
     host: str
+
+
+class IgnoreLostMembers(Request[None], tag="deploy ignore lost"):
+    """Store the groups' configuration on this host as if these members had left the ring.
+
+    Unlike a departure, this can be undone, by sending the request without members. It also ends
+    when the supervisor restarts.
+    """
+
+    required_role = OperatorRole.ADMINISTER
+    groups: list[str]
+    members: list[str]
 
 
 class FreezeRollouts(Request[FreezeStatus], tag="deploy hold"):

@@ -110,6 +110,8 @@ class LoadSpec(ServiceRequest, tag="load"):
     required_role = OperatorRole.ADMINISTER
     spec: str
     release: str = ""  # The release with which a new service starts.
+    # Whether a bind whose members are all unreachable uses those members instead of waiting.
+    accepts_lost_binds: bool = False
     wait_s: Duration = 0
 
 

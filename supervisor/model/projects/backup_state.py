@@ -33,6 +33,7 @@ class BackupState(Struct, frozen=True, kw_only=True):
     place: str = ""
     since: float = 0.0
     saved: float = 0.0
+    generation: int = 0  # The generation of the data in the last backup.
     tested: float = 0.0
     problem: str = ""
     notes: Sequence[str] = ()

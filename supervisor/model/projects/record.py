@@ -3,17 +3,17 @@
 A project is an application that `stead up` deploys to a set of hosts over SSH. Each host has a copy
 of the record, which is written while all of the hosts are locked. Unknown keys are ignored.
 
-If the copies differ, the one with the highest `revision` is used. Each change increments the
-revision, and raises it to the current Unix time if that is larger. A record that a restore has
-started afresh on new hosts therefore outranks the one on the hosts that they replace, which a plain
-counter would not achieve.
+If the copies differ, the one with the highest `generation` is used, so that a host that missed a
+restore never decides (see stead/project/backups/lineage.py). Within a generation, the highest
+`revision` is used. Each change increments the revision, and raises it to the current Unix time if
+that is larger, which also orders the records of hosts that do not know each other.
 
 This module performs no I/O.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, Literal
 
 from msgspec import Struct, field
@@ -65,12 +65,25 @@ class Member(Struct, frozen=True, kw_only=True):
     departed: bool = False
 
 
+class Restore(Struct, frozen=True, kw_only=True):
+    """A restore operation, which put a backup in place together with a release."""
+
+    id: str
+    backup: str
+    release: str
+    by: str = ""
+    at: float = 0.0
+
+
 class Record(Struct, frozen=True, kw_only=True):
     """The state of a project as stored on each of its hosts.
 
     - `hosts` is keyed by ID. It includes hosts that were removed from the project file but could
       not be stopped yet.
     - `data_host` is the ID of the host that has the files and databases, if there are any.
+    - `generation` changes whenever the data is restored or moves to another host. `restore` is the
+      operation that began the generation, if it was a restore.
+    - `rolled_back_restore` is the last restore if it failed, until the next deployment or restore.
     - `deployments` is ordered from oldest to newest.
     - `deployers` maps signing keys to users.
     - `options` (for `svc load`), `certificates`, `database` and `backup_at` are the most recently
@@ -88,6 +101,9 @@ class Record(Struct, frozen=True, kw_only=True):
     revision: int = 0
     hosts: Mapping[str, Member] = {}
     data_host: str = ""
+    generation: int = 0
+    restore: Restore | None = None
+    rolled_back_restore: Restore | None = None
     deployments: tuple[Deployment, ...] = ()
     deployers: Mapping[str, str] = {}
     options: tuple[str, ...] = ()
@@ -141,8 +157,19 @@ class Record(Struct, frozen=True, kw_only=True):
         )
 
 
-def pick_newest_record(records: Iterable[Record]) -> Record:
-    return max(records, key=lambda record: record.revision, default=Record())
+def pick_newest_record(records: Collection[Record]) -> Record:
+    def rank(record: Record) -> tuple[int, bool, int]:
+        # A restore by an older version of Stead abandons hosts without starting a generation.
+        logins = {member.login for member in record.hosts.values()}
+        is_abandoned = any(
+            other.generation == record.generation
+            and logins.intersection(other.abandoned)
+            and other.hosts.keys().isdisjoint(record.hosts)
+            for other in records
+        )
+        return record.generation, not is_abandoned, record.revision
+
+    return max(records, key=rank, default=Record())
 
 
 def replaces_newer_commit(new: Deployment, running: Deployment, relation: Relation) -> bool:

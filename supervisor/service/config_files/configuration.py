@@ -20,7 +20,11 @@ from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.model.spec.spec import BindingMode, select_binds
 from supervisor.model.template_rendering.config_fallback import apply_newest_valid
 from supervisor.model.template_rendering.config_state import ConfigState, build_config_report
-from supervisor.model.template_rendering.core.binds import get_visible_census, resolve_binds
+from supervisor.model.template_rendering.core.binds import (
+    find_last_members,
+    get_visible_census,
+    resolve_binds,
+)
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
     Rendering,
@@ -72,6 +76,11 @@ class ServiceConfiguration:
         # newest version when that one turned out to be missing.
         self._previous_version = service.records.current.run.revision
         self._version_at_loss: int | None = None
+        self._accepts_lost_binds = False
+
+    def accept_lost_binds(self) -> None:
+        """Let the service start with the last known members of its binds, until they recover."""
+        self._accepts_lost_binds = True
 
     @property
     def missing_version_reason(self) -> str:
@@ -182,10 +191,14 @@ class ServiceConfiguration:
         self._detect_lost_version()
         was_leader = not waiting and service.reconfiguration.was_leader
         secrets = service.secrets.get_values(starting=waiting)
-        last_members = {} if waiting else service.run.bound_members
+        last_members = service.run.bound_members
+        if waiting:
+            last_members = find_last_members(spec, census) if self._accepts_lost_binds else {}
         bound_members, lost_binds_message = resolve_binds(
             spec, prepared.package.metadata, census, last_members, is_waiting_to_start=waiting
         )
+        if not lost_binds_message:
+            self._accepts_lost_binds = False
         with service.secrets.fetch_if_missing():
             accepted = apply_newest_valid(
                 host.group_configs.candidates(

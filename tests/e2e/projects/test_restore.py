@@ -434,8 +434,13 @@ def test_an_unfinished_restore_does_not_stand_in_for_one_from_another_copy(
         ann.stead("backup", f"--copy-to={tmp_path / name}")
     # fails after the commit
     ann.commit("stead.toml", "domains =", 'backup-to = "/proc/backups"\ndomains =')
-    for name in ("outdated", "right"):
-        with ann.start("restore", f"--from={tmp_path / name}", "--yes") as process:
+    backup_ids = [row["id"] for row in ann.json("backup", "--list")]
+    for name, backup_id in zip(("outdated", "right"), backup_ids, strict=True):
+        options = [f"--from={tmp_path / name}", "--yes"]
+        if name == "right":  # Its backup belongs to the generation that the first restore ended.
+            assert backup_id in ann.stead("restore", *options, code=6)
+            options.append(backup_id)
+        with ann.start("restore", *options) as process:
             assert "the data is restored" in process.communicate()[0]
         assert process.returncode != 0
         assert hosts.get(host, DOMAIN, secure=False) == f"{name} fine"

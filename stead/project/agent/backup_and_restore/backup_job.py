@@ -73,12 +73,15 @@ def run_job(service: str, *, test: bool) -> None:
     """
     with lock_backups(service):
         try:
-            if load_record(service).restoring:
+            record = load_record(service)
+            if record.restoring:
                 raise ConflictError(service, "has an unfinished restore", next="stead restore")
             backup_repository, report = open_repository(service), Report()
             backup_repository.run("unlock")  # Remove any stale lock left by a job that was killed.
             save_backup(service, backup_repository, report)
-            update_state(service, saved=clock.wall(), notes=tuple(report.warnings[:NOTES_MAX]))
+            notes = tuple(report.warnings[:NOTES_MAX])
+            update_state(service, saved=clock.wall(), generation=record.generation, notes=notes)
+            refuse_outdated_host(service, backup_repository, record.generation)
             if test or read_state(service).needs_test(clock.wall()):
                 test_restore(service, backup_repository)
                 update_state(service, tested=clock.wall())
@@ -91,6 +94,17 @@ def run_job(service: str, *, test: bool) -> None:
             update_state(service, problem=with_next(error))
             raise
         update_state(service, problem="")
+
+
+def refuse_outdated_host(service: str, backup_repository: Repository, generation: int) -> None:
+    """Raise ConflictError if the repository has backups of a newer generation."""
+    newest = max(backup_repository.list_snapshots(), key=lambda snapshot: snapshot.generation)
+    if newest.generation > generation:
+        raise ConflictError(
+            service,
+            f"was restored on {newest.host}, so this host has outdated data",
+            next="run `stead up` with the current stead.toml to stop the project on this host",
+        )
 
 
 def save_backup(service: str, backup_repository: Repository, report: Report) -> None:
@@ -122,6 +136,7 @@ def save_backup(service: str, backup_repository: Repository, report: Report) -> 
             service,
             [copies_dir, *map(Path, settings.folders.values())],
             writer=writer,
+            generation=load_record(service).generation,
             exclude=excluded,
             guard=guard,
         )

@@ -140,6 +140,7 @@ def list_backups(request: operations.ListBackups) -> list[ListedBackup]:
             id=snapshot.id,
             at=snapshot.at,
             host=snapshot.host or None,
+            generation=snapshot.generation,
             complete=snapshot.is_complete,
         )
         for snapshot in open_repository(request.service).list_snapshots()

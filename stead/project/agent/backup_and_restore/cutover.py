@@ -49,6 +49,7 @@ from steadlib.errors import NotFoundError, SteadError
 from steadlib.files import fsync_dir, write_atomic
 from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
+from supervisor.model.messages.deploy import IgnoreLostMembers
 from supervisor.model.messages.file import RemoveFile, UploadFile
 from supervisor.model.messages.host_file import GetGroupDocuments, GetHostState
 from supervisor.model.messages.ring import ListMembers
@@ -106,6 +107,8 @@ def begin_cutover(request: operations.BeginCutover) -> None:
     journal = Journal(
         id=request.name,
         by=request.by,  # The user who started the restore.
+        restore=request.restore,
+        lost_members=request.lost_members,
         boot_id=read_boot_id(),
         coordinator=request.coordinator,
         is_coordinator=request.coordinator == send(GetSupervisorStatus()).member_id,
@@ -132,6 +135,13 @@ def begin_cutover(request: operations.BeginCutover) -> None:
     system.run_system_command("systemctl", "enable", UNIT_PATH.name)
     write_journal(request.service, journal)
     system.run_system_command("systemctl", "restart", UNIT_PATH.name)
+    ignore_members(journal, journal.lost_members)
+
+
+def ignore_members(journal: Journal, members: Sequence[str]) -> None:
+    """Let settings take effect without a rollout that would wait for these lost members."""
+    if journal.lost_members:
+        send(IgnoreLostMembers(groups=list(journal.groups), members=list(members)))
 
 
 def exchange_data(request: operations.ExchangeData) -> list[str]:
@@ -239,13 +249,14 @@ def read_boot_id() -> str:
 
 def decide_outcome(service: str, journal: Journal, *, wait_s: float) -> Outcome:
     """Decide the outcome as the coordinator, waiting up to `wait_s` for the application."""
-    is_ready = False
+    ready_release = ""
     if journal.is_exchanged and not journal.outcome and is_loaded(service):
         with suppress(SteadError):
-            is_ready = send(GetStatus(name=service, wait_s=wait_s))[0].ready
+            (row,) = send(GetStatus(name=service, wait_s=wait_s))
+            ready_release = (row.release or "") if row.ready else ""
     announcement = read_announcement(journal)
     return decide_as_coordinator(
-        journal, announcement.outcome if announcement else None, is_ready=is_ready
+        journal, announcement.outcome if announcement else None, ready_release=ready_release
     )
 
 
@@ -315,6 +326,7 @@ def settle(
     journal = write_journal(service, replace(journal, outcome=outcome))
     if outcome is Outcome.ROLLED_BACK:
         journal = roll_back(service, journal, report)
+    ignore_members(journal, ())
     if journal.is_coordinator and read_announcement(journal) is None:
         announce_outcome(journal, outcome)
     if outcome is Outcome.ROLLED_BACK:
@@ -360,9 +372,14 @@ def roll_back(service: str, journal: Journal, report: Callable[[str], None]) -> 
     elif is_loaded(service) and not any(entry.name == service for entry in journal.services):
         # The application was not loaded on this host before the cutover.
         send(UnloadService(name=service, wait_s=SERVICE_TIMEOUT_S))
-    # The old record gets a new revision, so that it supersedes the one that the restore wrote.
-    revision = projects.load_record(service).revision + 1
-    projects.save_record(operations.SaveRecord(service, {**journal.record, "revision": revision}))
+    old_record = {
+        "generation": 0,  # The record of an older version has no lineage.
+        "restore": None,
+        **journal.record,
+        "rolled_back_restore": to_plain(journal.restore) if journal.restore else None,
+        "revision": projects.load_record(service).revision + 1,
+    }
+    projects.save_record(operations.SaveRecord(service, old_record))
     return journal
 
 
@@ -383,6 +400,7 @@ def _revert_exchanges(journal: Journal, report: Callable[[str], None]) -> None:
 
 def revert_groups(journal: Journal, *, only_own_writes: bool = False) -> None:
     """Revert the service groups' settings, or only those that this host was the last to write."""
+    ignore_members(journal, journal.lost_members)  # The supervisor forgets them when it restarts.
     for group, checkpoint in journal.groups.items():
         if only_own_writes:
             own_writes = send(GetGroupDocuments(group=group)).written_here
@@ -393,13 +411,20 @@ def revert_groups(journal: Journal, *, only_own_writes: bool = False) -> None:
 def resume_services(services: Sequence[FormerService], report: Callable[[str], None]) -> None:
     """Return services to their previous state, starting with the databases.
 
-    A service that fails to start does not block the others.
+    A service that fails to start does not block the others. A service that kept running after it
+    had lost its database starts with the database's last known address.
     """
     for entry in services:
         try:
             if not is_loaded(entry.name):
                 wait_s = RESUME_TIMEOUT_S if entry.state == "ready" else 0
-                send(LoadSpec(spec=entry.spec, release=entry.release, wait_s=wait_s))
+                request = LoadSpec(
+                    spec=entry.spec,
+                    release=entry.release,
+                    accepts_lost_binds=entry.state == "ready",
+                    wait_s=wait_s,
+                )
+                send(request)
             elif entry.desired == "up":
                 send(StartService(name=entry.name, wait_s=0))
         except SteadError as error:

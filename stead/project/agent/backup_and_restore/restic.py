@@ -1,8 +1,8 @@
 """A wrapper around restic, which provides encryption, deduplication, and SFTP and S3 access.
 
 restic calls a backup a snapshot. Stead tags each one with a sequence number, which orders backups
-even if a clock was wrong, and with the host that wrote it. `backups` is the alias of the SFTP
-server in the project's `ssh_config`.
+even if a clock was wrong, with the host that wrote it, and with the generation of its data.
+`backups` is the alias of the SFTP server in the project's `ssh_config`.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ EXIT_WRONG_KEY: Final = 12  # Added in restic 0.17.1.
 QUERY_TIMEOUT_S: Final = 90.0
 SEQUENCE_TAG: Final = "sequence="
 WRITER_TAG: Final = "writer="
+GENERATION_TAG: Final = "generation="
 INCOMPLETE_TAG: Final = "incomplete"
 # The prefix with which restic echoes all ssh output, including login banners.
 SSH_PREFIX: Final = "subprocess ssh:"
@@ -96,6 +97,7 @@ class Repository:
         paths: Sequence[Path],
         *,
         writer: str,
+        generation: int,
         exclude: Iterable[Path],
         guard: DiskGuard,
     ) -> list[str]:
@@ -104,6 +106,7 @@ class Repository:
         options = [
             f"--host={host}",
             f"--tag={SEQUENCE_TAG}{sequence},{WRITER_TAG}{writer}",
+            f"--tag={GENERATION_TAG}{generation}",
             *(f"--exclude={escape_pattern(path)}" for path in exclude),
         ]
         try:
@@ -148,19 +151,21 @@ class Repository:
 
 def read_snapshot(row: Mapping[str, Any]) -> Snapshot:
     tags = row.get("tags") or ()
-    numbers = [
-        int(tag.removeprefix(SEQUENCE_TAG))
-        for tag in tags
-        if re.fullmatch(rf"{SEQUENCE_TAG}\d+", tag)
-    ]
     writer = next((tag.removeprefix(WRITER_TAG) for tag in tags if tag.startswith(WRITER_TAG)), "")
     return Snapshot(
         id=row["short_id"],
         at=datetime.fromisoformat(row["time"]).timestamp(),
-        sequence=max(numbers, default=0),
+        sequence=read_number(tags, SEQUENCE_TAG),
         writer=writer,
+        generation=read_number(tags, GENERATION_TAG),
         is_complete=INCOMPLETE_TAG not in tags,
     )
+
+
+def read_number(tags: Iterable[str], prefix: str) -> int:
+    """Return the number in the tag that starts with `prefix`, or 0 if there is no such tag."""
+    numbers = (int(tag.removeprefix(prefix)) for tag in tags if re.fullmatch(rf"{prefix}\d+", tag))
+    return max(numbers, default=0)
 
 
 def escape_pattern(path: Path) -> str:

@@ -31,16 +31,12 @@ from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol.operations import DiscardStaged, FindBackup, StageBackup
 from stead.project.agent_protocol.replies import ChosenBackup, StagedBackup
-from stead.project.backups.backup_catalog import (
-    WRITER_CHECK_WINDOW,
-    Snapshot,
-    has_competing_writers,
-)
+from stead.project.backups.backup_catalog import Snapshot
+from stead.project.backups.lineage import choose_backup
 from steadlib.errors import (
     ConflictError,
     DeniedError,
     FormatError,
-    NotFoundError,
     ServiceError,
     UnavailableError,
 )
@@ -53,8 +49,6 @@ from supervisor.model.projects.backup_state import is_in_future
 BACKUP_FORMAT: Final = 2
 RESTORE_PURPOSE: Final = "restore"
 JOURNAL_FILE: Final = "cutover.json"
-SHORT_ID_LENGTH: Final = 8  # The length of restic's short snapshot IDs.
-LISTED_BACKUPS_MAX: Final = 10  # The maximum number of backups that an error message lists.
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,12 +222,17 @@ def _read_settings(copies_dir: Path, snapshot: str) -> StagedBackup:
 def find_backup(request: FindBackup) -> ChosenBackup:
     """Return the requested backup (the newest by default) and the key that decrypts it."""
     key, snapshots = _find_key_and_snapshots(request)
-    chosen = _choose_snapshot(request, snapshots)
+    chosen = choose_backup(request.service, snapshots, request.snapshot, request.lineage)
     future_ids = [
         candidate.id for candidate in snapshots if is_in_future(candidate.at, clock.wall())
     ]
     return ChosenBackup(
-        id=chosen.id, at=chosen.at, is_complete=chosen.is_complete, key=key, future=future_ids
+        id=chosen.id,
+        at=chosen.at,
+        is_complete=chosen.is_complete,
+        key=key,
+        future=future_ids,
+        newest_generation=max(snapshot.generation for snapshot in snapshots),
     )
 
 
@@ -250,36 +249,6 @@ def _find_key_and_snapshots(request: FindBackup) -> tuple[str, list[Snapshot]]:
         "are encrypted with a key that is not on this machine",
         next="pass the key with --key FILE",
     )
-
-
-def _choose_snapshot(request: FindBackup, snapshots: list[Snapshot]) -> Snapshot:
-    """Return the newest backup that matches the requested ID. An empty ID matches every backup."""
-    short_id = request.snapshot[:SHORT_ID_LENGTH]
-    matching = [candidate for candidate in snapshots if candidate.id.startswith(short_id)]
-    if not matching:
-        listing = ", ".join(
-            f"{candidate.id} ({clock.format_timestamp(candidate.at)})"
-            for candidate in snapshots[-LISTED_BACKUPS_MAX:]
-        )
-        backup_name = request.snapshot or f"of {request.service}"
-        raise NotFoundError(
-            f"backup {backup_name}", f"does not exist; available backups: {listing or 'none'}"
-        )
-    if not request.snapshot and has_competing_writers(snapshots):
-        listing = ", ".join(
-            f"{candidate.id} ({candidate.host}, {clock.format_timestamp(candidate.at)})"
-            for candidate in snapshots[-WRITER_CHECK_WINDOW:]
-        )
-        cause = (
-            "were written alternately by two hosts, so the newest backup may contain stale data: "
-            f"{listing}"
-        )
-        raise ConflictError(
-            f"the last backups of {request.service}",
-            cause,
-            next="run the command again with the ID of the backup to restore",
-        )
-    return matching[-1]
 
 
 def stage_backup(request: StageBackup, channel: Channel) -> StagedBackup:

@@ -44,6 +44,14 @@ def get_visible_census(
     return peers, leaders, *(census.visible_state(bind.group) for bind in spec.binds)
 
 
+def find_last_members(spec: ServiceSpec, census: Census) -> dict[str, tuple[GroupMember, ...]]:
+    """Return the members of each bind that were serving when they were last heard from."""
+    return {
+        bind.name: tuple(member for member in census.members(bind.group) if member.serving)
+        for bind in spec.binds
+    }
+
+
 def resolve_binds(
     spec: ServiceSpec,
     metadata: Metadata,

@@ -9,6 +9,7 @@ from stead.project.backups.cutover_rules import (
     decide_as_coordinator,
     undo_own_writes,
 )
+from supervisor.model.projects.record import Restore
 
 
 @pytest.mark.parametrize(
@@ -35,7 +36,29 @@ def test_only_an_application_that_is_ready_with_the_new_data_commits_and_a_decis
         record={},
         **state,
     )
-    assert decide_as_coordinator(journal, published, is_ready=is_ready) is outcome
+    assert (
+        decide_as_coordinator(journal, published, ready_release="a/a/1/1" if is_ready else "")
+        is outcome
+    )
+
+
+@pytest.mark.parametrize(
+    ("ready_release", "outcome"), [("a/a/1/1", Outcome.COMMITTED), ("a/a/2/2", Outcome.ROLLED_BACK)]
+)
+def test_only_the_release_of_the_restore_commits(ready_release, outcome) -> None:
+    journal = Journal(
+        id="1",
+        by="ann",
+        coordinator="a",
+        is_coordinator=True,
+        load=[],
+        services=[],
+        groups={},
+        record={},
+        restore=Restore(id="1", backup="3f9c0a12", release="a/a/1/1"),
+        is_exchanged=True,
+    )
+    assert decide_as_coordinator(journal, None, ready_release=ready_release) is outcome
 
 
 def test_a_returning_coordinator_reverts_only_its_own_writes() -> None:

@@ -1,0 +1,177 @@
+"""Track the lineage of a project's data, and choose the backup that a restore uses.
+
+Each restore, and each move of the data to another host, starts a new generation, much as a recovery
+starts a new timeline in PostgreSQL. The project record names the current generation, and each
+backup names the generation of the data that it contains. Data that has never been restored or
+moved, and everything that older versions of Stead wrote, is generation 0.
+
+A generation's number is the UTC time at which it began, in the form of a release number, but it is
+always higher than every generation that the command has seen. The clock therefore only orders the
+generations of hosts that know nothing of each other.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from datetime import UTC, datetime
+from enum import Enum, auto
+from typing import Final
+
+from msgspec import Struct
+
+from stead.project.backups.backup_catalog import Snapshot, has_competing_writers
+from steadlib.errors import ConflictError, NotFoundError
+from supervisor.model.projects.backup_state import BackupState
+from supervisor.model.projects.record import Record
+
+SHORT_ID_LENGTH: Final = 8  # The length of restic's short snapshot IDs.
+LISTED_BACKUPS_MAX: Final = 10  # The maximum number of backups that an error message lists.
+
+
+class Lineage(Struct, frozen=True, kw_only=True):
+    """What the reachable hosts know about the current generation.
+
+    `base_backup` is the backup that the generation began with. It is only set while the generation
+    is known to have no backup of its own. `unreachable_hosts` may have a newer generation.
+    """
+
+    generation: int = 0
+    base_backup: str = ""
+    unreachable_hosts: Sequence[str] = ()
+
+
+class RestoreAction(Enum):
+    START = auto()
+    RESUME = auto()  # Complete the unfinished restore, without restoring any data.
+    REFUSE = auto()  # The command could mean either, and each choice could lose data.
+
+
+def choose_next_generation(known_generations: Iterable[int], now_s: float) -> int:
+    timestamp = int(datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%d%H%M%S"))
+    return max(timestamp, *(generation + 1 for generation in known_generations))
+
+
+def list_hosts_to_consult(
+    record: Record,
+    *,
+    connected_ids: Collection[str],
+    previous_logins: Sequence[str],
+    last_logins: Sequence[str],
+    is_restore: bool,
+) -> list[str]:
+    """Return the logins of the hosts outside stead.toml that may have the current data.
+
+    `record` is the newest record so far. It may be outdated, because a host does not learn of a
+    restore that happens while it is offline. `previous_logins` are the hosts that the command
+    replaces in stead.toml, and `last_logins` are the hosts of this machine's last deployment.
+    """
+    logins = [
+        *(member.login for host_id, member in record.hosts.items() if host_id not in connected_ids),
+        *record.abandoned,
+        *previous_logins,
+    ]
+    if is_restore or not record.hosts:
+        logins += last_logins
+    return list(dict.fromkeys(logins))
+
+
+def has_own_backup(record: Record, state: BackupState) -> bool:
+    """Return whether the data host, whose state is given, has backed up the current generation."""
+    return bool(state.saved) and state.generation == record.generation
+
+
+def describe_lineage(
+    record: Record, state: BackupState | None, unreachable_logins: Iterable[str]
+) -> Lineage:
+    """Summarize the record for `choose_backup`.
+
+    `state` is the backup state of the host that has the data, or None if that host is unreachable.
+    """
+    base_backup = ""
+    if record.restore is not None and state is not None and not has_own_backup(record, state):
+        base_backup = record.restore.backup
+    known_logins = {*record.abandoned, *(member.login for member in record.hosts.values())}
+    # Hosts without a record claim no generation, so an unreachable host cannot contradict them.
+    strangers = sorted(set(unreachable_logins) - known_logins) if record.hosts else []
+    return Lineage(
+        generation=record.generation, base_backup=base_backup, unreachable_hosts=strangers
+    )
+
+
+def choose_restore_action(
+    record: Record, backup_id: str, *, target_id: str, has_backup: bool, is_older_checkout: bool
+) -> RestoreAction:
+    """Decide whether a restore command continues the unfinished restore or starts a new one.
+
+    `backup_id` is empty if the user named no backup. `target_id` is the host that is to store the
+    data, and `has_backup` is the result of `has_own_backup`. A checkout that is older than the
+    deployed commit may not work with the current data, so it always starts a new restore.
+    """
+    could_be_repetition = (
+        record.unfinished_restore
+        and record.data_host == target_id
+        and record.restored_backup.startswith(backup_id[:SHORT_ID_LENGTH])
+        and not is_older_checkout
+    )
+    if not could_be_repetition:
+        return RestoreAction.START
+    return RestoreAction.REFUSE if has_backup else RestoreAction.RESUME
+
+
+def choose_backup(
+    service: str, snapshots: Sequence[Snapshot], backup_id: str, lineage: Lineage
+) -> Snapshot:
+    """Return the backup with the given ID, or else the newest one of the current generation.
+
+    `snapshots` must be sorted. Raise NotFoundError if there is no such backup, and ConflictError
+    if the user has to choose one.
+    """
+    short_id = backup_id[:SHORT_ID_LENGTH]
+    matching = [snapshot for snapshot in snapshots if snapshot.id.startswith(short_id)]
+    if not matching:
+        raise NotFoundError(
+            f"backup {backup_id or f'of {service}'}",
+            f"does not exist; available backups: {format_listing(snapshots) or 'none'}",
+        )
+    if backup_id:
+        return matching[-1]
+    generation = max(lineage.generation, *(snapshot.generation for snapshot in snapshots))
+    current = [snapshot for snapshot in snapshots if snapshot.generation == generation]
+    if lineage.unreachable_hosts and generation == lineage.generation:
+        reason = f"may be older than the data on {lineage.unreachable_hosts[0]} (unreachable)"
+    elif not current and snapshots[-1].id == lineage.base_backup:
+        return snapshots[-1]
+    elif not current:
+        reason = "were all made before the data was last restored or moved"
+    elif has_competing_writers(current) or has_unknown_successor(snapshots, current[-1]):
+        reason = "were written by two hosts, so the newest backup may contain outdated data"
+    else:
+        return current[-1]
+    raise ConflictError(
+        f"the available backups of {service}",
+        f"{reason}: {format_listing(snapshots)}",
+        next="run the command again with the ID of the backup to restore",
+    )
+
+
+def has_unknown_successor(snapshots: Sequence[Snapshot], newest: Snapshot) -> bool:
+    """Return whether a new host wrote backups of generation 0 after the newest backup.
+
+    An older version of Stead may have moved the data to that host without starting a generation.
+    """
+    position = snapshots.index(newest)
+    earlier_writers = {snapshot.writer for snapshot in snapshots[: position + 1]}
+    return any(
+        snapshot.generation == 0 and snapshot.writer not in earlier_writers
+        for snapshot in snapshots[position + 1 :]
+    )
+
+
+def format_listing(snapshots: Sequence[Snapshot]) -> str:
+    return ", ".join(
+        f"{snapshot.id} ({snapshot.host or 'unknown host'}, "
+        f"{datetime.fromtimestamp(snapshot.at, UTC):%Y-%m-%dT%H:%M:%SZ})"
+        for snapshot in snapshots[-LISTED_BACKUPS_MAX:]
+    )

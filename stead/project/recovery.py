@@ -1,0 +1,228 @@
+"""Run the steps of `stead restore`, which deploys like `stead up` but with a backup's data.
+
+A restore stages the backup beside the live data, switches to it in a cutover that either commits or
+rolls back, and then cleans up. It is recorded as unfinished until the cleanup has succeeded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from msgspec.structs import replace
+
+from stead.project import data_rules, desired_state
+from stead.project.agent_protocol.replies import Package, StagedBackup
+from stead.project.backups import lineage
+from stead.project.backups.cutover_rules import Outcome
+from stead.project.confirmation import confirm_plan
+from stead.project.hosts import Hosts
+from stead.project.steps import (
+    abandoned_hosts,
+    application,
+    backing_services,
+    backups,
+    data,
+    removal,
+    restore,
+    restore_settings,
+    ring,
+    web,
+)
+from stead.project.steps.cutover import Cutover
+from stead.project.up import (
+    Result,
+    RunContext,
+    build_result,
+    check_can_deploy,
+    find_newer_deployment,
+    finish_deployment,
+    has_been_deployed,
+    install_on_hosts,
+    join_ring,
+    list_releases,
+    mark_restore_finished,
+    prepare_hosts,
+    read_config_changes,
+    run_deployment,
+)
+from steadlib.cli.console import say
+from steadlib.errors import SteadError
+from supervisor.base import clock
+from supervisor.base.text import summarize_names
+from supervisor.model.projects.record import (
+    Deployment,
+    Record,
+    Restore,
+)
+from supervisor.model.projects.services import select_project_services
+
+
+def restore_project(
+    context: RunContext, deployment: Deployment, options: restore.RestoreOptions
+) -> Result:
+    """Start a restore or resume the unfinished one, and complete its remaining steps."""
+    hosts = context.hosts
+    is_older_checkout = find_newer_deployment(hosts, deployment) is not None
+    is_resumed = restore.should_resume(hosts, options, is_older_checkout=is_older_checkout)
+    if is_resumed:
+        say(
+            f"backup {hosts.project_record.restored_backup} has already been restored; "
+            "completing the remaining steps without restoring any data"
+        )
+        context.checkout.save()
+        run_deployment(context, deployment)
+    else:
+        run_restore(context, deployment, options)
+        removal.mark_lost_hosts_departed(hosts)
+        with application.explain_failure(hosts):
+            application.unpin_services(hosts)
+            application.await_ready(hosts)
+    finish_deployment(hosts, context.checkout, context.request)
+    result = build_result(hosts, deployment, web.await_addresses(hosts))
+    result = replace(result, backup=hosts.project_record.restored_backup, resumed=is_resumed)
+    mark_restore_finished(hosts)
+    return result
+
+
+def run_restore(
+    context: RunContext, deployment: Deployment, options: restore.RestoreOptions
+) -> None:
+    """Stage a backup, and switch to its data and to the deployment's release."""
+    hosts = context.hosts
+    project = hosts.project
+    old_record = hosts.project_record
+    abandoned_hosts.reset_listed(hosts)
+    ring.read_ring_keys(hosts)  # This raises an error early if the hosts are in different rings.
+    with restore.discard_staged_on_exit(hosts):
+        backup = restore.find_backup(hosts, options)
+        plan: list[str] = []
+        if has_been_deployed(old_record):
+            plan.append(f"stop {project.service} and replace its data and settings with {backup}")
+        check_can_deploy(hosts, deployment, context.request)
+        confirm_plan(
+            [*plan, *removal.plan_removal(hosts, may_abandon_data=True)], yes=hosts.assume_yes
+        )
+        package = install_on_hosts(context, deployment.release)
+        data_rules.reject_split_data(project, package)
+        staged = restore.stage_backup(hosts, options, backup, deployment.release, package)
+        confirm_plan(
+            describe_other_changes(hosts, staged, package, deployment), yes=hosts.assume_yes
+        )
+        cutover = Cutover(hosts, options.retry_command)
+        with add_hosts_for_restore(context, old_record, cutover):
+            prepare_hosts(hosts)
+            backups.distribute_backup_key(hosts, backup.key)
+            run_cutover(context, cutover, deployment, package, backup, staged)
+
+
+def run_cutover(
+    context: RunContext,
+    cutover: Cutover,
+    deployment: Deployment,
+    package: Package,
+    backup: restore.Backup,
+    staged_backup: StagedBackup,
+) -> None:
+    """Switch from the live data to the staged backup, and start the deployment's release."""
+    hosts = context.hosts
+    project = hosts.project
+    current_binds = [host.services[project.service].binds for host in hosts.running]
+    # If the application stays on a host where it already runs, it keeps its port.
+    taken_ports = (
+        () if any(host in hosts.configured for host in hosts.running) else context.used_ports
+    )
+    binds = desired_state.choose_binds(project, package, current_binds[0] if current_binds else ())
+    # The hosts run this command themselves if the client disconnects after the cutover commits.
+    load_command = [
+        "svc",
+        "load",
+        deployment.release,
+        f"--name={project.service}",
+        *desired_state.build_load_options(project),
+        *(f"--bind={bind}" for bind in binds or [""]),  # An empty value means no binds.
+    ]
+    operation = Restore(
+        id=cutover.id,
+        backup=backup.id,
+        release=deployment.release,
+        by=hosts.user_name,
+        at=clock.wall(),
+    )
+    record = hosts.project_record
+    known_generations = [record.generation, backup.newest_generation]
+    record_changes = {
+        "generation": lineage.choose_next_generation(known_generations, clock.wall()),
+        "deployments": record.with_deployment(deployment, list_releases(hosts)).deployments,
+        "abandoned": abandoned_hosts.list_after_restore(hosts),
+    }
+
+    def start_application() -> None:
+        backing_services.start_stopped(hosts, package)
+        config_changes = read_config_changes(hosts, package, taken_ports)
+        backing_services.start_backing_services(
+            hosts, deployment.release, package, context.used_ports
+        )
+        application.start_restored(hosts, deployment.release, config_changes, binds)
+
+    cutover.run(operation, record_changes, staged_backup, package, load_command, start_application)
+
+
+def describe_other_changes(
+    hosts: Hosts, staged_backup: StagedBackup, package: Package, deployment: Deployment
+) -> list[str]:
+    """Describe what a restore changes on a running site, apart from the data."""
+    lines: list[str] = []
+    target = hosts.data_host
+    if (
+        hosts.project.allows_separate_data
+        and hosts.project_record.data_host not in ("", target.id)
+        and (files := data.list_files(hosts, target))
+    ):
+        lines.append(
+            f"move aside the files on {target.label} that are not in any backup: "
+            f"{summarize_names(files)}"
+        )
+    if names := restore_settings.list_changes(hosts, staged_backup, package):
+        lines.append(
+            f"revert the settings {summarize_names(names, limit=20)} to their values in the backup"
+        )
+    backup_commit = staged_backup.commit
+    if hosts.running and backup_commit and backup_commit != deployment.commit:
+        lines.append(
+            f"deploy {deployment.source} and run its release hook, although the backup was made "
+            f"with commit {backup_commit[:7]}"
+        )
+    return lines
+
+
+@contextmanager
+def add_hosts_for_restore(
+    context: RunContext, old_record: Record, cutover: Cutover
+) -> Iterator[None]:
+    """Add the new hosts to the project for a cutover.
+
+    If the cutover commits, save them in stead.toml. If it rolls back, remove them again.
+    """
+    hosts = context.hosts
+    added = [
+        host
+        for host in hosts.configured
+        if host.id not in old_record.hosts
+        and not select_project_services(hosts.project.service, host.services)
+    ]
+    try:
+        join_ring(hosts)
+        # A rollout that waits for a lost host would never finish.
+        if not removal.find_lost_hosts(hosts):
+            application.await_rollout(hosts)
+        yield
+    except SteadError:
+        if cutover.outcome is Outcome.ROLLED_BACK:
+            # Report the original error rather than a failure to clean up.
+            with suppress(SteadError):
+                removal.revert_additions(hosts, added, old_record)
+        raise
+    finally:
+        if cutover.outcome is Outcome.COMMITTED:
+            context.checkout.save()

@@ -1,0 +1,138 @@
+"""Handle hosts that were offline while the project was restored onto a new ring.
+
+Such a host is abandoned. When it boots, it starts the application with data of an older generation
+(see `stead.project.backups.lineage`), because its own ring has not heard of the restore. The next
+command stops it and gives it the current project record, so that it never claims the data again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+
+from stead.project.agent_protocol.operations import GetInventory, SaveRecord, StopSupervisor
+from stead.project.configuration.project_file import Login
+from stead.project.confirmation import confirm_plan
+from stead.project.hosts import Host, Hosts
+from stead.project.steps import removal, ring
+from steadlib.cli.console import say
+from steadlib.errors import NotFoundError, SteadError, UnavailableError
+from supervisor.model.messages.ring import DepartRing
+from supervisor.model.messages.service import UnloadService
+from supervisor.model.projects.services import WEB_SERVER, select_project_services
+
+
+def list_after_restore(hosts: Hosts) -> tuple[str, ...]:
+    """Return the logins of the abandoned hosts, including those that this restore abandons."""
+    record = hosts.project_record
+    members = {member.login for member in record.hosts.values()}
+    logins = dict.fromkeys([*record.abandoned, *removal.list_unreachable_logins(hosts)])
+    return tuple(login for login in logins if login not in members)
+
+
+@contextmanager
+def connect_separately(hosts: Hosts, login: Login) -> Iterator[Host]:
+    """Connect to a host without reading its record into the project's."""
+    with Hosts(replace(hosts.project, hosts=(login,)), hosts.project_dir) as other_hosts:
+        other_hosts.connect()
+        yield other_hosts.configured[0]
+
+
+def list_outdated_services(hosts: Hosts, host: Host) -> list[str]:
+    if host.id in hosts.project_record.hosts:
+        return []
+    return select_project_services(hosts.project.service, host.services)
+
+
+def list_running(hosts: Hosts) -> list[Login]:
+    """Return the abandoned hosts that are reachable and run the project."""
+    running = []
+    for login in map(Login.parse, hosts.project_record.abandoned):
+        with suppress(SteadError), connect_separately(hosts, login) as host:
+            if list_outdated_services(hosts, host):
+                running.append(login)
+    return running
+
+
+def stop_returned(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
+    """Stop the project on the abandoned hosts that are reachable, and forget those hosts."""
+    project = hosts.project
+    for login in map(Login.parse, hosts.project_record.abandoned):
+        needs_stop = login.label not in forgotten_labels and login not in project.hosts
+        if needs_stop and not try_to_stop(hosts, login):
+            forget = f"{project.format_command('host remove')} --forget {login}"
+            say(
+                f"{login.label} is unreachable. If it comes back online, run "
+                f"{project.format_command('up')} to stop it; if it is permanently lost: {forget}"
+            )
+        else:
+            remaining = [other for other in hosts.project_record.abandoned if other != str(login)]
+            hosts.update_record(abandoned=tuple(remaining))
+
+
+def try_to_stop(hosts: Hosts, login: Login) -> bool:
+    """Unload the project on an abandoned host. Return False if the host is unreachable."""
+    if str(login) in removal.list_unreachable_logins(hosts):
+        return False
+    try:
+        with connect_separately(hosts, login) as host:
+            if is_outdated(hosts, host):
+                stop(hosts, host)
+                hosts.save_record(host)
+    except UnavailableError:
+        return False
+    except NotFoundError:
+        pass  # Stead is no longer installed on the host.
+    return True
+
+
+def is_outdated(hosts: Hosts, host: Host) -> bool:
+    """Return whether the host has the project, although the current record does not list it."""
+    return (
+        host.id not in hosts.project_record.hosts
+        and hosts.project.service in host.call(GetInventory()).projects
+    )
+
+
+def stop(hosts: Hosts, host: Host) -> None:
+    service = hosts.project.service
+    if names := list_outdated_services(hosts, host):
+        change = f"{describe_return(host)}: stop {service} on that host"
+        confirm_plan([change], yes=hosts.assume_yes)
+        for name in names:
+            host.send(UnloadService(name=name))
+        host.say(
+            f"{service} is stopped. Its data and secrets are kept; "
+            'to delete them, see "Remove" in docs/reference/installation.md'
+        )
+
+
+def describe_return(host: Host) -> str:
+    return f"{host.label} is back online with data from before the restore"
+
+
+def reset_listed(hosts: Hosts) -> None:
+    """Take the abandoned hosts in stead.toml out of their old ring, so that they can join again.
+
+    The old ring's settings are deleted, because they could override the current ones. The data and
+    the backups are kept. A host that also runs other services stays in its ring.
+    """
+    members = [host for host in hosts.connected if host.id in hosts.project_record.hosts]
+    current_keys = {key for host in members for key in ring.list_ring_keys(host)}
+    for host in hosts.configured:
+        if not current_keys or not is_outdated(hosts, host):
+            continue
+        own_keys = ring.list_ring_keys(host)
+        if not own_keys or own_keys & current_keys or not removal.serves_only_project(hosts, host):
+            continue
+        change = f"{describe_return(host)}: stop its services and delete its outdated settings"
+        confirm_plan([change], yes=hosts.assume_yes)
+        for name in (*list_outdated_services(hosts, host), *host.services.keys() & {WEB_SERVER}):
+            host.send(UnloadService(name=name))
+        with suppress(UnavailableError):  # The supervisor may be stopped.
+            host.send(DepartRing())
+        host.call(StopSupervisor())
+        host.services = {}
+        host.call(SaveRecord(service=hosts.project.service, value=None))
+        hosts.save_record(host)
