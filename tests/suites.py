@@ -56,7 +56,7 @@ SUITES = {
     "up": Suite(("e2e/projects",), dist="load"),
     "upgrade": project_suite("upgrade", "release", "existing"),
     "backup": project_suite("backup", "restore"),
-    "recovery": project_suite("recovery"),
+    "recovery": project_suite("recovery", "damaged_backups"),
     "cutover": Suite(
         ("e2e/projects/test_restore.py::test_the_site_survives_an_interruption_after_each_step",),
         dist="load",

@@ -46,7 +46,8 @@ def select_single_host_paths(
 ) -> list[str]:
     """Return the declared paths and existing `files` that must live on a single host.
 
-    An application with a database server is assumed to no longer use its SQLite files.
+    An application with a database server may have more hosts despite its SQLite files, which it
+    has probably stopped using. The files still keep their host from being removed.
     """
     has_server = bool(
         {"postgresql", "mariadb"} & set(desired_state.list_needed_services(project, package))

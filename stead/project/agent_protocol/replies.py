@@ -48,11 +48,12 @@ class Artifact(Struct, kw_only=True):
 class BackupStatus(Struct, kw_only=True):
     """A serialized BackupState and the host's current time.
 
-    `notes` is a separate field because old clients reject it as a key in `state`.
+    `notes` and `extra` are separate fields because old clients reject unknown keys in `state`.
     """
 
     state: dict[str, object]
     notes: list[str] = []
+    extra: dict[str, object] = {}
     now: float
 
 
@@ -64,6 +65,7 @@ class ListedBackup(Struct, kw_only=True):
     at: float
     host: str | UnsetType | None = UNSET
     generation: int = 0
+    test_passed: bool | None = None  # None if the backup has had no restore test on this host.
 
 
 class ChosenBackup(Struct, kw_only=True):

@@ -79,8 +79,12 @@ def has_competing_writers(snapshots: Sequence[Snapshot]) -> bool:
     )
 
 
-def choose_expired(snapshots: Sequence[Snapshot], now_s: float) -> list[Snapshot]:
+def choose_expired(
+    snapshots: Sequence[Snapshot], now_s: float, last_passed_id: str = ""
+) -> list[Snapshot]:
     """Return the backups that have expired under the retention policy.
+
+    The newest complete backup and the last one that passed a restore test never expire.
 
     Backups dated in the future are kept and occupy no daily, weekly or monthly slot. This preserves
     the history if the current time is what is wrong. Backups of an older generation never displace
@@ -89,7 +93,8 @@ def choose_expired(snapshots: Sequence[Snapshot], now_s: float) -> list[Snapshot
     newest_first = sorted(sort_snapshots(snapshots, now_s), key=attrgetter("generation"))[::-1]
     plausible = [snapshot for snapshot in newest_first if not is_in_future(snapshot.at, now_s)]
     complete = [snapshot for snapshot in newest_first if snapshot.is_complete]
-    retained = {*newest_first[:KEEP_LAST], *complete[:1]}  # Always keep the newest complete backup.
+    retained = {*newest_first[:KEEP_LAST], *complete[:1]}
+    retained.update(snapshot for snapshot in snapshots if snapshot.id == last_passed_id)
     for period_format, count in KEEP_PERIODS.items():
         newest_by_period: dict[str, Snapshot] = {}
         for snapshot in plausible:

@@ -1,57 +1,132 @@
 """Maintain the local copy of a backup repository for `stead backup --copy-to`.
 
 restic names each file after its SHA-256, so a download can be verified without the key, and two
-copies of the same repository can be merged.
+copies of the same repository can be merged. An update only deletes files from the copy if restic
+has checked the repository on the host, and every backup that disappears with them has expired.
+
+The copy also holds a catalog, which lists the backups without restic, the key or a host.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
+import os
 import re
+from collections.abc import Collection, Iterable
+from enum import Enum, auto
 from itertools import chain
 from pathlib import Path
 from typing import Final
 
+from stead.project.agent_protocol.replies import ListedBackup
+from stead.project.backups.lineage import SHORT_ID_LENGTH
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, FormatError, ServiceError
+from steadlib.files import write_atomic
+from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
 from supervisor.base.text import summarize_names
+from supervisor.model.projects.backup_state import REPAIR_ADVICE
 
 DIGEST: Final = re.compile(r"[0-9a-f]{64}")
+CATALOG_FILE: Final = "catalog.json"
 
 
-def update_copy(download: Path, target: Path, *, has_backup_failed: bool) -> None:
-    """Move a downloaded repository to `target`, preserving files that are intact only there.
+class CopyAction(Enum):
+    MIRROR = auto()  # Add the downloaded files, and delete all others.
+    MERGE = auto()  # Add the intact files, and delete nothing.
+    SET_ASIDE = auto()  # Rename the previous copy, and start a new one.
 
-    `download` must be in a temporary directory on the same file system. If it contains corrupt
-    files, raise ServiceError after updating `target`.
+
+def choose_copy_action(
+    copied_ids: Iterable[str],
+    downloaded_ids: Collection[str],
+    expired_ids: Collection[str],
+    *,
+    is_same_repository: bool,
+    is_verified: bool,
+) -> CopyAction:
+    """Decide how a download updates the copy, given the IDs of the backups in each.
+
+    `is_verified` means that the host has checked the repository and all files arrived intact.
+    """
+    if not is_same_repository:
+        return CopyAction.SET_ASIDE
+    if not is_verified:
+        return CopyAction.MERGE
+    has_lost_backups = bool(set(copied_ids).difference(downloaded_ids, expired_ids))
+    return CopyAction.SET_ASIDE if has_lost_backups else CopyAction.MIRROR
+
+
+def update_copy(
+    download: Path, target: Path, *, is_checked: bool, expired_ids: Collection[str] = ()
+) -> None:
+    """Move a downloaded repository to `target`, without making any backup there unrestorable.
+
+    `download` must be in a temporary directory on the same file system. `is_checked` means that
+    the host has just checked the repository. If the download contains corrupt files, raise
+    ServiceError after updating `target`.
     """
     refuse_symlinks(download)
-    files = sorted(path for path in download.rglob("*") if DIGEST.fullmatch(path.name))
-    damaged = [path for path in files if not is_intact(path)]
+    names = list_files(download)
+    damaged = {name for name in names if not is_intact(download / name)}
+    action = CopyAction.MERGE
     if target.exists():
-        set_aside_if_unrelated(target, download)
-    if not target.exists():
-        download.rename(target)
-    elif damaged or has_backup_failed:
-        for path in files:
-            destination = target / path.relative_to(download)
-            if path not in damaged:
-                destination.parent.mkdir(parents=True, exist_ok=True)
-                path.replace(destination)
+        action = choose_copy_action(
+            list_backup_ids(target),
+            list_backup_ids(download),
+            expired_ids,
+            is_same_repository=read_config(target) == read_config(download),
+            is_verified=is_checked and not damaged,
+        )
+    if action is CopyAction.SET_ASIDE:
+        stamp = clock.format_timestamp(clock.wall()).replace(":", "")
+        renamed = target.rename(target.with_name(f"{target.name}.until-{stamp}"))
+        say(f"{target} contained backups that the host does not have; moved them to {renamed}")
+    if target.exists():
+        merge_files(download, target, [name for name in names if name not in damaged])
     else:
-        target.rename(download.with_name(".former"))
         download.rename(target)
+    if action is CopyAction.MIRROR:
+        os.sync()
+        # Delete the snapshots first, so that an interruption leaves none without its data.
+        for name in sorted(set(list_files(target)) - set(names), reverse=True):
+            (target / name).unlink()
     if damaged:
-        names = summarize_names([str(path.relative_to(download)) for path in damaged])
         raise ServiceError(
             "the backups on the host",
-            f"contain corrupt files ({names}); all other files were copied to {target}",
-            next=(
-                "replace those files on the host with intact copies, or set backup-to to a "
-                "different location"
-            ),
+            f"contain corrupt files ({summarize_names(sorted(damaged))}); all other files were "
+            f"copied to {target}",
+            next=REPAIR_ADVICE,
         )
+
+
+def list_files(repository: Path) -> list[str]:
+    """Return the files that are named after their content: `data`, `index`, then `snapshots`."""
+    paths = (path for path in repository.rglob("*") if DIGEST.fullmatch(path.name))
+    return sorted(str(path.relative_to(repository)) for path in paths)
+
+
+def list_backup_ids(repository: Path) -> list[str]:
+    names = (path.name for path in (repository / "snapshots").glob("*"))
+    return sorted(name[:SHORT_ID_LENGTH] for name in names if DIGEST.fullmatch(name))
+
+
+def read_config(repository: Path) -> bytes:
+    """Return the file that identifies a repository, or raise ConflictError if there is none."""
+    if not ((repository / "config").is_file() and (repository / "snapshots").is_dir()):
+        cause = "already exists and is not a backup repository"
+        raise ConflictError(str(repository), cause, next="specify a different directory")
+    return (repository / "config").read_bytes()
+
+
+def merge_files(download: Path, target: Path, names: Iterable[str]) -> None:
+    """Move the files that the copy lacks, or of which it has a corrupt version."""
+    for name in names:
+        if not (target / name).exists() or not is_intact(target / name):
+            (target / name).parent.mkdir(parents=True, exist_ok=True)
+            (download / name).replace(target / name)
 
 
 def refuse_symlinks(download: Path) -> None:
@@ -70,12 +145,22 @@ def is_intact(path: Path) -> bool:
         return hashlib.file_digest(file, "sha256").hexdigest() == path.name
 
 
-def set_aside_if_unrelated(target: Path, download: Path) -> None:
-    """Rename `target` if it is a copy of a different repository, such as a previous host's."""
-    if not ((target / "config").is_file() and (target / "snapshots").is_dir()):
-        cause = "already exists and is not a backup repository"
-        raise ConflictError(str(target), cause, next="specify a different directory")
-    if (target / "config").read_bytes() != (download / "config").read_bytes():
-        stamp = clock.format_timestamp(clock.wall()).replace(":", "")
-        renamed = target.rename(target.with_name(f"{target.name}.until-{stamp}"))
-        say(f"{target} contained the backups of a previous host; moved them to {renamed}")
+def read_catalog(repository: Path) -> list[ListedBackup]:
+    """List the backups in a copy. Those that the catalog does not describe have the time 0."""
+    path = repository / CATALOG_FILE
+    try:
+        rows = from_plain(json.loads(path.read_bytes()), list[ListedBackup], thing=str(path))
+    except (FileNotFoundError, ValueError, FormatError):
+        rows = []
+    backup_ids = list_backup_ids(repository)
+    unknown_ids = sorted(set(backup_ids) - {row.id for row in rows})
+    return [
+        *(ListedBackup(id=backup_id, at=0) for backup_id in unknown_ids),
+        *(row for row in rows if row.id in backup_ids),
+    ]
+
+
+def update_catalog(repository: Path, backups: Iterable[ListedBackup]) -> None:
+    known = [row for row in read_catalog(repository) if row.at]
+    rows = {row.id: row for row in (*known, *backups)}
+    write_atomic(repository / CATALOG_FILE, json.dumps(to_plain(list(rows.values()))).encode())

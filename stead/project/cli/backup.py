@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import shlex
 import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import click
 
 from hart.archive.tar_sink import open_tar_sink
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups, RunJob
-from stead.project.backups.backup_copy import update_copy
+from stead.project.agent_protocol.replies import ListedBackup
+from stead.project.backups.backup_copy import read_catalog, update_catalog, update_copy
 from stead.project.backups.backup_location import BackupPlace
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, hosts_option, show_equivalent_command, yes_option
 from stead.project.cli.up import show_result
 from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE
+from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Project
 from stead.project.hosts import Hosts
 from stead.project.recovery import restore_project
 from stead.project.steps import backups
@@ -26,7 +29,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option
-from steadlib.errors import NotFoundError, ServiceError, SteadError, UsageError
+from steadlib.errors import NotFoundError, ServiceError, SteadError, UnavailableError, UsageError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.limits import KEY_TEXT_MAX
 from steadlib.messages import to_plain
@@ -55,23 +58,46 @@ DIRECTORY_TYPE = click.Path(path_type=Path, file_okay=False)
     metavar="DIR",
     help="Afterwards, download all backups, encrypted, to DIR/SERVICE on this machine.",
 )
+@click.option(
+    "--from",
+    "copy",
+    type=DIRECTORY_TYPE,
+    metavar="DIR",
+    help="With --list, read a directory created by --copy-to instead of connecting to the hosts.",
+)
 @env_option
 @json_option
 def backup(
-    copy_to: Path | None, environment: str, *, lists: bool, test: bool, as_json: bool
+    copy_to: Path | None,
+    copy: Path | None,
+    environment: str,
+    *,
+    lists: bool,
+    test: bool,
+    as_json: bool,
 ) -> None:
     """Back up files, databases, configuration and secrets now, as the nightly job does.
 
     This is equivalent to running `stead svc run-once SERVICE-backup` on the host that stores the
     data.
     """
-    with connect_hosts(environment, "stead export --output FILE") as hosts:
+    if copy is not None:
+        if not lists:
+            raise UsageError("--from", "requires --list", next="add --list, or run stead restore")
+        project = project_directory.find_project(environment).project
+        rows = read_catalog(find_local_repository(copy, project.service))
+        show_backups(project, rows, as_json=as_json)
+        return
+    with (
+        suggest_copy(is_listing=lists),
+        connect_hosts(environment, "stead export --output FILE") as hosts,
+    ):
         project, host = hosts.project, hosts.data_host
         job = backups.get_job_name(project.service)
         require_backup_job(hosts, job)
         backups.save_local_key(project.service, host.call(BackupKey(project.service)))
         if lists:
-            show_backups(hosts, as_json=as_json)
+            show_backups(project, host.call(ListBackups(project.service)), as_json=as_json)
             return
         if copy_to is not None:
             require_backups_on_host(hosts)
@@ -88,9 +114,7 @@ def backup(
             has_saved_partial_backup = state.saved != previous_state.saved
             # Download a partial backup, so that one bad file does not also block the copy.
             if copy_to is not None and has_saved_partial_backup:
-                location = state.place
-                copy_path = download_repository(hosts, location, copy_to, has_backup_failed=True)
-                say(f"copied to {copy_path}")
+                say(f"copied to {download_repository(hosts, state, copy_to)}")
             raise ServiceError(
                 "the backup",
                 state.problem or error.cause,
@@ -99,16 +123,28 @@ def backup(
         report_and_copy_backup(hosts, previous_state, copy_to, as_json=as_json)
 
 
-def show_backups(hosts: Hosts, *, as_json: bool) -> None:
+@contextmanager
+def suggest_copy(*, is_listing: bool) -> Iterator[None]:
+    """Mention `--list --from` if the host that has the backups is unreachable."""
+    try:
+        yield
+    except UnavailableError as error:
+        if is_listing:
+            advice = "to list the backups in a local copy, add --from DIR"
+            error.next = f"{error.next}; {advice}" if error.next else advice
+        raise
+
+
+def show_backups(project: Project, backups: Iterable[ListedBackup], *, as_json: bool) -> None:
     rows = [
-        {**to_plain(row), "at": clock.format_timestamp(row.at)}
-        for row in hosts.data_host.call(ListBackups(hosts.project.service))
+        {**to_plain(row), "at": clock.format_timestamp(row.at) if row.at else None}
+        for row in backups
     ]
     show_rows(
         rows,
-        ("id", "at", "host", "generation", "complete"),
+        ("id", "at", "host", "generation", "complete", "test_passed"),
         as_json=as_json,
-        empty_message=f"no backups yet; next: {hosts.project.format_command('backup')}",
+        empty_message=f"no backups yet; next: {project.format_command('backup')}",
     )
 
 
@@ -127,7 +163,7 @@ def report_and_copy_backup(
     if tested_at != previous_state.tested:
         text += "; restore test passed"
     if copy_to is not None:
-        text += f"; copied to {download_repository(hosts, location, copy_to)}"
+        text += f"; copied to {download_repository(hosts, state, copy_to)}"
     show_outcome({"place": location, "saved": saved_at, "tested": tested_at}, text, as_json=as_json)
 
 
@@ -159,20 +195,22 @@ def require_backups_on_host(hosts: Hosts) -> None:
         )
 
 
-def download_repository(
-    hosts: Hosts, location: str, destination: Path, *, has_backup_failed: bool = False
-) -> Path:
+def download_repository(hosts: Hosts, state: BackupState, destination: Path) -> Path:
     """Download the backup repository into a directory and return the path of the copy."""
     service = hosts.project.service
     with translate_os_errors(destination):
         make_dirs(destination, mode=0o700)
         with tempfile.TemporaryDirectory(prefix=".stead-", dir=destination) as temp_dir:
-            request = PackBackups(service=service, folder=BackupPlace.parse(location).path)
+            request = PackBackups(service=service, folder=BackupPlace.parse(state.place).path)
             with open_tar_sink(Path(temp_dir), thing=f"backups of {service}") as sink:
                 hosts.data_host.call(request, sink=sink)
             update_copy(
-                Path(temp_dir, service), destination / service, has_backup_failed=has_backup_failed
+                Path(temp_dir, service),
+                destination / service,
+                is_checked=state.can_replace_copy,
+                expired_ids=state.expired,
             )
+        update_catalog(destination / service, hosts.data_host.call(ListBackups(service)))
     return destination / service
 
 

@@ -96,7 +96,9 @@ def distribute_backup_key(hosts: Hosts, restored_key: str = "") -> None:
 def read_backup_state(hosts: Hosts, host: Host | None = None) -> tuple[BackupState, float]:
     """Return the backup state and the current time of a host, by default the data host."""
     status = (host or hosts.data_host).call(GetBackupStatus(hosts.project.service))
-    return BackupState.from_wire({**status.state, "notes": status.notes}), status.now
+    return BackupState.from_wire(
+        {**status.state, **status.extra, "notes": status.notes}
+    ), status.now
 
 
 def read_bucket_credentials() -> dict[str, str]:

@@ -72,18 +72,12 @@ def has_data(hosts: Hosts, package: Package) -> bool:
 
 def list_dropped_files(hosts: Hosts) -> dict[Host, list[str]]:
     """Return, for each departing host, the files that the project would lose."""
-    # Use only the release's service dependencies (binds), so that only existing files count.
-    binds_only = Package(binds=read_running_package(hosts).binds)
+    if hosts.project.allows_separate_data:
+        return {}
     leaving = [
         host
         for host in hosts.leaving
         if host.id in hosts.project_record.hosts
         and not hosts.project_record.hosts[host.id].departed
     ]
-    files = {
-        host: data_rules.select_single_host_paths(
-            hosts.project, binds_only, list_files(hosts, host)
-        )
-        for host in leaving
-    }
-    return {host: names for host, names in files.items() if names}
+    return {host: names for host in leaving if (names := list_files(hosts, host))}

@@ -157,11 +157,13 @@ def describe_removals(hosts: Hosts, labels_to_purge: Collection[str]) -> list[st
         f"{host.label}: drain and stop {service}; remove the host from DNS first"
         for host in hosts.leaving
     ]
-    lines += [
-        f"{host.label}: delete all files of {service}, including its data"
-        for host in hosts.leaving
-        if host.label in labels_to_purge
-    ]
+    for host in hosts.leaving:
+        if host.label in labels_to_purge:
+            files = data.list_files(hosts, host)
+            examples = f" ({summarize_names(files)})" if files else ""
+            lines.append(
+                f"{host.label}: delete all files of {service}, including its data{examples}"
+            )
     lines += [
         f"{member.login} is unreachable: continue without it"
         for member in find_lost_hosts(hosts).values()

@@ -5,10 +5,11 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.cli.duration import describe_duration
 from steadlib.limits import CLOCK_SKEW_S
@@ -19,15 +20,24 @@ DAY_S: Final = 86_400.0
 BACKUP_GRACE_S: Final = 2 * 3600.0  # The time that a backup may take before it counts as overdue.
 TEST_EVERY_S: Final = 7 * DAY_S
 TEST_OVERDUE_S: Final = 2 * TEST_EVERY_S
+EXPIRED_IDS_MAX: Final = 2000  # Enough for a copy that is five years old, with nightly backups.
+REPAIR_ADVICE: Final = (
+    "replace the damaged files with those of an intact copy; or set a different backup-to in "
+    "stead.toml and run stead up"
+)
 
 
 class BackupState(Struct, frozen=True, kw_only=True):
     """The state of a project's backups.
 
     Times are Unix times, and 0 means never. `place` is the backup destination, and `since` is when
-    it was chosen. `saved` and `tested` are the times of the last backup and the last restore test.
-    `problem` is the error from the last run. `notes` describes files in the last backup that need
-    no action, such as a damaged upload.
+    it was chosen. `saved` and `tested` are the times of the last backup and the last passed restore
+    test. `problem` is the error from the last run. `notes` describes files in the last backup that
+    need no action, such as a damaged upload.
+
+    `tests` maps the ID of each tested backup to whether it passed. `checked` is the value of
+    `saved` when restic last found the repository complete. `expired` lists the IDs of the backups
+    that retention has removed, which a local copy may therefore drop too.
     """
 
     place: str = ""
@@ -37,6 +47,9 @@ class BackupState(Struct, frozen=True, kw_only=True):
     tested: float = 0.0
     problem: str = ""
     notes: Sequence[str] = ()
+    tests: Mapping[str, bool] = {}
+    checked: float = 0.0
+    expired: Sequence[str] = ()
 
     @classmethod
     def from_wire(cls, value: object) -> BackupState:
@@ -44,7 +57,32 @@ class BackupState(Struct, frozen=True, kw_only=True):
         return from_plain(value, cls, thing="the backup state")
 
     def needs_test(self, now_s: float) -> bool:
-        return now_s - self.tested >= TEST_EVERY_S or is_in_future(self.tested, now_s)
+        """Return whether the next backup must be tested.
+
+        After a failure it always must, so that only a passed test can clear a failed one. A new
+        backup may reuse the damaged data of the previous one.
+        """
+        is_due = now_s - self.tested >= TEST_EVERY_S or is_in_future(self.tested, now_s)
+        return is_due or bool(self.problem)
+
+    @property
+    def last_passed_id(self) -> str:
+        """The ID of the last backup that passed its test, or ""."""
+        return next((backup_id for backup_id in [*self.tests][::-1] if self.tests[backup_id]), "")
+
+    @property
+    def can_replace_copy(self) -> bool:
+        """Whether the last run succeeded and found the repository complete."""
+        return not self.problem and self.checked == self.saved != 0
+
+    def with_test(self, backup_id: str, now_s: float, *, has_passed: bool) -> BackupState:
+        tests = {**self.tests, backup_id: has_passed}
+        return replace(self, tests=tests, tested=now_s if has_passed else self.tested)
+
+    def with_expired(self, backup_ids: Sequence[str]) -> BackupState:
+        tests = {key: result for key, result in self.tests.items() if key not in backup_ids}
+        expired = list(dict.fromkeys([*self.expired, *backup_ids]))[-EXPIRED_IDS_MAX:]
+        return replace(self, tests=tests, expired=expired)
 
     def get_warning(self, schedule: Schedule, now_s: float) -> str:
         """Return a warning if backups have failed, are overdue or are untested, else ""."""

@@ -15,6 +15,7 @@ from __future__ import annotations
 import json
 import shutil
 import socket
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -30,6 +31,7 @@ from stead.project.agent.backup_and_restore.backups import (
     open_repository,
     read_state,
     update_state,
+    write_state,
 )
 from stead.project.agent.backup_and_restore.restic import Repository
 from stead.project.agent.control import send
@@ -38,14 +40,16 @@ from stead.project.agent.database_backups import redis, sqlite
 from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ensure_project_dir, load_record
 from stead.project.agent_protocol.replies import BackupSettings
+from stead.project.backups.backup_catalog import Snapshot, choose_expired
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, ServiceError, SteadError, with_next
+from steadlib.errors import ConflictError, ServiceError, SteadError, UnavailableError, with_next
 from steadlib.files import write_atomic
 from steadlib.linux.account import Account
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.text import summarize_names
 from supervisor.model.messages.service_status import GetStatus
+from supervisor.model.projects.backup_state import REPAIR_ADVICE
 
 # Notes are limited because an application's users can upload any number of corrupt files.
 NOTES_MAX: Final = 10
@@ -67,38 +71,55 @@ class Report:
 
 
 def run_job(service: str, *, test: bool) -> None:
-    """Create a backup, run a restore test if requested or due, and remove expired backups.
-
-    The job records the times of the backup (`saved`) and the test (`tested`) in the backup state.
-    """
+    """Create a backup, check it, and remove expired backups, recording each result in the state."""
     with lock_backups(service):
         try:
-            record = load_record(service)
-            if record.restoring:
-                raise ConflictError(service, "has an unfinished restore", next="stead restore")
-            backup_repository, report = open_repository(service), Report()
-            backup_repository.run("unlock")  # Remove any stale lock left by a job that was killed.
-            save_backup(service, backup_repository, report)
-            notes = tuple(report.warnings[:NOTES_MAX])
-            update_state(service, saved=clock.wall(), generation=record.generation, notes=notes)
-            refuse_outdated_host(service, backup_repository, record.generation)
-            if test or read_state(service).needs_test(clock.wall()):
-                test_restore(service, backup_repository)
-                update_state(service, tested=clock.wall())
-            backup_repository.remove_expired()
-            if report.errors:
-                raise ServiceError(
-                    service, f"{summarize_names(report.errors)}; all other data was backed up"
-                )
+            run_steps(service, test=test)
         except (SteadError, OSError) as error:
             update_state(service, problem=with_next(error))
             raise
         update_state(service, problem="")
 
 
-def refuse_outdated_host(service: str, backup_repository: Repository, generation: int) -> None:
+def run_steps(service: str, *, test: bool) -> None:
+    record = load_record(service)
+    if record.restoring:
+        raise ConflictError(service, "has an unfinished restore", next="stead restore")
+    backup_repository, report = open_repository(service), Report()
+    backup_repository.run("unlock")  # Remove any stale lock left by a job that was killed.
+    save_backup(service, backup_repository, report)
+    saved_at, notes = clock.wall(), tuple(report.warnings[:NOTES_MAX])
+    update_state(service, saved=saved_at, generation=record.generation, notes=notes)
+    snapshots = backup_repository.list_snapshots()
+    refuse_outdated_host(service, snapshots, record.generation)
+    backup_repository.check()
+    update_state(service, checked=saved_at)
+    try:
+        if test or read_state(service).needs_test(clock.wall()):
+            test_restore(service, backup_repository, snapshots[-1].id)
+    except SteadError:
+        # Backups must not pile up while their tests fail.
+        with suppress(SteadError):
+            remove_expired(service, backup_repository, snapshots)
+        raise
+    remove_expired(service, backup_repository, snapshots)
+    if report.errors:
+        raise ServiceError(
+            service, f"{summarize_names(report.errors)}; all other data was backed up"
+        )
+
+
+def remove_expired(service: str, backup_repository: Repository, snapshots: list[Snapshot]) -> None:
+    state = read_state(service)
+    expired = choose_expired(snapshots, clock.wall(), state.last_passed_id)
+    if backup_ids := [snapshot.id for snapshot in expired]:
+        write_state(service, state.with_expired(backup_ids))
+        backup_repository.remove(backup_ids)
+
+
+def refuse_outdated_host(service: str, snapshots: list[Snapshot], generation: int) -> None:
     """Raise ConflictError if the repository has backups of a newer generation."""
-    newest = max(backup_repository.list_snapshots(), key=lambda snapshot: snapshot.generation)
+    newest = max(snapshots, key=lambda snapshot: snapshot.generation)
     if newest.generation > generation:
         raise ConflictError(
             service,
@@ -217,34 +238,35 @@ def copy_sqlite(data: DataDirectory, target: Path, report: Report) -> dict[str, 
             directory=scratch,
             guard=DiskGuard(scratch, target.parent),
         )
-        # `sqlite.json` lists the databases of the previous backup, and is missing before the first.
-        known_databases = json.loads(access_private_file(data.name, "sqlite.json") or "null")
+        known_databases = json.loads(access_private_file(data.name, sqlite.KNOWN_FILE) or "null")
         copies = sqlite.copy_databases(
             runner, data.path, target, known_databases=known_databases, exclude=NON_DATA_ENTRIES
         )
     finally:
         data.remove_scratch("sqlite")
-    access_private_file(data.name, "sqlite.json", json.dumps([*copies.digests, *copies.errors]))
+    still_known = copies.list_known(known_databases or ())
+    access_private_file(data.name, sqlite.KNOWN_FILE, json.dumps(still_known))
     report.warnings.extend(copies.warnings)
     report.errors.extend(copies.errors.values())
     return copies.digests
 
 
-def test_restore(service: str, source: Repository) -> None:
-    """Stage the latest backup as a restore on a new host would, then discard the result."""
+def test_restore(service: str, source: Repository, backup_id: str) -> None:
+    """Stage a backup as a restore on a new host would, discard it, and record the result."""
     area = staging.StagingArea(service, purpose="test")
+    failure = f"the backup was saved, but its restore test failed (backup {backup_id})"
+    has_passed = False
     try:
-        latest = source.list_snapshots()[-1]
-        differences = area.stage(source, latest.id, say=say).differences
+        differences = area.stage(source, backup_id, say=say).differences
+        has_passed = not differences
     except SteadError as error:
-        raise type(error)(
-            service, f"the backup was saved, but its restore test failed: {error}", next=error.next
-        ) from error
+        # restic's errors have this type, and those of the database servers do not.
+        advice = REPAIR_ADVICE if isinstance(error, UnavailableError) else ""
+        raise type(error)(service, f"{failure}: {error}", next=error.next or advice) from error
     finally:
         area.discard()
+        state = read_state(service).with_test(backup_id, clock.wall(), has_passed=has_passed)
+        write_state(service, state)
     if differences:
-        raise ServiceError(
-            service,
-            f"the backup was saved, but its restore test failed: {summarize_names(differences)}",
-        )
+        raise ServiceError(service, f"{failure}: {summarize_names(differences)}")
     say("restore test passed")

@@ -105,16 +105,20 @@ def read_state(service: str) -> BackupState:
     return BackupState.from_wire(json.loads(access_private_file(service, "backup.json") or "{}"))
 
 
-def update_state(service: str, **changes: Any) -> None:
-    state = replace(read_state(service), **changes)
+def write_state(service: str, state: BackupState) -> None:
     access_private_file(service, "backup.json", json.dumps(asdict(state)))
 
 
+def update_state(service: str, **changes: Any) -> None:
+    write_state(service, replace(read_state(service), **changes))
+
+
 def get_backup_status(request: operations.GetBackupStatus) -> BackupStatus:
-    """Return the stored state, with its warnings (`notes`) in a separate field."""
-    state = asdict(read_state(request.service))
-    notes = state.pop("notes")
-    return BackupStatus(state=state, notes=notes, now=clock.wall())
+    """Return the stored state, with the fields that old clients reject in a separate place."""
+    extra = asdict(read_state(request.service))
+    state = {name: extra.pop(name) for name in ("place", "since", "saved", "tested", "problem")}
+    notes = extra.pop("notes")
+    return BackupStatus(state=state, notes=notes, extra=extra, now=clock.wall())
 
 
 def set_backup_credentials(request: operations.SetBackupCredentials) -> None:
@@ -130,11 +134,11 @@ def configure_backups(request: operations.ConfigureBackups) -> None:
     open_repository(request.service, request.place).create()
     if read_state(request.service).place != request.place:
         # Reset the whole state, because the earlier backups are not at the new location.
-        initial_state = BackupState(place=request.place, since=clock.wall())
-        update_state(request.service, **asdict(initial_state))
+        write_state(request.service, BackupState(place=request.place, since=clock.wall()))
 
 
 def list_backups(request: operations.ListBackups) -> list[ListedBackup]:
+    tests = read_state(request.service).tests
     return [
         ListedBackup(
             id=snapshot.id,
@@ -142,6 +146,7 @@ def list_backups(request: operations.ListBackups) -> list[ListedBackup]:
             host=snapshot.host or None,
             generation=snapshot.generation,
             complete=snapshot.is_complete,
+            test_passed=tests.get(snapshot.id),
         )
         for snapshot in open_repository(request.service).list_snapshots()
     ]

@@ -18,10 +18,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from stead.project.agent.programs import DiskGuard, run_guarded
-from stead.project.backups.backup_catalog import Snapshot, choose_expired, sort_snapshots
+from stead.project.backups.backup_catalog import Snapshot, sort_snapshots
 from steadlib.errors import DeniedError, NotFoundError, SteadError, StorageError, UnavailableError
 from steadlib.linux.program import ProgramResult
 from supervisor.base import clock
+from supervisor.model.projects.backup_state import REPAIR_ADVICE
 
 EXIT_INCOMPLETE: Final = 3
 EXIT_NO_REPOSITORY: Final = 10  # Added in restic 0.17.
@@ -121,7 +122,7 @@ class Repository:
         # restic reports each file that it could not read as an `item` on stderr.
         items = {str(message.get("item", "")) for message in read_json_lines(result.error_output)}
         # Ignore files that the running service has deleted in the meantime.
-        return sorted(filter(os.path.lexists, items))
+        return sorted(item for item in items if not has_vanished(item))
 
     def mark_newest_incomplete(self) -> None:
         self.run("tag", "--quiet", f"--add={INCOMPLETE_TAG}", self.list_snapshots()[-1].id)
@@ -144,9 +145,29 @@ class Repository:
             )
         return restored
 
-    def remove_expired(self) -> None:
-        if expired := choose_expired(self.list_snapshots(), clock.wall()):
-            self.run("forget", "--quiet", "--prune", *(snapshot.id for snapshot in expired))
+    def check(self) -> None:
+        """Raise UnavailableError if a file that some backup needs is missing or truncated."""
+        try:
+            self.run("check", "--with-cache", "--no-lock")
+        except UnavailableError as error:
+            error.cause = f"failed restic's check: {error.cause}"
+            error.next = REPAIR_ADVICE
+            raise
+
+    def remove(self, backup_ids: Sequence[str]) -> None:
+        self.run("forget", "--quiet", "--prune", *backup_ids)
+
+
+def has_vanished(path: str) -> bool:
+    """Return whether a path no longer exists, as opposed to being inaccessible."""
+    try:
+        os.lstat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        # restic replaces the bytes of a name that are not UTF-8, so such a path cannot be found.
+        return "\N{REPLACEMENT CHARACTER}" not in path
+    except OSError:
+        pass
+    return False
 
 
 def read_snapshot(row: Mapping[str, Any]) -> Snapshot:

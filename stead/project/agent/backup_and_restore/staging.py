@@ -22,7 +22,11 @@ from typing import Final
 from hart.installed.tree import InstalledPackage
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.agent import databases, system
-from stead.project.agent.backup_and_restore.backups import lock_backups, open_repository
+from stead.project.agent.backup_and_restore.backups import (
+    access_private_file,
+    lock_backups,
+    open_repository,
+)
 from stead.project.agent.backup_and_restore.restic import Repository
 from stead.project.agent.channel import Channel
 from stead.project.agent.data_directory import DataDirectory, chown_tree
@@ -264,6 +268,9 @@ def stage_backup(request: StageBackup, channel: Channel) -> StagedBackup:
             request.packages,
             say=channel.say,
         )
+    # A new host continues the backup's history, so that it can tell databases from uploads.
+    if not access_private_file(request.service, sqlite.KNOWN_FILE):
+        access_private_file(request.service, sqlite.KNOWN_FILE, json.dumps(list(staged.sqlite)))
     os.sync()
     return staged
 

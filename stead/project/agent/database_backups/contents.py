@@ -14,6 +14,10 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 Summary = dict[str, list[int]]  # A mapping from each object's name to its line count and checksum.
+ColumnOrders = dict[bytes, list[bytes]]  # The column names of each table.
+# For example, `COPY shop.orders (id, "Total, net") FROM stdin;`.
+POSTGRESQL_COPY: Final = re.compile(rb'COPY (?P<table>(?:"[^"]*"|[^ "])+) \((?P<columns>.*)\) FROM')
+POSTGRESQL_COLUMN: Final = re.compile(rb'(?:"[^"]*")+|[^, ]+')
 # The comment before each object, such as `-- Name: users; Type: TABLE; Schema: public; Owner: app`.
 POSTGRESQL_ENTRY: Final = re.compile(
     rb"-- (?:Data for )?Name: (.*); Type: ([A-Z ]+); Schema: (.*); Owner: "
@@ -31,9 +35,14 @@ MARIADB_STATEMENT: Final = re.compile(
 )
 
 
-def summarize_postgresql(lines: Iterable[bytes]) -> Summary:
-    """Summarize the plain-text output of pg_dump or pg_restore."""
+def summarize_postgresql(lines: Iterable[bytes], column_orders: ColumnOrders) -> Summary:
+    """Summarize the plain-text output of pg_dump or pg_restore.
+
+    Loading a dump can reorder the columns of an inherited table. Pass the same `column_orders` for
+    both dumps, so that the second is summarized in the order of the first.
+    """
     summary: Summary = {}
+    positions: list[int] = []
     object_type = b""
     count_and_checksum = [0, 0]
     is_copying = False  # Whether the line is a row of a COPY statement.
@@ -41,7 +50,7 @@ def summarize_postgresql(lines: Iterable[bytes]) -> Summary:
         if is_copying:
             is_copying = line != b"\\.\n"  # `\.` ends the rows.
             if is_copying:
-                add_line(count_and_checksum, line)
+                add_line(count_and_checksum, reorder_row(line, positions) if positions else line)
         elif header := POSTGRESQL_ENTRY.match(line):
             name, object_type, schema = header.groups()
             # An object that belongs to no schema has the schema `-`.
@@ -54,9 +63,27 @@ def summarize_postgresql(lines: Iterable[bytes]) -> Summary:
             count_and_checksum = summary.setdefault(object_name, [0, 0])
         elif object_type == b"TABLE DATA" and line.endswith(b" FROM stdin;\n"):
             is_copying = True
+            positions = match_columns(line, column_orders)
         elif object_type in POSTGRESQL_VALUE_TYPES and line.startswith(POSTGRESQL_VALUE_STATEMENTS):
             add_line(count_and_checksum, line)
     return summary
+
+
+def match_columns(statement: bytes, column_orders: ColumnOrders) -> list[int]:
+    """Return where a COPY statement has its table's known columns, or [] if nothing has moved."""
+    match = POSTGRESQL_COPY.match(statement)
+    if match is None:
+        return []
+    columns = POSTGRESQL_COLUMN.findall(match["columns"])
+    known = column_orders.setdefault(match["table"], columns)
+    if known == columns or sorted(known) != sorted(columns):
+        return []
+    return [columns.index(column) for column in known]
+
+
+def reorder_row(row: bytes, positions: list[int]) -> bytes:
+    values = row.removesuffix(b"\n").split(b"\t")  # COPY escapes the tabs in values.
+    return b"\t".join(values[position] for position in positions) + b"\n"
 
 
 def summarize_mariadb(lines: Iterable[bytes]) -> Summary:

@@ -6,6 +6,7 @@ A dump is a directory that contains these files:
 - `N.dump` is the archive of the database at index N in that list.
 - `roles.sql` holds the roles.
 - `postgresql.auto.conf` holds the settings made with `ALTER SYSTEM`.
+- `files/` holds the files that an operator put into the data directory, such as a certificate.
 
 Tablespaces are not preserved. Their tables are restored into the default tablespace.
 """
@@ -16,10 +17,15 @@ import json
 import re
 import signal
 from collections.abc import Collection, Iterable
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Final
 
-from stead.project.agent.database_backups.contents import find_differences, summarize_postgresql
+from stead.project.agent.database_backups.contents import (
+    ColumnOrders,
+    find_differences,
+    summarize_postgresql,
+)
 from stead.project.agent.programs import ProgramRunner
 from steadlib.errors import ServiceError
 
@@ -57,6 +63,23 @@ LOAD_SERVER_SETTINGS: Final = (
     "max_wal_senders=0",
     "max_wal_size=128MB",
 )
+# The restored settings are tried on a private server that has no effects outside its directory.
+TRIAL_SERVER_SETTINGS: Final = (
+    "listen_addresses=",
+    "unix_socket_directories=.",
+    "port=5432",
+    "archive_mode=off",
+    "autovacuum=off",
+    "external_pid_file=trial.pid",
+    "logging_collector=off",
+    "max_worker_processes=0",
+)
+# The files that PostgreSQL itself keeps at the top of its data directory.
+OWN_FILE: Final = re.compile(
+    r"PG_VERSION|postmaster\..*|postgresql(\.auto)?\.conf|pg_(hba|ident)\.conf|\.s\.PGSQL\..*"
+    r"|.*\.signal|backup_(label|manifest).*|tablespace_map.*|current_logfiles|core(\.\d+)?"
+)
+WRITE_PRIVATE_FILE: Final = ("sh", "-c", 'umask 077 && cat > "$1"', "sh")
 # Maps each database to whether it accepts connections. A limit of -2 marks an invalid database.
 LIST_DATABASES: Final = """
 SELECT json_object_agg(datname, datallowconn AND datconnlimit <> -2 ORDER BY oid)
@@ -92,7 +115,7 @@ STATEMENT_WITH_ROLES: Final = re.compile(
 
 
 def dump(runner: ProgramRunner, target: Path, skip: Collection[str] = ()) -> list[str]:
-    """Dump the running server whose data is in `tools.directory`, and return any warnings."""
+    """Dump the running server whose data is in `runner.directory`, and return any warnings."""
     port = runner.run(
         "sed", "-n", "4p", f"{DATA_SUBDIRECTORY}/postmaster.pid"
     ).strip()  # Line 4 is the port.
@@ -108,11 +131,27 @@ def dump(runner: ProgramRunner, target: Path, skip: Collection[str] = ()) -> lis
     server.run(*DUMP_ROLES, target=target / "roles.sql")
     server.run("cat", SETTINGS_FILE, target=target / SETTINGS_FILE)
     (target / "databases.json").write_text(json.dumps(names))
+    warnings = _dump_added_files(server, target / "files")
     closed_databases = [name for name, is_open in accepts_connections.items() if not is_open]
-    return [
+    return warnings + [
         f"the PostgreSQL database {name} does not accept connections and was not backed up"
         for name in closed_databases
     ]
+
+
+def _dump_added_files(server: ProgramRunner, target: Path) -> list[str]:
+    """Copy the files that PostgreSQL did not create, and return a warning for each failure."""
+    target.mkdir()
+    warnings = []
+    for path in sorted(server.directory.iterdir()):
+        if OWN_FILE.fullmatch(path.name) or not path.is_file():
+            continue
+        # `cat` reads the file as the service's user, who could replace it with a symlink.
+        result = server.try_run("cat", f"./{path.name}", target=target / path.name)
+        if not result.ok:
+            (target / path.name).unlink()
+            warnings.append(f"{str(path)!r} was not backed up ({result.reason})")
+    return warnings
 
 
 def add_single_database(runner: ProgramRunner, archive: Path, name: str, target: Path) -> None:
@@ -144,7 +183,7 @@ def find_roles(statements: Iterable[str]) -> set[str]:
 
 
 def load(runner: ProgramRunner, source: Path, *, compare: bool) -> list[str]:
-    """Build a server in `tools.directory` from a dump, and return any differences from the dump."""
+    """Build a server in `runner.directory` from a dump, and return any differences from it."""
     runner.run(
         "initdb",
         f"--pgdata={DATA_SUBDIRECTORY}",
@@ -158,20 +197,44 @@ def load(runner: ProgramRunner, source: Path, *, compare: bool) -> list[str]:
     )
     names = json.loads((source / "databases.json").read_text())
     roles_script = _write_roles_script(source)
-    command = ["postgres", "-D", ".", *(f"--{setting}" for setting in LOAD_SERVER_SETTINGS)]
-    with server.serve(
-        command, is_ready=lambda: server.try_run("pg_isready").ok, stop=signal.SIGINT
-    ):
+    with _serve(server, LOAD_SERVER_SETTINGS):
         server.run(*PSQL, source=roles_script)
         differences = _restore_databases(server, source, names)
         # Rebuild the query planner's statistics, which a dump does not include.
         server.run("vacuumdb", "--all", "--analyze-only", "--quiet")
         if compare:
             differences += compare_with_dump(server, source, names)
+    for path in sorted((source / "files").glob("*")):
+        server.run(*WRITE_PRIVATE_FILE, path.name, source=path)
     # Apply the settings last, because some, such as archive_command, have external side effects.
-    if (source / SETTINGS_FILE).exists():
-        server.run("tee", SETTINGS_FILE, source=source / SETTINGS_FILE)
-    return differences
+    return differences + _restore_settings(server, source / SETTINGS_FILE)
+
+
+def _serve(server: ProgramRunner, settings: Iterable[str]) -> AbstractContextManager[None]:
+    command = ["postgres", "-D", ".", *(f"--{setting}" for setting in settings)]
+    return server.serve(
+        command, is_ready=lambda: server.try_run("pg_isready").ok, stop=signal.SIGINT
+    )
+
+
+def _restore_settings(server: ProgramRunner, source: Path) -> list[str]:
+    """Restore the `ALTER SYSTEM` settings if the server starts with them, or else say why not."""
+    if not source.exists():
+        return []
+    server.run(*WRITE_PRIVATE_FILE, SETTINGS_FILE, source=source)
+    try:
+        with _serve(server, TRIAL_SERVER_SETTINGS):
+            return []
+    except ServiceError as error:
+        rejected_file = f"{SETTINGS_FILE}.rejected"
+        server.run("mv", SETTINGS_FILE, rejected_file)
+        server.run(*WRITE_PRIVATE_FILE, SETTINGS_FILE)
+        return [
+            (
+                "the server does not start with the settings made with ALTER SYSTEM, so they are "
+                f"left in {DATA_SUBDIRECTORY}/{rejected_file} ({error.cause})"
+            )
+        ]
 
 
 def _write_roles_script(source: Path) -> Path:
@@ -210,15 +273,18 @@ def compare_with_dump(server: ProgramRunner, source: Path, names: Iterable[str])
     differences: list[str] = []
     if not saved_roles <= restored_roles:
         differences.append("role attributes or memberships differ from the backup")
+    existing_names = json.loads(server.run(*PSQL, f"--command={LIST_DATABASES}"))
     for index, name in enumerate(names):
+        if name not in existing_names:
+            differences.append(f"the database {name} is missing")
+            continue
+        column_orders: ColumnOrders = {}
+        archive = source / f"{index}.dump"
         saved = summarize_postgresql(
-            server.read_lines("pg_restore", "--create", "--file=-", source=source / f"{index}.dump")
+            server.read_lines("pg_restore", "--create", "--file=-", source=archive), column_orders
         )
-        restored = summarize_postgresql(
-            server.with_directory(server.directory, PGDATABASE=name).read_lines(
-                "pg_dump", "--create"
-            )
-        )
+        database = server.with_directory(server.directory, PGDATABASE=name)
+        restored = summarize_postgresql(database.read_lines("pg_dump", "--create"), column_orders)
         differences += [
             f"in the database {name}, {difference}"
             for difference in find_differences(saved, restored)

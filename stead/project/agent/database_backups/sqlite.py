@@ -18,6 +18,9 @@ from stead.project.data_rules import SQLITE_FILE
 
 HEADER: Final = b"SQLite format 3\0"
 PAGE_SIZE_MIN: Final = 512  # The smallest page size. A database's size is always a multiple of it.
+# The project file that lists the databases that were once intact. It is missing before the first
+# backup or restore.
+KNOWN_FILE: Final = "sqlite.json"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,6 +35,10 @@ class CopyResults:
     digests: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     errors: dict[str, str] = field(default_factory=dict)
+
+    def list_known(self, previously_known: Collection[str]) -> list[str]:
+        """Return the existing databases that are intact now or were intact earlier."""
+        return [*self.digests, *(name for name in self.errors if name in previously_known)]
 
 
 def find_databases(directory: Path, exclude: Collection[str] = ()) -> Iterator[str]:
@@ -62,10 +69,10 @@ def copy_databases(
     known_databases: Collection[str] | None,
     exclude: Collection[str] = (),
 ) -> CopyResults:
-    """Copy each database in `data` to `target`, using `tools.directory` for temporary files.
+    """Copy each database in `data` to `target`, using `runner.directory` for temporary files.
 
-    `known_databases` lists the databases that were intact in an earlier backup of this host. It is
-    None for the first backup.
+    `known_databases` lists the databases that were intact in an earlier backup. It is None for the
+    first backup.
     """
     copies = CopyResults()
     temporary = runner.directory / "copy.db"

@@ -71,10 +71,24 @@ def test_differences(
     summarize, dump: bytes, old: bytes, new: bytes, differences: list[str]
 ) -> None:
     assert old in dump
+    arguments = [{}] if summarize is summarize_postgresql else []
     saved, restored = (
-        summarize(text.splitlines(keepends=True)) for text in (dump, dump.replace(old, new))
+        summarize(text.splitlines(keepends=True), *arguments)
+        for text in (dump, dump.replace(old, new))
     )
     assert find_differences(saved, restored) == differences
+
+
+@pytest.mark.parametrize(("row", "is_equal"), [(b"1\t7\ta", True), (b"1\ta\t7", False)])
+def test_rows_are_compared_by_column_name(row: bytes, is_equal: bool) -> None:
+    template = (
+        b"-- Data for Name: log (in); Type: TABLE DATA; Schema: public; Owner: app\n"
+        b'COPY public."log (in)" (%s) FROM stdin;\n%s\n\\.\n'
+    )
+    dumps = template % (b'id, "a, ""b""", n', b"1\ta\t7"), template % (b'id, n, "a, ""b"""', row)
+    orders = {}
+    saved, restored = (summarize_postgresql(text.splitlines(True), orders) for text in dumps)
+    assert (saved == restored) is is_equal
 
 
 def test_the_roles_that_an_archive_needs_are_found() -> None:

@@ -56,6 +56,11 @@ def test_a_damaged_database_is_no_mere_warning_in_the_first_backup_of_a_host(
     assert is_application_database(name, known) is expected
 
 
+def test_a_file_that_was_never_intact_does_not_become_a_known_database() -> None:
+    results = CopyResults(digests={"a.db": "0"}, errors={"b.db": "", "uploads/c.db": ""})
+    assert results.list_known(["b.db", "deleted.db"]) == ["a.db", "b.db"]
+
+
 def test_a_database_that_is_not_in_use_keeps_its_bytes(data: Path) -> None:
     copy(data)
     assert (data.with_name("copies") / "whole.db").read_bytes() == (data / "whole.db").read_bytes()

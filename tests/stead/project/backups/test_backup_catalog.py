@@ -93,3 +93,7 @@ def test_the_last_complete_backup_outlives_any_number_of_incomplete_ones() -> No
     ]
     expired = choose_expired(made, NOW)
     assert (made[0] in expired, made[1] in expired) == (True, False)
+
+
+def test_the_last_backup_that_passed_its_test_never_expires() -> None:
+    assert [snapshot.id for snapshot in choose_expired(make(*[0] * 7), NOW, "1")] == ["2"]

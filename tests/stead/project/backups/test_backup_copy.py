@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from stead.project.backups.backup_copy import update_copy
+from stead.project.agent_protocol.replies import ListedBackup
+from stead.project.backups.backup_copy import read_catalog, update_catalog, update_copy
 from steadlib.errors import FormatError, ServiceError
 
 
@@ -23,11 +24,45 @@ def read_packs(path):
 
 
 @pytest.mark.parametrize(("has_failed", "expected"), [(False, {b"new"}), (True, {b"old", b"new"})])
-def test_only_a_successful_backup_removes_files_from_the_copy(tmp_path, has_failed, expected):
+def test_only_a_checked_repository_removes_files_from_the_copy(tmp_path, has_failed, expected):
     copy = create_repository(tmp_path / "shop", b"old")
     download = create_repository(tmp_path / "work/shop", b"new")
-    update_copy(download, copy, has_backup_failed=has_failed)
+    update_copy(download, copy, is_checked=not has_failed)
     assert read_packs(copy) == expected
+
+
+def add_backup(repository, content):
+    (repository / "snapshots" / sha256(content).hexdigest()).write_bytes(content)
+    return sha256(content).hexdigest()[:8]
+
+
+@pytest.mark.parametrize("is_expired", [False, True])
+def test_the_copy_loses_a_backup_only_if_it_has_expired(tmp_path, is_expired):
+    copy = create_repository(tmp_path / "shop", b"old")
+    backup_id = add_backup(copy, b"monday")
+    download = create_repository(tmp_path / "work/shop", b"new")
+    update_copy(download, copy, is_checked=True, expired_ids=[backup_id] if is_expired else [])
+    assert read_packs(copy) == {b"new"}
+    kept = [read_packs(path) for path in tmp_path.glob("shop.until-*")]
+    assert kept == ([] if is_expired else [{b"old"}])
+
+
+def test_an_update_repairs_a_corrupt_file_of_the_copy(tmp_path):
+    copy = create_repository(tmp_path / "shop", b"shared")
+    (copy / "data" / sha256(b"shared").hexdigest()).write_bytes(bytes(6))
+    update_copy(create_repository(tmp_path / "work/shop", b"shared"), copy, is_checked=False)
+    assert read_packs(copy) == {b"shared"}
+
+
+def test_the_catalog_lists_exactly_the_backups_in_the_copy(tmp_path):
+    copy = create_repository(tmp_path / "shop")
+    undescribed_id, described_id = add_backup(copy, b"monday"), add_backup(copy, b"tuesday")
+    update_catalog(copy, [ListedBackup(id="deleted", at=1), ListedBackup(id=described_id, at=2)])
+    update_catalog(copy, [])
+    assert [(row.id, row.at) for row in read_catalog(copy)] == [
+        (undescribed_id, 0),
+        (described_id, 2),
+    ]
 
 
 def test_a_damaged_file_is_reported_and_does_not_replace_its_intact_copy(tmp_path):
@@ -35,7 +70,7 @@ def test_a_damaged_file_is_reported_and_does_not_replace_its_intact_copy(tmp_pat
     download = create_repository(tmp_path / "work/shop", b"shared", b"new")
     (download / "data" / sha256(b"shared").hexdigest()).write_bytes(bytes(6))
     with pytest.raises(ServiceError, match=sha256(b"shared").hexdigest()):
-        update_copy(download, copy, has_backup_failed=False)
+        update_copy(download, copy, is_checked=True)
     assert read_packs(copy) == {b"expired", b"shared", b"new"}
 
 
@@ -45,5 +80,5 @@ def test_a_download_with_a_symlink_is_refused(tmp_path: Path, name: str) -> None
     (tmp_path / name).parent.mkdir(exist_ok=True)
     (tmp_path / name).symlink_to(tmp_path / "outside")
     with pytest.raises(FormatError):
-        update_copy(tmp_path / "download", tmp_path / "copy", has_backup_failed=False)
+        update_copy(tmp_path / "download", tmp_path / "copy", is_checked=True)
     assert not (tmp_path / "copy").exists()

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from steadlib.messages import to_plain
 from steadlib.schedules.schedule import Schedule
@@ -92,3 +93,11 @@ def test_a_restore_test_that_is_dated_in_the_future_is_due_again() -> None:
     state = BackupState(place="/backups", saved=300 * DAY_S, tested=300 * DAY_S)
     assert state.needs_test(100 * DAY_S)
     assert "in the future" in state.summarize(100 * DAY_S)
+
+
+def test_only_a_passed_test_clears_a_failed_one() -> None:
+    state = BackupState(saved=DAY_S).with_test("monday", DAY_S, has_passed=True)
+    assert not state.needs_test(2 * DAY_S)
+    state = replace(state.with_test("tuesday", 2 * DAY_S, has_passed=False), problem="failed")
+    assert state.needs_test(2 * DAY_S)
+    assert (state.tested, state.last_passed_id) == (DAY_S, "monday")

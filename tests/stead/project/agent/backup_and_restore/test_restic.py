@@ -1,8 +1,11 @@
 """What a failure of restic means."""
 
+import errno
+import os
+
 import pytest
 
-from stead.project.agent.backup_and_restore.restic import classify_failure
+from stead.project.agent.backup_and_restore.restic import classify_failure, has_vanished
 from steadlib.errors import DeniedError, NotFoundError, UnavailableError
 from steadlib.linux.program import ProgramResult
 
@@ -45,6 +48,25 @@ def test_a_login_banner_does_not_change_the_meaning(
         type(classify_failure("backups", ProgramResult(code=code, error_output=banner + errors)))
         is kind
     )
+
+
+@pytest.mark.parametrize(
+    ("code", "name", "expected"),
+    [
+        (errno.ENOENT, "upload", True),
+        (errno.ENOENT, "upl\N{REPLACEMENT CHARACTER}ad", False),
+        (errno.ENOTCONN, "mount", False),
+        (errno.EIO, "upload", False),
+    ],
+)
+def test_only_a_deleted_file_is_not_reported_as_missing(monkeypatch, code, name, expected):
+    def fail(_):
+        raise OSError(code, os.strerror(code))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", fail)
+        result = has_vanished(name)
+    assert result is expected
 
 
 def test_the_reason_from_ssh_is_quoted() -> None:
