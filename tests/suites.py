@@ -57,6 +57,7 @@ SUITES = {
     "upgrade": project_suite("upgrade", "release", "existing"),
     "backup": project_suite("backup", "restore"),
     "recovery": project_suite("recovery", "damaged_backups"),
+    "sequences": project_suite("recovery_sequences"),
     "cutover": Suite(
         ("e2e/projects/test_restore.py::test_the_site_survives_an_interruption_after_each_step",),
         dist="load",

@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from stead.project.backups.lineage import LastDeployment
 from steadlib.errors import NotFoundError, TrustError
+from steadlib.files import make_dirs, write_atomic
 
 STEAD_SOURCE_DIR: Final = Path(__file__).parents[2]
 
@@ -37,6 +39,22 @@ def get_last_hosts_path(directory: Path, service: str) -> Path:
     """Return the path of the file that lists the hosts last deployed to from `directory`."""
     directory_hash = hashlib.sha256(os.fsencode(directory)).hexdigest()[:12]
     return get_state_dir() / "hosts" / f"{service}-{directory_hash}"
+
+
+def read_last_deployment(directory: Path, service: str) -> LastDeployment:
+    hosts_file = get_last_hosts_path(directory, service)
+    logins = hosts_file.read_text().split() if hosts_file.exists() else []
+    try:
+        return LastDeployment(logins, int(Path(f"{hosts_file}.generation").read_text()))
+    except (FileNotFoundError, ValueError):
+        return LastDeployment(logins)
+
+
+def save_last_deployment(directory: Path, service: str, last: LastDeployment) -> None:
+    hosts_file = get_last_hosts_path(directory, service)
+    make_dirs(hosts_file.parent, mode=0o700)
+    write_atomic(hosts_file, "".join(f"{login}\n" for login in last.logins).encode(), durable=False)
+    write_atomic(Path(f"{hosts_file}.generation"), f"{last.generation}\n".encode(), durable=False)
 
 
 def get_backup_keys_path(service: str) -> Path:

@@ -150,7 +150,11 @@ def run_cutover(
         at=clock.wall(),
     )
     record = hosts.project_record
-    known_generations = [record.generation, backup.newest_generation]
+    known_generations = [
+        record.generation,
+        backup.newest_generation,
+        removal.read_last_deployment(hosts).generation,
+    ]
     record_changes = {
         "generation": lineage.choose_next_generation(known_generations, clock.wall()),
         "deployments": record.with_deployment(deployment, list_releases(hosts)).deployments,
@@ -225,4 +229,5 @@ def add_hosts_for_restore(
         raise
     finally:
         if cutover.outcome is Outcome.COMMITTED:
+            removal.save_last_hosts(hosts)
             context.checkout.save()

@@ -13,7 +13,8 @@ import hashlib
 import json
 import os
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import Enum, auto
 from itertools import chain
 from pathlib import Path
@@ -27,7 +28,7 @@ from steadlib.files import write_atomic
 from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
 from supervisor.base.text import summarize_names
-from supervisor.model.projects.backup_state import REPAIR_ADVICE
+from supervisor.model.projects.backup_state import REPAIR_ADVICE, BackupState
 
 DIGEST: Final = re.compile(r"[0-9a-f]{64}")
 CATALOG_FILE: Final = "catalog.json"
@@ -37,36 +38,51 @@ class CopyAction(Enum):
     MIRROR = auto()  # Add the downloaded files, and delete all others.
     MERGE = auto()  # Add the intact files, and delete nothing.
     SET_ASIDE = auto()  # Rename the previous copy, and start a new one.
+    KEEP = auto()  # Leave the copy unchanged, and store the download beside it.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Contents:
+    """What can be learned about a repository without its key."""
+
+    config: bytes  # The file that identifies the repository.
+    backup_ids: frozenset[str]
+    indexes: frozenset[str]
+
+    @classmethod
+    def read(cls, repository: Path) -> Contents:
+        if not ((repository / "config").is_file() and (repository / "snapshots").is_dir()):
+            cause = "already exists and is not a backup repository"
+            raise ConflictError(str(repository), cause, next="specify a different directory")
+        return cls(
+            config=(repository / "config").read_bytes(),
+            backup_ids=frozenset(list_backup_ids(repository)),
+            indexes=frozenset(list_files(repository / "index")),
+        )
 
 
 def choose_copy_action(
-    copied_ids: Iterable[str],
-    downloaded_ids: Collection[str],
-    expired_ids: Collection[str],
-    *,
-    is_same_repository: bool,
-    is_verified: bool,
+    copy: Contents, download: Contents, state: BackupState, *, has_corrupt_files: bool
 ) -> CopyAction:
-    """Decide how a download updates the copy, given the IDs of the backups in each.
-
-    `is_verified` means that the host has checked the repository and all files arrived intact.
-    """
-    if not is_same_repository:
+    """Decide how a download updates the copy. `state` is that of the host's last backup."""
+    if copy.config != download.config:
         return CopyAction.SET_ASIDE
-    if not is_verified:
+    is_checked = state.checked == state.saved != 0
+    if has_corrupt_files or (state.problem and not is_checked):
+        # After a repack, the new index could direct restic to a damaged file for data of which the
+        # copy has an intact one.
+        return CopyAction.MERGE if copy.indexes <= download.indexes else CopyAction.KEEP
+    if state.problem or not is_checked:  # Older versions of Stead do not run the check.
         return CopyAction.MERGE
-    has_lost_backups = bool(set(copied_ids).difference(downloaded_ids, expired_ids))
+    has_lost_backups = bool(copy.backup_ids.difference(download.backup_ids, state.expired))
     return CopyAction.SET_ASIDE if has_lost_backups else CopyAction.MIRROR
 
 
-def update_copy(
-    download: Path, target: Path, *, is_checked: bool, expired_ids: Collection[str] = ()
-) -> None:
+def update_copy(download: Path, target: Path, state: BackupState) -> Path:
     """Move a downloaded repository to `target`, without making any backup there unrestorable.
 
-    `download` must be in a temporary directory on the same file system. `is_checked` means that
-    the host has just checked the repository. If the download contains corrupt files, raise
-    ServiceError after updating `target`.
+    `download` must be in a temporary directory on the same file system. Return the directory that
+    has received the files. If some are corrupt, raise ServiceError after storing the others.
     """
     refuse_symlinks(download)
     names = list_files(download)
@@ -74,16 +90,14 @@ def update_copy(
     action = CopyAction.MERGE
     if target.exists():
         action = choose_copy_action(
-            list_backup_ids(target),
-            list_backup_ids(download),
-            expired_ids,
-            is_same_repository=read_config(target) == read_config(download),
-            is_verified=is_checked and not damaged,
+            Contents.read(target), Contents.read(download), state, has_corrupt_files=bool(damaged)
         )
     if action is CopyAction.SET_ASIDE:
         stamp = clock.format_timestamp(clock.wall()).replace(":", "")
         renamed = target.rename(target.with_name(f"{target.name}.until-{stamp}"))
         say(f"{target} contained backups that the host does not have; moved them to {renamed}")
+    elif action is CopyAction.KEEP:
+        target = target.with_name(f"{target.name}.damaged")
     if target.exists():
         merge_files(download, target, [name for name in names if name not in damaged])
     else:
@@ -100,6 +114,7 @@ def update_copy(
             f"copied to {target}",
             next=REPAIR_ADVICE,
         )
+    return target
 
 
 def list_files(repository: Path) -> list[str]:
@@ -111,14 +126,6 @@ def list_files(repository: Path) -> list[str]:
 def list_backup_ids(repository: Path) -> list[str]:
     names = (path.name for path in (repository / "snapshots").glob("*"))
     return sorted(name[:SHORT_ID_LENGTH] for name in names if DIGEST.fullmatch(name))
-
-
-def read_config(repository: Path) -> bytes:
-    """Return the file that identifies a repository, or raise ConflictError if there is none."""
-    if not ((repository / "config").is_file() and (repository / "snapshots").is_dir()):
-        cause = "already exists and is not a backup repository"
-        raise ConflictError(str(repository), cause, next="specify a different directory")
-    return (repository / "config").read_bytes()
 
 
 def merge_files(download: Path, target: Path, names: Iterable[str]) -> None:

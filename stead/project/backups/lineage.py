@@ -31,7 +31,7 @@ LISTED_BACKUPS_MAX: Final = 10  # The maximum number of backups that an error me
 
 
 class Lineage(Struct, frozen=True, kw_only=True):
-    """What the reachable hosts know about the current generation.
+    """What the reachable hosts and the user's machine know about the current generation.
 
     `base_backup` is the backup that the generation began with. It is only set while the generation
     is known to have no backup of its own. `unreachable_hosts` may have a newer generation.
@@ -40,6 +40,13 @@ class Lineage(Struct, frozen=True, kw_only=True):
     generation: int = 0
     base_backup: str = ""
     unreachable_hosts: Sequence[str] = ()
+
+
+class LastDeployment(Struct, frozen=True):
+    """The hosts and the generation that the user's machine saw last."""
+
+    logins: Sequence[str] = ()
+    generation: int = 0
 
 
 class RestoreAction(Enum):
@@ -58,22 +65,22 @@ def list_hosts_to_consult(
     *,
     connected_ids: Collection[str],
     previous_logins: Sequence[str],
-    last_logins: Sequence[str],
+    last: LastDeployment,
     is_restore: bool,
 ) -> list[str]:
     """Return the logins of the hosts outside stead.toml that may have the current data.
 
     `record` is the newest record so far. It may be outdated, because a host does not learn of a
     restore that happens while it is offline. `previous_logins` are the hosts that the command
-    replaces in stead.toml, and `last_logins` are the hosts of this machine's last deployment.
+    replaces in stead.toml.
     """
     logins = [
         *(member.login for host_id, member in record.hosts.items() if host_id not in connected_ids),
         *record.abandoned,
         *previous_logins,
     ]
-    if is_restore or not record.hosts:
-        logins += last_logins
+    if not record.deployments or (is_restore and last.generation > record.generation):
+        logins += last.logins
     return list(dict.fromkeys(logins))
 
 
@@ -83,25 +90,36 @@ def has_own_backup(record: Record, state: BackupState) -> bool:
 
 
 def describe_lineage(
-    record: Record, state: BackupState | None, unreachable_logins: Iterable[str]
+    record: Record,
+    state: BackupState | None,
+    last: LastDeployment,
+    unreachable_logins: Iterable[str],
 ) -> Lineage:
     """Summarize the record for `choose_backup`.
 
     `state` is the backup state of the host that has the data, or None if that host is unreachable.
     """
+    if last.generation > record.generation:
+        return Lineage(generation=last.generation)
     base_backup = ""
     if record.restore is not None and state is not None and not has_own_backup(record, state):
         base_backup = record.restore.backup
     known_logins = {*record.abandoned, *(member.login for member in record.hosts.values())}
-    # Hosts without a record claim no generation, so an unreachable host cannot contradict them.
-    strangers = sorted(set(unreachable_logins) - known_logins) if record.hosts else []
+    # Hosts that have never had the project claim no generation that could be outdated.
+    strangers = sorted(set(unreachable_logins) - known_logins) if record.deployments else []
     return Lineage(
         generation=record.generation, base_backup=base_backup, unreachable_hosts=strangers
     )
 
 
 def choose_restore_action(
-    record: Record, backup_id: str, *, target_id: str, has_backup: bool, is_older_checkout: bool
+    record: Record,
+    last: LastDeployment,
+    backup_id: str,
+    *,
+    target_id: str,
+    has_backup: bool,
+    is_older_checkout: bool,
 ) -> RestoreAction:
     """Decide whether a restore command continues the unfinished restore or starts a new one.
 
@@ -111,6 +129,7 @@ def choose_restore_action(
     """
     could_be_repetition = (
         record.unfinished_restore
+        and record.generation >= last.generation
         and record.data_host == target_id
         and record.restored_backup.startswith(backup_id[:SHORT_ID_LENGTH])
         and not is_older_checkout

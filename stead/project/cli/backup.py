@@ -204,14 +204,9 @@ def download_repository(hosts: Hosts, state: BackupState, destination: Path) -> 
             request = PackBackups(service=service, folder=BackupPlace.parse(state.place).path)
             with open_tar_sink(Path(temp_dir), thing=f"backups of {service}") as sink:
                 hosts.data_host.call(request, sink=sink)
-            update_copy(
-                Path(temp_dir, service),
-                destination / service,
-                is_checked=state.can_replace_copy,
-                expired_ids=state.expired,
-            )
-        update_catalog(destination / service, hosts.data_host.call(ListBackups(service)))
-    return destination / service
+            path = update_copy(Path(temp_dir, service), destination / service, state)
+        update_catalog(path, hosts.data_host.call(ListBackups(service)))
+    return path
 
 
 @declare.command(

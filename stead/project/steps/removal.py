@@ -36,7 +36,6 @@ from stead.project.steps import data, packages, settings
 from stead.project.steps.web import PROXY_GROUP
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, StorageError, UnavailableError
-from steadlib.files import make_dirs, write_atomic
 from supervisor.base.text import summarize_names
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
@@ -64,15 +63,13 @@ def start_agents_on_former_hosts(
 
     A host that responds may have a newer record, which may name further hosts.
     """
-    hosts_file = local_state.get_last_hosts_path(hosts.project_dir, hosts.project.service)
-    last_logins = hosts_file.read_text().split() if hosts_file.exists() else []
     attempted = set(hosts.project.hosts)
     while True:
         logins = lineage.list_hosts_to_consult(
             hosts.project_record,
             connected_ids={host.id for host in hosts.connected},
             previous_logins=list(map(str, previous)),
-            last_logins=last_logins,
+            last=read_last_deployment(hosts),
             is_restore=is_restore,
         )
         pending = [login for login in map(Login.parse, logins) if login not in attempted]
@@ -93,14 +90,15 @@ def list_unreachable_logins(hosts: Hosts) -> list[str]:
     ]
 
 
+def read_last_deployment(hosts: Hosts) -> lineage.LastDeployment:
+    return local_state.read_last_deployment(hosts.project_dir, hosts.project.service)
+
+
 def save_last_hosts(hosts: Hosts) -> None:
-    hosts_file = local_state.get_last_hosts_path(hosts.project_dir, hosts.project.service)
-    make_dirs(hosts_file.parent, mode=0o700)
-    write_atomic(
-        hosts_file,
-        "".join(f"{member.login}\n" for member in hosts.project_record.hosts.values()).encode(),
-        durable=False,
-    )
+    record = hosts.project_record
+    logins = [member.login for member in record.hosts.values()]
+    last = lineage.LastDeployment(logins, record.generation)
+    local_state.save_last_deployment(hosts.project_dir, hosts.project.service, last)
 
 
 def find_lost_hosts(hosts: Hosts) -> dict[str, Member]:

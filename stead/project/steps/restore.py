@@ -134,7 +134,9 @@ def read_lineage(hosts: Hosts) -> lineage.Lineage:
     record = hosts.project_record
     holder = next((host for host in hosts.connected if host.id == record.data_host), None)
     state = backups.read_backup_state(hosts, holder)[0] if holder else None
-    return lineage.describe_lineage(record, state, removal.list_unreachable_logins(hosts))
+    return lineage.describe_lineage(
+        record, state, removal.read_last_deployment(hosts), removal.list_unreachable_logins(hosts)
+    )
 
 
 def should_resume(hosts: Hosts, options: RestoreOptions, *, is_older_checkout: bool) -> bool:
@@ -151,6 +153,7 @@ def should_resume(hosts: Hosts, options: RestoreOptions, *, is_older_checkout: b
             backup_id = find_backup(hosts, options).id
     action = lineage.choose_restore_action(
         record,
+        removal.read_last_deployment(hosts),
         backup_id,
         target_id=hosts.data_host.id,
         has_backup=lineage.has_own_backup(record, backups.read_backup_state(hosts)[0]),

@@ -70,11 +70,6 @@ class BackupState(Struct, frozen=True, kw_only=True):
         """The ID of the last backup that passed its test, or ""."""
         return next((backup_id for backup_id in [*self.tests][::-1] if self.tests[backup_id]), "")
 
-    @property
-    def can_replace_copy(self) -> bool:
-        """Whether the last run succeeded and found the repository complete."""
-        return not self.problem and self.checked == self.saved != 0
-
     def with_test(self, backup_id: str, now_s: float, *, has_passed: bool) -> BackupState:
         tests = {**self.tests, backup_id: has_passed}
         return replace(self, tests=tests, tested=now_s if has_passed else self.tested)

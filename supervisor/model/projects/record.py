@@ -158,7 +158,7 @@ class Record(Struct, frozen=True, kw_only=True):
 
 
 def pick_newest_record(records: Collection[Record]) -> Record:
-    def rank(record: Record) -> tuple[int, bool, int]:
+    def rank(record: Record) -> tuple[int, bool, bool, int]:
         # A restore by an older version of Stead abandons hosts without starting a generation.
         logins = {member.login for member in record.hosts.values()}
         is_abandoned = any(
@@ -167,7 +167,7 @@ def pick_newest_record(records: Collection[Record]) -> Record:
             and other.hosts.keys().isdisjoint(record.hosts)
             for other in records
         )
-        return record.generation, not is_abandoned, record.revision
+        return record.generation, bool(record.deployments), not is_abandoned, record.revision
 
     return max(records, key=rank, default=Record())
 

@@ -18,6 +18,7 @@ from tests.stead.project.laptop import Laptop, naming
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 LARGEST_PACK = '"$(ls -S /var/backups/stead/greeter/data/*/* | head -1)"'
+CORRUPT_PACK = f"dd if=/dev/zero bs=512 seek=2000 count=1 conv=notrunc of={LARGEST_PACK}"
 PGDATA = "/hab/svc/greeter-postgresql/data/pgdata"
 
 
@@ -44,8 +45,7 @@ def test_damage_is_reported_until_a_test_passes_and_never_reaches_the_copy(
     hosts.feed(old, f"head -c 2000000 /dev/urandom > {DATA}/photo", b"")
     ann.stead("backup", f"--copy-to={copy}")
 
-    overwrite = "dd if=/dev/zero bs=512 seek=2000 count=1 conv=notrunc"
-    hosts.feed(old, f"cp {LARGEST_PACK} /root/pack; {overwrite} of={LARGEST_PACK}", b"")
+    hosts.feed(old, f"cp {LARGEST_PACK} /root/pack; {CORRUPT_PACK}", b"")
     ann.stead("backup", "--test", code=11)
     ann.stead("backup", code=11)
     ann.stead("status", code=12)

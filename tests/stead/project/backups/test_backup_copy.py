@@ -4,10 +4,14 @@ from hashlib import sha256
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from stead.project.agent_protocol.replies import ListedBackup
 from stead.project.backups.backup_copy import read_catalog, update_catalog, update_copy
 from steadlib.errors import FormatError, ServiceError
+from supervisor.model.projects.backup_state import BackupState
+
+CHECKED = BackupState(saved=1, checked=1)
 
 
 def create_repository(path, *packs):
@@ -27,7 +31,7 @@ def read_packs(path):
 def test_only_a_checked_repository_removes_files_from_the_copy(tmp_path, has_failed, expected):
     copy = create_repository(tmp_path / "shop", b"old")
     download = create_repository(tmp_path / "work/shop", b"new")
-    update_copy(download, copy, is_checked=not has_failed)
+    update_copy(download, copy, replace(CHECKED, problem="failed" if has_failed else ""))
     assert read_packs(copy) == expected
 
 
@@ -41,16 +45,25 @@ def test_the_copy_loses_a_backup_only_if_it_has_expired(tmp_path, is_expired):
     copy = create_repository(tmp_path / "shop", b"old")
     backup_id = add_backup(copy, b"monday")
     download = create_repository(tmp_path / "work/shop", b"new")
-    update_copy(download, copy, is_checked=True, expired_ids=[backup_id] if is_expired else [])
+    update_copy(download, copy, replace(CHECKED, expired=[backup_id] if is_expired else []))
     assert read_packs(copy) == {b"new"}
     kept = [read_packs(path) for path in tmp_path.glob("shop.until-*")]
     assert kept == ([] if is_expired else [{b"old"}])
 
 
+def test_a_damaged_repository_that_was_repacked_is_not_merged_into_the_copy(tmp_path):
+    copy = create_repository(tmp_path / "shop", b"old")
+    (copy / "index").mkdir()
+    (copy / "index" / sha256(b"index").hexdigest()).write_bytes(b"index")
+    download = create_repository(tmp_path / "work/shop", b"new")
+    path = update_copy(download, copy, BackupState(saved=2, checked=1, problem="a pack is missing"))
+    assert (read_packs(copy), read_packs(path)) == ({b"old"}, {b"new"})
+
+
 def test_an_update_repairs_a_corrupt_file_of_the_copy(tmp_path):
     copy = create_repository(tmp_path / "shop", b"shared")
     (copy / "data" / sha256(b"shared").hexdigest()).write_bytes(bytes(6))
-    update_copy(create_repository(tmp_path / "work/shop", b"shared"), copy, is_checked=False)
+    update_copy(create_repository(tmp_path / "work/shop", b"shared"), copy, BackupState(saved=1))
     assert read_packs(copy) == {b"shared"}
 
 
@@ -70,7 +83,7 @@ def test_a_damaged_file_is_reported_and_does_not_replace_its_intact_copy(tmp_pat
     download = create_repository(tmp_path / "work/shop", b"shared", b"new")
     (download / "data" / sha256(b"shared").hexdigest()).write_bytes(bytes(6))
     with pytest.raises(ServiceError, match=sha256(b"shared").hexdigest()):
-        update_copy(download, copy, is_checked=True)
+        update_copy(download, copy, CHECKED)
     assert read_packs(copy) == {b"expired", b"shared", b"new"}
 
 
@@ -80,5 +93,5 @@ def test_a_download_with_a_symlink_is_refused(tmp_path: Path, name: str) -> None
     (tmp_path / name).parent.mkdir(exist_ok=True)
     (tmp_path / name).symlink_to(tmp_path / "outside")
     with pytest.raises(FormatError):
-        update_copy(tmp_path / "download", tmp_path / "copy", is_checked=True)
+        update_copy(tmp_path / "download", tmp_path / "copy", CHECKED)
     assert not (tmp_path / "copy").exists()

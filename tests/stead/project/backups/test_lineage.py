@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from stead.project.backups.backup_catalog import Snapshot, choose_expired
 from stead.project.backups.lineage import (
+    LastDeployment,
     Lineage,
     RestoreAction,
     choose_backup,
@@ -15,12 +16,21 @@ from stead.project.backups.lineage import (
 )
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.model.projects.backup_state import DAY_S, BackupState
-from supervisor.model.projects.record import Member, Record, Restore, pick_newest_record
+from supervisor.model.projects.record import Deployment, Member, Record, Restore, pick_newest_record
 
 NOW = 20_000 * DAY_S
 RESTORE = Restore(id="shop-1", backup="1", release="shop/shop/1/1")
-ON_A = Record(revision=900, hosts={"a": Member(login="root@a")}, data_host="a")
-ON_B = Record(revision=5, hosts={"b": Member(login="root@b")}, data_host="b", generation=7)
+DEPLOYED = (Deployment(release=RESTORE.release),)
+ON_A = Record(
+    revision=900, hosts={"a": Member(login="root@a")}, data_host="a", deployments=DEPLOYED
+)
+ON_B = Record(
+    revision=5,
+    hosts={"b": Member(login="root@b")},
+    data_host="b",
+    generation=7,
+    deployments=DEPLOYED,
+)
 
 
 def make(history: str) -> list[Snapshot]:
@@ -86,7 +96,7 @@ def test_a_host_with_a_record_does_not_hide_the_hosts_that_it_replaces():
         ON_A,
         connected_ids={"a"},
         previous_logins=["root@b"],
-        last_logins=["root@c"],
+        last=LastDeployment(["root@c"], 7),
         is_restore=True,
     )
     assert logins == ["root@b", "root@c"]
@@ -101,7 +111,9 @@ def test_a_host_with_a_record_does_not_hide_the_hosts_that_it_replaces():
     ],
 )
 def test_the_restored_backup_stays_the_default_only_until_a_newer_one_may_exist(state, base_backup):
-    lineage = describe_lineage(replace(ON_B, restore=RESTORE), state, ["root@b", "root@c"])
+    lineage = describe_lineage(
+        replace(ON_B, restore=RESTORE), state, LastDeployment(), ["root@b", "root@c"]
+    )
     assert lineage == Lineage(generation=7, base_backup=base_backup, unreachable_hosts=["root@c"])
 
 
@@ -114,12 +126,14 @@ def test_the_restored_backup_stays_the_default_only_until_a_newer_one_may_exist(
         ({"has_backup": True, "backup_id": "77"}, RestoreAction.START),
         ({"target_id": "a"}, RestoreAction.START),
         ({"is_older_checkout": True}, RestoreAction.START),
+        ({"last": LastDeployment(generation=8)}, RestoreAction.START),
         ({"record": ON_B}, RestoreAction.START),
     ],
 )
 def test_only_an_unfinished_restore_without_newer_backups_is_resumed(changes, expected):
     arguments = {
         "record": replace(ON_B, unfinished_restore="stead restore", restored_backup="3f9c0a12"),
+        "last": LastDeployment(),
         "backup_id": "",
         "target_id": "b",
         "has_backup": False,

@@ -1,0 +1,104 @@
+"""Real hosts go through generated sequences with the same results as the in-memory model."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.projects.test_damaged_backups import CORRUPT_PACK, LARGEST_PACK
+from tests.e2e.projects.test_recovery import write_note
+from tests.e2e.projects.test_restore import DATA, await_settled, create
+from tests.e2e.projects.test_up import DOMAIN, cut
+from tests.scramble import unscramble
+from tests.stead.project.backups.recovery_model import HOSTS, Step, World, generate_steps
+from tests.stead.project.lab import Lab
+from tests.stead.project.laptop import Laptop
+from tests.waiting import until
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+KILL_MESSAGES = {"before": "switching to the restored data", "after": "the data is restored"}
+
+
+class Replay:
+    """Runs steps on real hosts. `world` is the model in its state before each step."""
+
+    def __init__(self, ann: Laptop, lab: Lab, world: World) -> None:
+        self.ann, self.lab, self.world = ann, lab, world
+        self.logins = dict(zip(HOSTS, lab.boot(len(HOSTS)), strict=True))
+        self.copy = ann.home / "backups"
+
+    def run(self, *words: str, interruption: str = "") -> bool:
+        print("$ stead", *words, flush=True)
+        process = self.ann.start(*words)
+        for line in process.stdout:
+            print(line, end="", flush=True)
+            if interruption and KILL_MESSAGES[interruption] in unscramble(line):
+                time.sleep(0.02)  # After a commit, the command first saves stead.toml.
+                break
+        else:
+            process.wait()
+        cut(process)
+        if interruption:
+            running = [self.logins[name] for name in HOSTS if self.world.hosts[name].is_on]
+            await_settled(self.lab, running)
+        return process.returncode == 0
+
+    def apply(self, step: Step) -> bool:
+        assert not step.names_backup, "the model's IDs mean nothing to real hosts"
+        listed = self.world.hosts[self.world.listed]
+        login = self.logins[listed.name]
+        match step.action:
+            case "backup" | "up":
+                return self.run(step.action, *(["--yes"] if step.action == "up" else []))
+            case "test":
+                return self.run("backup", "--test")
+            case "copy":
+                return self.run("backup", f"--copy-to={self.copy}")
+            case "move":
+                return self.run("backup") and self.apply(Step("restore", step.host))
+            case "restore":
+                options = [f"--host={self.logins[step.host]}"] if step.host else []
+                options += [f"--from={self.copy}"] if step.from_copy else []
+                return self.run("restore", "--yes", *options, interruption=step.interruption)
+            case "write" if listed.name in self.world.list_served():
+                write_note(self.lab, login, f"write-{self.world.write_count + 1}")
+            case "lose" if listed.is_on:
+                self.lab.lose(login)
+            case "switch_on" if not self.world.hosts[step.host].is_on:
+                self.lab.switch_on(self.logins[step.host])
+                self.lab.run(self.logins[step.host], "stead sup status --wait 90")
+            case "corrupt" | "delete_pack" if listed.is_on and self.has_intact_backups():
+                script = CORRUPT_PACK if step.action == "corrupt" else f"rm {LARGEST_PACK}"
+                self.lab.feed(login, script, b"")
+            case "new_laptop":
+                shutil.rmtree(Path(self.ann.env["XDG_STATE_HOME"], "stead/hosts"), True)
+        return True
+
+    def has_intact_backups(self) -> bool:
+        repository = self.world.hosts[self.world.listed].repository
+        return bool(repository and repository.snapshots and not repository.damage)
+
+    def read_served(self) -> dict[str, str]:
+        return {
+            name: self.lab.get(login, DOMAIN, secure=False).removesuffix(" fine")
+            for name, login in self.logins.items()
+            if self.world.hosts[name].is_on
+            and self.lab.run(login, "test -e /hab/sup/default/specs/greeter.spec").returncode == 0
+        }
+
+    def matches_model(self) -> bool:
+        return self.read_served() == self.world.list_served()
+
+
+@pytest.mark.parametrize("seed", [384, 2517, 3824])
+def test_real_hosts_agree_with_the_model(ann: Laptop, hosts: Lab, seed: int) -> None:
+    replay = Replay(ann, hosts, World())
+    create(ann)
+    ann.stead("up", f"--host={replay.logins['a']}")
+    hosts.feed(replay.logins["a"], f"head -c 2000000 /dev/urandom > {DATA}/photo", b"")
+    for step in generate_steps(seed, 10):
+        assert replay.apply(step) == replay.world.apply(step), step
+        until(f"the hosts serve the model's data after {step}", replay.matches_model)

@@ -1,0 +1,446 @@
+"""A project on in-memory hosts, whose commands use the production decisions.
+
+The model stands in for SSH, restic and the disks. It also knows the truth, which the decisions do
+not: the real order of the generations, and which backups can be restored. Every command checks the
+outcome against that truth.
+
+All backups of a repository share one data file, so damage to that file spoils all of them.
+"""
+
+from __future__ import annotations
+
+import random
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from stead.project.backups import backup_copy, lineage
+from stead.project.backups.backup_catalog import Snapshot, choose_expired
+from stead.project.backups.backup_copy import Contents, CopyAction
+from stead.project.backups.cutover_rules import Journal, Outcome, decide_as_coordinator
+from stead.project.backups.lineage import LastDeployment, RestoreAction
+from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
+from supervisor.model.projects.backup_state import DAY_S, BackupState
+from supervisor.model.projects.record import Deployment, Member, Record, Restore, pick_newest_record
+
+HOSTS = ("a", "b", "c")
+RELEASE = "shop/shop/1/1"
+
+
+@dataclass(frozen=True)
+class Step:
+    """One operation. `action` names a method of `World`."""
+
+    action: str
+    host: str = ""
+    from_copy: bool = False
+    names_backup: bool = False  # Whether a restore names the oldest backup at its location.
+    # When a restore is killed: "before" or "after" the commit, or "unseen" for a commit that the
+    # hosts make on their own.
+    interruption: str = ""
+
+
+def generate_steps(seed: int, count: int) -> list[Step]:
+    rng = random.Random(seed)
+    weights = {
+        "write": 8,
+        "backup": 5,
+        "test": 2,
+        "copy": 5,
+        "restore": 6,
+        "move": 3,
+        "up": 2,
+        "lose": 2,
+        "switch_on": 4,
+        "corrupt": 0.5,
+        "delete_pack": 0.5,
+        "new_laptop": 1,
+    }
+    steps = [Step("write"), Step("copy")]
+    for action in rng.choices(list(weights), list(weights.values()), k=count):
+        if action == "restore":
+            interruption = rng.choice(["", "", "", "before", "after", "after", "unseen"])
+            host = rng.choice(["", *HOSTS])
+            steps.append(Step(action, host, rng.random() < 0.5, rng.random() < 0.2, interruption))
+        else:
+            steps.append(Step(action, rng.choice(HOSTS) if action in ("move", "switch_on") else ""))
+    return steps
+
+
+@dataclass
+class Repository:
+    name: str
+    snapshots: list[Snapshot] = field(default_factory=list)
+    damage: str = ""  # "corrupt" or "missing".
+    repacks: frozenset[str] = frozenset({"0"})  # The versions of the index.
+
+    def describe(self) -> Contents:
+        backup_ids = frozenset(snapshot.id for snapshot in self.snapshots)
+        return Contents(config=self.name.encode(), backup_ids=backup_ids, indexes=self.repacks)
+
+    def clone(self) -> Repository:
+        return Repository(self.name, list(self.snapshots), self.damage, self.repacks)
+
+
+@dataclass
+class Host:
+    name: str
+    is_on: bool = True
+    record: Record = field(default_factory=Record)
+    state: BackupState = field(default_factory=BackupState)
+    repository: Repository | None = None
+    data: str = ""
+    epoch: int = 0  # The true generation of the data.
+    is_serving: bool = False
+    has_job: bool = False
+
+
+class World:
+    """Three hosts and a laptop. With `is_remote`, all hosts use one repository."""
+
+    def __init__(self, *, is_remote: bool = False, step_s: float = 60) -> None:
+        self.hosts = {name: Host(name) for name in HOSTS}
+        self.remote = Repository("remote") if is_remote else None
+        self.now, self.step_s = 20_000 * DAY_S, step_s
+        self.listed = "a"  # The host in stead.toml.
+        self.last = LastDeployment()
+        self.copies: list[Repository] = []  # The last one is the current copy.
+        self.saved: dict[str, tuple[str, int]] = {}  # The data and the epoch of each backup.
+        self.bases: dict[int, str] = {}  # The backup with which each epoch began.
+        self.laptop_epoch = self.write_count = 0
+        record = Record(data_host="a", deployments=(Deployment(release=RELEASE),))
+        self.hosts["a"].is_serving = True
+        self.finish(self.join(record, "a"), self.hosts["a"])
+
+    def apply(self, step: Step) -> bool:
+        """Run a step, and return whether it exited with 0."""
+        self.now += self.step_s
+        try:
+            return getattr(self, step.action)(step) is not False
+        except SteadError:
+            return False
+
+    def list_served(self) -> dict[str, str]:
+        hosts = self.hosts.values()
+        return {host.name: host.data for host in hosts if host.is_on and host.is_serving}
+
+    # Events
+
+    def write(self, _: Step) -> None:
+        self.write_count += 1
+        if self.listed in self.list_served():
+            self.hosts[self.listed].data = f"write-{self.write_count}"
+
+    def lose(self, _: Step) -> None:
+        self.hosts[self.listed].is_on = False
+
+    def switch_on(self, step: Step) -> None:
+        host = self.hosts[step.host]
+        host.is_on = True
+        if host.has_job and self.remote:  # The nightly job runs before anybody notices the host.
+            self.run_job(host, test=False)
+
+    def corrupt(self, _: Step) -> None:
+        self.spoil("corrupt")
+
+    def delete_pack(self, _: Step) -> None:
+        self.spoil("missing")
+
+    def spoil(self, damage: str) -> None:
+        host = self.hosts[self.listed]
+        if host.is_on and host.repository and host.repository.snapshots:
+            host.repository.damage = host.repository.damage or damage
+
+    def new_laptop(self, _: Step) -> None:
+        self.last, self.laptop_epoch = LastDeployment(), 0
+
+    # Backups
+
+    def backup(self, _: Step, *, test: bool = False) -> bool:
+        host = self.connect(self.listed)
+        if not host.has_job:
+            raise NotFoundError("shop", "has no backup job")
+        return self.run_job(host, test=test)
+
+    def test(self, step: Step) -> bool:
+        return self.backup(step, test=True)
+
+    def run_job(self, host: Host, *, test: bool) -> bool:
+        repository, generation = host.repository, host.record.generation
+        snapshot = Snapshot(
+            id=f"{len(self.saved):08}",
+            at=self.now,
+            sequence=len(self.saved) + 1,
+            writer=f"{host.name}@{host.state.since}",
+            generation=generation,
+        )
+        self.saved[snapshot.id] = host.data, host.epoch
+        repository.snapshots.append(snapshot)
+        state, problem = replace(host.state, saved=self.now, generation=generation), ""
+        if any(other.generation > generation for other in repository.snapshots):
+            problem = "outdated"
+        elif repository.damage == "missing":
+            problem = "check failed"
+        else:
+            state = replace(state, checked=self.now)
+            if test or state.needs_test(self.now):
+                state = state.with_test(snapshot.id, self.now, has_passed=not repository.damage)
+                problem = repository.damage
+            if expired := choose_expired(repository.snapshots, self.now, state.last_passed_id):
+                state = state.with_expired([entry.id for entry in expired])
+                repository.snapshots = [s for s in repository.snapshots if s not in expired]
+                repository.repacks = frozenset({snapshot.id})
+        host.state = replace(state, problem=problem)
+        assert problem or False not in [*state.tests.values()][-1:], "a failed test was forgotten"
+        return not problem
+
+    def copy(self, step: Step) -> bool:
+        if self.remote:
+            return self.backup(step)
+        has_succeeded = self.backup(step)
+        host = self.hosts[self.listed]
+        download, restorable = host.repository.clone(), self.list_restorable()
+        action = CopyAction.SET_ASIDE
+        if self.copies:
+            action = backup_copy.choose_copy_action(
+                self.copies[-1].describe(),
+                download.describe(),
+                host.state,
+                has_corrupt_files=download.damage == "corrupt",
+            )
+        if action is CopyAction.SET_ASIDE:
+            self.copies.append(download)
+        elif action is CopyAction.MIRROR:
+            self.copies[-1] = download
+        elif action is CopyAction.MERGE:
+            copy = self.copies[-1]
+            copy.snapshots += [entry for entry in download.snapshots if entry not in copy.snapshots]
+            if download.damage and not download.repacks <= copy.repacks:
+                copy.damage = download.damage  # restic may now choose the damaged file.
+            copy.repacks |= download.repacks
+        lost = restorable - self.list_restorable() - set(host.state.expired)
+        assert not lost, f"the copy lost {lost}"
+        assert not restorable or self.list_restorable(), "the copy no longer restores"
+        return has_succeeded and download.damage != "corrupt"
+
+    def list_restorable(self) -> set[str]:
+        return {entry.id for copy in self.copies if not copy.damage for entry in copy.snapshots}
+
+    # Deployments and restores
+
+    def connect(self, name: str) -> Host:
+        if not self.hosts[name].is_on:
+            raise UnavailableError(name, "is unreachable")
+        return self.hosts[name]
+
+    def consult(self, target: Host, *, is_restore: bool) -> tuple[Record, list[str]]:
+        """Return the newest record and the unreachable hosts."""
+        asked = [target.name]
+        while True:
+            reachable = [name for name in asked if self.hosts[name].is_on]
+            record = pick_newest_record([self.hosts[name].record for name in reachable])
+            logins = lineage.list_hosts_to_consult(
+                record,
+                connected_ids=reachable,
+                previous_logins=[self.listed],
+                last=self.last,
+                is_restore=is_restore,
+            )
+            if set(logins) <= set(asked):
+                return record, [name for name in asked if name not in reachable]
+            asked += [name for name in logins if name not in asked]
+
+    def save(self, record: Record) -> Record:
+        record = replace(record, revision=max(record.revision + 1, int(self.now)))
+        for name in record.hosts:
+            if self.hosts[name].is_on:
+                self.hosts[name].record = record
+        return record
+
+    def join(self, record: Record, name: str) -> Record:
+        return self.save(replace(record, hosts={**record.hosts, name: Member(login=name)}))
+
+    def up(self, _: Step) -> None:
+        host = self.connect(self.listed)
+        record, _ = self.consult(host, is_restore=False)
+        if record.data_host != host.name:
+            raise ConflictError(record.data_host, "stores the data")
+        host.is_serving = True
+        self.finish(record, host)
+
+    def finish(self, record: Record, target: Host) -> None:
+        """Remove the leaving hosts, stop the abandoned ones, and schedule the backups."""
+        leaving = [name for name in record.hosts if name != target.name and self.hosts[name].is_on]
+        returned = [name for name in record.abandoned if self.hosts[name].is_on]
+        hosts = {name: member for name, member in record.hosts.items() if name not in leaving}
+        abandoned = tuple(name for name in record.abandoned if name not in returned)
+        record = self.save(replace(record, hosts=hosts, abandoned=abandoned, unfinished_restore=""))
+        for host in (self.hosts[name] for name in {*leaving, *returned} - {target.name}):
+            host.is_serving = host.has_job = False
+            if host.name in leaving:
+                host.record, host.state = Record(), BackupState()
+            elif host.record.hosts:
+                host.record = record
+        self.remember(record, target)
+        target.has_job = True
+        target.repository = self.remote or target.repository or Repository(target.name)
+        if not target.state.place:
+            target.state = BackupState(place="backups", since=self.now)
+
+    def remember(self, record: Record, target: Host) -> None:
+        self.listed, self.laptop_epoch = target.name, target.epoch
+        self.last = LastDeployment(list(record.hosts), record.generation)
+
+    def move(self, step: Step) -> bool:
+        source, target = self.hosts[self.listed], self.hosts[step.host]
+        if not self.backup(step):
+            return False
+        data = source.data
+        is_newest = source.epoch == max(self.bases, default=0)
+        is_ambiguous = source is target and source.record.unfinished_restore
+        try:
+            self.restore(Step("restore", step.host))
+        except ConflictError:
+            assert not is_newest or is_ambiguous, "a move from the current host was refused"
+            raise
+        assert not is_newest or target.data == data, "a move lost writes"
+        return True
+
+    def restore(self, step: Step) -> bool:
+        target = self.connect(step.host or self.listed)
+        record, unreachable = self.consult(target, is_restore=True)
+        repository = self.find_repository(step, record, target)
+        backup_id = ""
+        if step.names_backup and repository is not None and repository.snapshots:
+            backup_id = repository.snapshots[0].id
+        if self.should_resume(step, record, repository, backup_id, unreachable):
+            own_backups = [epoch for _, epoch in self.saved.values() if epoch == target.epoch]
+            assert not own_backups, "a restore restored nothing, although a newer backup exists"
+            self.finish(record, target)
+            return True
+        current_ring = [name for name in record.hosts if self.hosts[name].is_on]
+        if target.name not in record.hosts and target.record.hosts and current_ring:
+            target.is_serving = target.has_job = False
+            target.record, target.state = record, BackupState()
+        snapshot = self.choose(record, repository, backup_id, unreachable)
+        if not backup_id:
+            self.check_default(snapshot, target, repository)
+        if repository.damage:
+            raise ServiceError(snapshot.id, "cannot be restored")
+        record = self.join(record, target.name)
+        if self.decide_cutover(snapshot, step) is Outcome.ROLLED_BACK:
+            return False
+        record = self.commit(record, target, snapshot, repository, unreachable)
+        if step.interruption != "unseen":
+            self.remember(record, target)
+        if not step.interruption:
+            self.finish(record, target)
+        return not step.interruption
+
+    def find_repository(self, step: Step, record: Record, target: Host) -> Repository | None:
+        if self.remote:
+            return self.remote
+        if step.from_copy:
+            return self.copies[-1] if self.copies else None
+        holder = self.hosts.get(record.data_host)
+        return (holder if holder is not None and holder.is_on else target).repository
+
+    def should_resume(
+        self,
+        step: Step,
+        record: Record,
+        repository: Repository | None,
+        backup_id: str,
+        unreachable: list[str],
+    ) -> bool:
+        if not record.unfinished_restore:
+            return False
+        if step.from_copy and not self.remote and not backup_id:
+            backup_id = self.choose(record, repository, "", unreachable).id
+        target = self.hosts[step.host or self.listed]
+        action = lineage.choose_restore_action(
+            record,
+            self.last,
+            backup_id,
+            target_id=target.name,
+            has_backup=lineage.has_own_backup(record, target.state),
+            is_older_checkout=False,
+        )
+        if action is RestoreAction.REFUSE:
+            raise ConflictError("shop", "has an unfinished restore")
+        return action is RestoreAction.RESUME
+
+    def choose(
+        self, record: Record, repository: Repository | None, backup_id: str, unreachable: list[str]
+    ) -> Snapshot:
+        holder = self.hosts.get(record.data_host)
+        state = holder.state if holder is not None and holder.is_on else None
+        known = lineage.describe_lineage(record, state, self.last, unreachable)
+        snapshots = repository.snapshots if repository is not None else []
+        return lineage.choose_backup("shop", snapshots, backup_id, known)
+
+    def check_default(self, snapshot: Snapshot, target: Host, repository: Repository) -> None:
+        """Assert that nothing within the command's reach has a newer generation or backup."""
+        records = [host.record for host in (target, self.hosts[self.listed]) if host.is_on]
+        recorded = [int(record.restore.id) for record in records if record.restore]
+        available = [(self.saved[entry.id][1], entry.id) for entry in repository.snapshots]
+        epoch = max(self.laptop_epoch, max(available)[0], *recorded)
+        has_backups = any(saved_epoch == epoch for _, saved_epoch in self.saved.values())
+        if has_backups or snapshot.id != self.bases.get(epoch):
+            assert (epoch, snapshot.id) == max(available), "the default is an outdated backup"
+
+    def decide_cutover(self, snapshot: Snapshot, step: Step) -> Outcome:
+        journal = Journal(
+            id="cutover",
+            by="ann",
+            coordinator=step.host,
+            is_coordinator=True,
+            load=[],
+            services=[],
+            groups={},
+            record={},
+            restore=Restore(id="cutover", backup=snapshot.id, release=RELEASE),
+            is_exchanged=True,
+        )
+        ready_release = "" if step.interruption == "before" else RELEASE
+        return decide_as_coordinator(journal, None, ready_release=ready_release)
+
+    def commit(
+        self,
+        record: Record,
+        target: Host,
+        snapshot: Snapshot,
+        repository: Repository,
+        unreachable: list[str],
+    ) -> Record:
+        for host in (self.hosts[name] for name in record.hosts if self.hosts[name].is_on):
+            host.is_serving = host is target
+            host.has_job &= host is target
+        target.data, target.epoch = self.saved[snapshot.id][0], len(self.bases) + 1
+        self.bases[target.epoch] = snapshot.id
+        known = [record.generation, self.last.generation]
+        known += [entry.generation for entry in repository.snapshots]
+        abandoned = dict.fromkeys([*record.abandoned, *unreachable])
+        restored = replace(
+            record,
+            data_host=target.name,
+            deployments=(Deployment(release=RELEASE),),
+            generation=lineage.choose_next_generation(known, self.now),
+            restore=Restore(id=str(target.epoch), backup=snapshot.id, release=RELEASE),
+            restored_backup=snapshot.id,
+            unfinished_restore="stead restore",
+            abandoned=tuple(name for name in abandoned if name not in record.hosts),
+        )
+        return self.save(restored)
+
+
+def run_sequence(seed: int, count: int = 30) -> World:
+    world = World(is_remote=seed % 4 == 0, step_s=DAY_S if seed % 3 == 0 else 60)
+    steps = generate_steps(seed, count)
+    for index, step in enumerate(steps):
+        try:
+            world.apply(step)
+        except AssertionError as error:
+            error.add_note("\n".join([f"seed {seed}:", *map(str, steps[: index + 1])]))
+            raise
+    return world
