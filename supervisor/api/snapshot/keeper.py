@@ -18,7 +18,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from steadlib.clouds.registry import Feature
-from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError, with_next
+from steadlib.errors import (
+    ConflictError,
+    DeniedError,
+    NotFoundError,
+    SteadError,
+    UnavailableError,
+    with_next,
+)
 from steadlib.files import write_atomic
 from supervisor.api.snapshot import transfer
 from supervisor.api.snapshot.content import (
@@ -64,6 +71,9 @@ CLOSE_TIMEOUT_S: Final = 15.0
 INCIDENT_DELAY_S: Final = 300.0
 FORCE_ADVICE: Final = (
     "stead ring join --explain; if those hosts have no newer state: {command} --force"
+)
+NOTHING_SAVED_ADVICE: Final = (
+    "check the supervisor's --ring-snapshot option, or run stead ring snapshot restore FILE"
 )
 ATTEMPTS: Final = 3  # Other hosts may write between this host's read and its write.
 
@@ -137,12 +147,23 @@ class SnapshotKeeper(HostPart):
     async def restore_now(self, *, force: bool) -> tuple[Snapshot, int, int]:
         """Sync at once, and return the snapshot and the numbers of restored records and secrets.
 
-        With `force`, do not wait for missing hosts. Raise the error that prevents the sync.
+        With `force`, do not wait for missing hosts. Raise the error that prevents the sync, or
+        NotFoundError if there is nothing to restore.
         """
+        _, version = await self._read_object()
+        if not version:  # A sync would only create the object.
+            raise NotFoundError(self._url, "does not exist", next=NOTHING_SAVED_ADVICE)
         self._restored = (Snapshot(), 0, 0)
         self._next_recheck_at = 0.0
         if error := await self._sync_and_report(force=force):
             raise error
+        snapshot, record_count, _ = self._restored
+        if not snapshot.groups and not record_count:
+            raise NotFoundError(
+                self._url,
+                "contains no service groups; a supervisor creates such an object if it finds none",
+                next=NOTHING_SAVED_ADVICE,
+            )
         return self._restored
 
     def list_problems(self) -> list[Symptom]:
@@ -253,16 +274,10 @@ class SnapshotKeeper(HostPart):
         Return False if another host wrote the snapshot first.
         """
         host = self._host
-        try:
-            async with asyncio.timeout(READ_TIMEOUT_S):
-                data, version = await self._stored_object.read(SIZE_MAX)
-        except TimeoutError:
-            raise UnavailableError(
-                self._url, f"did not respond within {READ_TIMEOUT_S:g} s"
-            ) from None
+        data, version = await self._read_object()
         keyring = host.ring.keyring
         stored = Snapshot()
-        if version:  # The version is empty if the object does not exist yet.
+        if version:
             stored = await asyncio.to_thread(decrypt, data, keyring, thing=self._url)
             await self._restore(stored, force=force)
         current = transfer.take_snapshot(host, stored)
@@ -286,6 +301,16 @@ class SnapshotKeeper(HostPart):
             return False
         await transfer.restore_records(host, current)  # This publishes a new lineage record.
         return True
+
+    async def _read_object(self) -> tuple[bytes, str]:
+        """Return the object's content and version. The version is empty if it does not exist."""
+        try:
+            async with asyncio.timeout(READ_TIMEOUT_S):
+                return await self._stored_object.read(SIZE_MAX)
+        except TimeoutError:
+            raise UnavailableError(
+                self._url, f"did not respond within {READ_TIMEOUT_S:g} s"
+            ) from None
 
     async def _view_ring(self) -> RingView:
         """Return the view of the ring, after checking that its missing hosts still exist."""

@@ -8,6 +8,8 @@ import pytest
 
 from hart.keys.cache import generate_ring_key
 from hart.root import Root
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_aws import SNAPSHOT_URL
 from tests.supervisor import simulated_supervisor
 from tests.supervisor.model.secrets.sample_service import FILES, WEB, password
 from tests.supervisor.real_supervisor import lay_package
@@ -120,3 +122,20 @@ def test_a_snapshot_of_a_ring_that_has_continued_separately_is_refused(saved, tm
         assert "changed independently" in run(
             host, "ring", "snapshot", "restore", tmp_path / "other.snapshot", code=6
         )
+
+
+def test_a_restore_of_a_missing_or_newly_created_object_fails(tmp_path, monkeypatch):
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        host = fleet.add_host()
+        fleet.until("a first boot saves the snapshot", lambda: fleet.aws.snapshot)
+        assert "contains no service groups" in run(host, "ring", "snapshot", "restore", code=5)
+        run(host, "config", "apply", "web.default", "word=saved")
+        fleet.wait(60)
+        assert "nothing was restored" in run(host, "ring", "snapshot", "restore")
+        fleet.aws.snapshot = b""
+        monkeypatch.setattr(fleet.aws, "_snapshot_version", 0)  # The object is deleted.
+        for options in ((), ("--force",)):
+            output = run(host, "ring", "snapshot", "restore", *options, code=5)
+            assert f"{SNAPSHOT_URL}: does not exist" in output
+        assert not fleet.aws.snapshot
+        fleet.until("the host saves the snapshot again", lambda: fleet.aws.snapshot)
