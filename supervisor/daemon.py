@@ -137,6 +137,7 @@ async def adopt_and_start_services(host: Host) -> None:
     await takeover.take_over(host, processes)
     host.tasks.create_task(forward_holder_events(host), name="holder")
     manager.reconcile_all(host)
+    host.rollout_driver.check_stored_rollouts()
 
 
 def start_parts(host: Host, parts: Iterable[HostPart]) -> None:

@@ -33,9 +33,11 @@ from supervisor.cluster.rollout.core.decide import (
 )
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.joining import choose_first_state
+from supervisor.cluster.rollout.core.outdated import StoredState
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import (
     OlderMemberError,
+    explain_opt_out,
     find_common_state,
     is_follow_up_urgent,
 )
@@ -114,6 +116,9 @@ class RolloutDriver(HostPart):
             return RolloutRole.NONE
         return RolloutRole.DUE if member is not None and member.is_due else RolloutRole.IDLE
 
+    def describe_outdated(self, group: ServiceGroup) -> str:
+        return self.observed.describe_outdated(group)
+
     def on_failure(self, service: Service, reason: str) -> None:
         """Record that a local service has crashed or become unhealthy."""
         member = self.local_members.get(service.spec.service_group)
@@ -129,6 +134,24 @@ class RolloutDriver(HostPart):
             if member.id != self.own_member_id and member.health <= MemberHealth.SUSPECT
         ]
         return choose_first_state(spec, self.observed.get_rollout(group), others)
+
+    def check_stored_rollouts(self) -> None:
+        """Compare each service with its stored rollout. Call this before the ring starts."""
+        for service in self.host.services.values():
+            group, record = service.spec.service_group, service.records.current
+            rollout = self.observed.get_rollout(group)
+            if rollout is None or record.choice is None:
+                continue
+            if explain_opt_out(service.spec, rollout.desired):
+                continue
+            with self._error_boundary.guard(group.service):
+                stored = StoredState(
+                    member=self.own_member_id,
+                    service_state=RolloutTarget(record.choice.release, record.pin),
+                    local_state=member_store.read(self.host.settings.rollouts_dir, group),
+                    rollout_id=rollout.id,
+                )
+                self.observed.ignore_if_outdated(rollout, stored)
 
     def before_start(self, service: Service) -> None:
         """Give a service its group's last good state just before it starts.

@@ -19,6 +19,7 @@ from supervisor.cluster.rollout.core.alarms import FACT as ALARMS
 from supervisor.cluster.rollout.core.alarms import RolloutAlarmReading
 from supervisor.cluster.rollout.core.channel import choose_polling_member
 from supervisor.cluster.rollout.core.document import Rollout
+from supervisor.cluster.rollout.core.outdated import StoredState, is_outdated
 from supervisor.cluster.rollout.core.progress import NO_MEMBER, RolloutProgress, View
 from supervisor.cluster.rollout.core.roster_observer import RosterObserver
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport
@@ -59,6 +60,28 @@ class ObservedRollouts:
         self._alarm_readers: dict[ServiceGroup, FactAuthors] = {}
         # The rollout ID and alarms of each stored revision, keyed by its signature.
         self._revision_summaries: dict[ServiceGroup, dict[bytes, tuple[str, tuple[str, ...]]]] = {}
+        # The groups whose rollout is ignored as outdated, each with the state that it predates.
+        self._outdated: dict[ServiceGroup, StoredState] = {}
+
+    def ignore_if_outdated(self, rollout: Rollout, stored: StoredState) -> None:
+        """Hide a rollout from every reader on this host while it predates the stored state."""
+        group = rollout.group
+        if is_outdated(rollout, stored, self.revisions(group)):
+            self._outdated[group] = stored
+            self._decoded_by_key.pop(document.key_of(group), None)
+            self.host.journal.write(
+                "change", group.service, self.describe_outdated(group), level="warning"
+            )
+
+    def describe_outdated(self, group: ServiceGroup) -> str:
+        """Return why the group's rollout is ignored, or an empty string if it is not."""
+        self.read(group)  # A newer revision may have arrived.
+        if (stored := self._outdated.get(group)) is None:
+            return ""
+        return (
+            f"the stored rollout of {group} is older than {stored.service_state}, so this host "
+            "ignores the rollout and keeps that state"
+        )
 
     def list_groups(self) -> list[str]:
         """Return the names of the groups that have had a rollout."""
@@ -68,7 +91,7 @@ class ObservedRollouts:
         ]
 
     def get_rollout(self, group: ServiceGroup) -> Rollout | None:
-        """Return the group's current rollout, or None if it is missing or unreadable."""
+        """Return the group's current rollout, or None if it is missing, outdated or unreadable."""
         rollout, _ = self.read(group)
         return rollout
 
@@ -85,6 +108,7 @@ class ObservedRollouts:
         key = document.key_of(group)
         record = self.host.records.get(key)
         if record is None or record.body is None:
+            self._outdated.pop(group, None)
             return None, ""
         cached_record, cached_result = self._decoded_by_key.get(key, (None, None))
         if cached_record is record:
@@ -93,6 +117,11 @@ class ObservedRollouts:
         rollout, read_error = document.read_or_none(record, group)
         if rollout is not None:
             rollout = self._restore_alarms(rollout, record)
+        if rollout is not None and (stored := self._outdated.get(group)) is not None:
+            if is_outdated(rollout, stored, self.revisions(group)):
+                rollout = None
+            else:
+                del self._outdated[group]
         self._decoded_by_key[key] = (record, (rollout, read_error))
         if read_error:
             self.host.journal.write(

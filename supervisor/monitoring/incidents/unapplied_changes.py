@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:
-    """Yield a `Symptom` for each missing configuration version and each stalled queue of restarts.
+    """Yield a `Symptom` for each missing configuration, outdated rollout and stalled restart.
 
     The symptoms name no host, so that the members of a group share one incident.
     """
@@ -28,6 +28,18 @@ def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:
                 topic="configuration",
                 failure=ServiceFailure(reason=f"{hostname}: {reason}", since=now),
                 next_step=f"reconnect a host that has it, or run stead config apply {group} FILE",
+                report_after_s=UNHEALTHY_DELAY_S,
+            )
+        if reason := host.rollout_driver.describe_outdated(service.spec.service_group):
+            yield Symptom(
+                kind=IncidentKind.DEGRADED,
+                group=group,
+                topic="stored rollout",
+                failure=ServiceFailure(reason=f"{hostname}: {reason}", since=now),
+                next_step=(
+                    "reconnect a host that has the later rollouts, or run "
+                    f"stead --on {hostname} rollout start {group} --release {service.release}"
+                ),
                 report_after_s=UNHEALTHY_DELAY_S,
             )
         if service.turn.is_stalled:
