@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextvars import Context
+from contextvars import Context, copy_context
+from heapq import heappush
 from typing import Any, Final
 
 from tests.sim.virtual_loop import STEP_S
@@ -16,6 +17,33 @@ from tests.sim.world import World
 
 # The number of times that `dispose` cancels the tasks, because cleanup code can start new ones.
 CANCEL_ROUNDS: Final = 20
+
+
+class Callback:
+    """A scheduled call. It replaces asyncio's handles, whose debugging support costs time."""
+
+    __slots__ = ("arguments", "context", "due_at", "function")
+
+    def __init__(
+        self,
+        function: Callable[..., object],
+        arguments: tuple[Any, ...],
+        context: Context | None = None,
+        due_at: float | None = None,
+    ) -> None:
+        self.function: Callable[..., object] | None = function
+        self.arguments = arguments
+        self.context = copy_context() if context is None else context
+        self.due_at = due_at  # Only a timer has this time.
+
+    def cancel(self) -> None:
+        self.function, self.arguments = None, ()
+
+    def cancelled(self) -> bool:
+        return self.function is None
+
+    def when(self) -> float | None:
+        return self.due_at
 
 
 class ProcessLoop(asyncio.BaseEventLoop):
@@ -33,7 +61,7 @@ class ProcessLoop(asyncio.BaseEventLoop):
         self._uptime_s = uptime_s
         self._get_disk_delay = get_disk_delay
         self._frozen_tasks: set[asyncio.Task[Any]] = set()
-        self._missed: list[asyncio.Handle] = []  # The callbacks that were due after the kill.
+        self._missed: list[Callback] = []  # The callbacks that were due after the kill.
 
     def kill(self) -> None:
         """Stop without running any cleanup code, as after SIGKILL."""
@@ -46,7 +74,7 @@ class ProcessLoop(asyncio.BaseEventLoop):
         self.set_exception_handler(lambda *_: None)
         self.is_killed = False
         for handle in self._missed:
-            if not isinstance(handle, asyncio.TimerHandle):
+            if handle.due_at is None:
                 self._run_handle(handle)  # A task that was about to resume must do so first.
         for _ in range(CANCEL_ROUNDS):
             for task in asyncio.all_tasks(self):
@@ -60,17 +88,23 @@ class ProcessLoop(asyncio.BaseEventLoop):
 
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> asyncio.Handle:
-        handle = asyncio.Handle(callback, args, self, context)
-        self.world.at(self.world.now, self._run_handle, handle)
+    ) -> Callback:
+        handle, world = Callback(callback, args, context), self.world
+        world.sequence += 1  # This inlines `World.at`.
+        heappush(world.heap, (world.now, world.sequence, self._run_handle, (handle,)))
         return handle
 
     def call_at(  # type: ignore[override]
         self, when: float, callback: Callable[..., object], *args: Any, context: Any = None
-    ) -> asyncio.TimerHandle:
-        handle = asyncio.TimerHandle(when, callback, args, self, context)
+    ) -> Callback:
+        handle = Callback(callback, args, context, when)
         self.world.at(when - self._uptime_s + STEP_S, self._run_handle, handle)
         return handle
+
+    def call_later(  # type: ignore[override]
+        self, delay: float, callback: Callable[..., object], *args: Any, context: Any = None
+    ) -> Callback:
+        return self.call_at(self.time() + delay, callback, *args, context=context)
 
     def run_in_executor(  # type: ignore[override]
         self, executor: Any, func: Callable[..., Any], *args: Any
@@ -93,16 +127,18 @@ class ProcessLoop(asyncio.BaseEventLoop):
 
     def run_now(self, callback: Callable[..., object], *args: Any) -> None:
         """Run a callback in this loop during the world's current event."""
-        self._run_handle(asyncio.Handle(callback, args, self))
+        self._run_handle(Callback(callback, args))
 
-    def _run_handle(self, handle: asyncio.Handle) -> None:
-        if handle.cancelled():
+    def _run_handle(self, handle: Callback) -> None:
+        if handle.function is None:
             return
         if self.is_killed:
             self._missed.append(handle)
             return
         asyncio._set_running_loop(self)
         try:
-            handle._run()
+            handle.context.run(handle.function, *handle.arguments)
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001  The handler gets it.
+            self.call_exception_handler({"message": "a callback failed", "exception": error})
         finally:
             asyncio._set_running_loop(None)

@@ -32,6 +32,7 @@ from supervisor.ring import own_address
 from supervisor.ring.addresses import Network
 from supervisor.service.depot.depot_access import Depots
 from tests.sim import fleet_aws
+from tests.sim.fleet_caches import cache_repeated_work
 from tests.sim.fleet_host import SupervisorLoop
 from tests.supervisor.simulated_depot import LongPollingDepots
 from tests.supervisor.simulated_host import without_processes
@@ -129,6 +130,7 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
     }
     with ExitStack() as stack:
         stack.enter_context(without_processes(run_hook))
+        stack.enter_context(cache_repeated_work())
         for target, attributes in replacements.items():
             stack.enter_context(patch.multiple(target, **attributes))
         yield
