@@ -15,7 +15,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final
 
-from supervisor.model.projects.backup_state import is_in_future
+from supervisor.model.projects.backup_state import BackupState, is_in_future
 
 KEEP_LAST: Final = 5
 # The number of recent backups that are checked for competing writers.
@@ -77,6 +77,15 @@ def has_competing_writers(snapshots: Sequence[Snapshot]) -> bool:
         and len(writer_sequence) > 1
         and writer_sequence[-1] in writer_sequence[:-1]
     )
+
+
+def find_last_passed(snapshots: Sequence[Snapshot], state: BackupState) -> str:
+    """Return the ID of the last backup that passed a restore test, or the best estimate of it.
+
+    Older versions of Stead recorded only the time of the test, and a new host has no results.
+    """
+    earlier = [snapshot for snapshot in snapshots if snapshot.at <= (state.tested or state.since)]
+    return state.last_passed_id or (earlier[-1].id if earlier else "")
 
 
 def choose_expired(

@@ -78,11 +78,14 @@ def choose_copy_action(
     return CopyAction.SET_ASIDE if has_lost_backups else CopyAction.MIRROR
 
 
-def update_copy(download: Path, target: Path, state: BackupState) -> Path:
+def update_copy(
+    download: Path, target: Path, state: BackupState, backups: Iterable[ListedBackup] = ()
+) -> Path:
     """Move a downloaded repository to `target`, without making any backup there unrestorable.
 
-    `download` must be in a temporary directory on the same file system. Return the directory that
-    has received the files. If some are corrupt, raise ServiceError after storing the others.
+    `download` must be in a temporary directory on the same file system, and `backups` describes its
+    contents. Return the directory that has received the files. If some are corrupt, raise
+    ServiceError after storing the others.
     """
     refuse_symlinks(download)
     names = list_files(download)
@@ -97,7 +100,8 @@ def update_copy(download: Path, target: Path, state: BackupState) -> Path:
         renamed = target.rename(target.with_name(f"{target.name}.until-{stamp}"))
         say(f"{target} contained backups that the host does not have; moved them to {renamed}")
     elif action is CopyAction.KEEP:
-        target = target.with_name(f"{target.name}.damaged")
+        repository_id = hashlib.sha256((download / "config").read_bytes()).hexdigest()[:8]
+        target = target.with_name(f"{target.name}.damaged-{repository_id}")
     if target.exists():
         merge_files(download, target, [name for name in names if name not in damaged])
     else:
@@ -107,6 +111,7 @@ def update_copy(download: Path, target: Path, state: BackupState) -> Path:
         # Delete the snapshots first, so that an interruption leaves none without its data.
         for name in sorted(set(list_files(target)) - set(names), reverse=True):
             (target / name).unlink()
+    update_catalog(target, backups)
     if damaged:
         raise ServiceError(
             "the backups on the host",

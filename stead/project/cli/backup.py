@@ -13,7 +13,7 @@ import click
 from hart.archive.tar_sink import open_tar_sink
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups, RunJob
 from stead.project.agent_protocol.replies import ListedBackup
-from stead.project.backups.backup_copy import read_catalog, update_catalog, update_copy
+from stead.project.backups.backup_copy import read_catalog, update_copy
 from stead.project.backups.backup_location import BackupPlace
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, hosts_option, show_equivalent_command, yes_option
@@ -204,9 +204,8 @@ def download_repository(hosts: Hosts, state: BackupState, destination: Path) -> 
             request = PackBackups(service=service, folder=BackupPlace.parse(state.place).path)
             with open_tar_sink(Path(temp_dir), thing=f"backups of {service}") as sink:
                 hosts.data_host.call(request, sink=sink)
-            path = update_copy(Path(temp_dir, service), destination / service, state)
-        update_catalog(path, hosts.data_host.call(ListBackups(service)))
-    return path
+            listing = hosts.data_host.call(ListBackups(service))
+            return update_copy(Path(temp_dir, service), destination / service, state, listing)
 
 
 @declare.command(

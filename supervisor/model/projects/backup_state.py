@@ -22,8 +22,8 @@ TEST_EVERY_S: Final = 7 * DAY_S
 TEST_OVERDUE_S: Final = 2 * TEST_EVERY_S
 EXPIRED_IDS_MAX: Final = 2000  # Enough for a copy that is five years old, with nightly backups.
 REPAIR_ADVICE: Final = (
-    "replace the damaged files with those of an intact copy; or set a different backup-to in "
-    "stead.toml and run stead up"
+    "if files are damaged, replace them with those of an intact copy, or set a different "
+    "backup-to in stead.toml and run stead up"
 )
 
 
@@ -63,7 +63,12 @@ class BackupState(Struct, frozen=True, kw_only=True):
         backup may reuse the damaged data of the previous one.
         """
         is_due = now_s - self.tested >= TEST_EVERY_S or is_in_future(self.tested, now_s)
-        return is_due or bool(self.problem)
+        return is_due or bool(self.problem) or self.has_failed_test
+
+    @property
+    def has_failed_test(self) -> bool:
+        """Whether the last restore test failed."""
+        return [*self.tests.values()][-1:] == [False]
 
     @property
     def last_passed_id(self) -> str:
@@ -75,7 +80,8 @@ class BackupState(Struct, frozen=True, kw_only=True):
         return replace(self, tests=tests, tested=now_s if has_passed else self.tested)
 
     def with_expired(self, backup_ids: Sequence[str]) -> BackupState:
-        tests = {key: result for key, result in self.tests.items() if key not in backup_ids}
+        removed_ids = set(backup_ids) - set([*self.tests][-1:])  # The last result stays in force.
+        tests = {key: result for key, result in self.tests.items() if key not in removed_ids}
         expired = list(dict.fromkeys([*self.expired, *backup_ids]))[-EXPIRED_IDS_MAX:]
         return replace(self, tests=tests, expired=expired)
 
@@ -83,6 +89,8 @@ class BackupState(Struct, frozen=True, kw_only=True):
         """Return a warning if backups have failed, are overdue or are untested, else ""."""
         if self.problem:
             return f"the last backup failed: {self.problem}"
+        if self.has_failed_test:  # The job was killed before it could record the problem.
+            return "the last restore test failed"
         reference_time = self.saved or self.since  # The setup time applies until the first backup.
         if is_in_future(reference_time, now_s):
             subject = "the last backup" if self.saved else "the backup setup"

@@ -53,7 +53,7 @@ def test_django_with_postgresql_comes_back_from_a_copy_on_the_laptop(
     assert ann.run("run", "printenv", "PGSSLMODE").stdout == "disable\n", (
         "Go's lib/pq would require TLS"
     )
-    assert "contained the backups of a previous host" in ann.stead(
+    assert "contained backups that the host does not have" in ann.stead(
         "backup", f"--copy-to={tmp_path / 'copy'}"
     )
     assert len(list((tmp_path / "copy").glob("shop*/snapshots"))) == 2

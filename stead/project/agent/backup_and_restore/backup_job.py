@@ -15,7 +15,6 @@ from __future__ import annotations
 import json
 import shutil
 import socket
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -40,7 +39,7 @@ from stead.project.agent.database_backups import redis, sqlite
 from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ensure_project_dir, load_record
 from stead.project.agent_protocol.replies import BackupSettings
-from stead.project.backups.backup_catalog import Snapshot, choose_expired
+from stead.project.backups.backup_catalog import Snapshot, choose_expired, find_last_passed
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, ServiceError, SteadError, UnavailableError, with_next
 from steadlib.files import write_atomic
@@ -88,30 +87,49 @@ def run_steps(service: str, *, test: bool) -> None:
     backup_repository, report = open_repository(service), Report()
     backup_repository.run("unlock")  # Remove any stale lock left by a job that was killed.
     save_backup(service, backup_repository, report)
-    saved_at, notes = clock.wall(), tuple(report.warnings[:NOTES_MAX])
-    update_state(service, saved=saved_at, generation=record.generation, notes=notes)
+    notes = tuple(report.warnings[:NOTES_MAX])
+    update_state(service, saved=clock.wall(), generation=record.generation, notes=notes)
     snapshots = backup_repository.list_snapshots()
     refuse_outdated_host(service, snapshots, record.generation)
-    backup_repository.check()
-    update_state(service, checked=saved_at)
-    try:
-        if test or read_state(service).needs_test(clock.wall()):
-            test_restore(service, backup_repository, snapshots[-1].id)
-    except SteadError:
-        # Backups must not pile up while their tests fail.
-        with suppress(SteadError):
-            remove_expired(service, backup_repository, snapshots)
-        raise
-    remove_expired(service, backup_repository, snapshots)
+    check_and_expire(service, backup_repository, snapshots, test=test)
     if report.errors:
         raise ServiceError(
             service, f"{summarize_names(report.errors)}; all other data was backed up"
         )
 
 
+def check_and_expire(
+    service: str, backup_repository: Repository, snapshots: list[Snapshot], *, test: bool
+) -> None:
+    """Check the repository, test the new backup if necessary, and remove expired backups.
+
+    Raise the first error only after all steps. Otherwise backups would pile up while tests fail,
+    and a damaged old backup would never expire.
+    """
+    errors: list[SteadError] = []
+    try:
+        backup_repository.check()
+        update_state(service, checked=read_state(service).saved)
+    except SteadError as error:
+        errors.append(error)
+    try:
+        if test or errors or read_state(service).needs_test(clock.wall()):
+            test_restore(service, backup_repository, snapshots[-1].id)
+    except SteadError as error:
+        errors.append(error)
+    # If both have failed, the old backups may be the only ones that still restore.
+    if len(errors) < 2:
+        try:
+            remove_expired(service, backup_repository, snapshots)
+        except SteadError as error:
+            errors.append(error)
+    if errors:
+        raise errors[0]
+
+
 def remove_expired(service: str, backup_repository: Repository, snapshots: list[Snapshot]) -> None:
     state = read_state(service)
-    expired = choose_expired(snapshots, clock.wall(), state.last_passed_id)
+    expired = choose_expired(snapshots, clock.wall(), find_last_passed(snapshots, state))
     if backup_ids := [snapshot.id for snapshot in expired]:
         write_state(service, state.with_expired(backup_ids))
         backup_repository.remove(backup_ids)
@@ -124,7 +142,11 @@ def refuse_outdated_host(service: str, snapshots: list[Snapshot], generation: in
         raise ConflictError(
             service,
             f"was restored on {newest.host}, so this host has outdated data",
-            next="run `stead up` with the current stead.toml to stop the project on this host",
+            next=(
+                "run `stead up` with the current stead.toml to stop the project on this host; or, "
+                "to continue with this host's data, run `stead down` and `stead backup`, and "
+                "restore the last backup in `stead backup --list` by its ID"
+            ),
         )
 
 

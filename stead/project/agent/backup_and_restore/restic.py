@@ -148,7 +148,7 @@ class Repository:
     def check(self) -> None:
         """Raise UnavailableError if a file that some backup needs is missing or truncated."""
         try:
-            self.run("check", "--with-cache", "--no-lock")
+            self.run("check", "--no-lock")  # The check ignores the cache, which could hide damage.
         except UnavailableError as error:
             error.cause = f"failed restic's check: {error.cause}"
             error.next = REPAIR_ADVICE

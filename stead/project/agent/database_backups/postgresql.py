@@ -27,6 +27,7 @@ from stead.project.agent.database_backups.contents import (
     summarize_postgresql,
 )
 from stead.project.agent.programs import ProgramRunner
+from stead.project.agent.projects import ROOT
 from steadlib.errors import ServiceError
 
 DATA_SUBDIRECTORY: Final = "pgdata"  # PostgreSQL's data directory, relative to that of the service.
@@ -79,6 +80,7 @@ OWN_FILE: Final = re.compile(
     r"PG_VERSION|postmaster\..*|postgresql(\.auto)?\.conf|pg_(hba|ident)\.conf|\.s\.PGSQL\..*"
     r"|.*\.signal|backup_(label|manifest).*|tablespace_map.*|current_logfiles|core(\.\d+)?"
 )
+PATH_SETTING: Final = re.compile(r"^(\w+_file) = '(/.*)'$", re.MULTILINE)
 WRITE_PRIVATE_FILE: Final = ("sh", "-c", 'umask 077 && cat > "$1"', "sh")
 # Maps each database to whether it accepts connections. A limit of -2 marks an invalid database.
 LIST_DATABASES: Final = """
@@ -222,8 +224,14 @@ def _restore_settings(server: ProgramRunner, source: Path) -> list[str]:
     if not source.exists():
         return []
     server.run(*WRITE_PRIVATE_FILE, SETTINGS_FILE, source=source)
+    service_dir = ROOT.service(server.service)
+    overrides = choose_trial_overrides(
+        source.read_text(errors="replace"),
+        service_dir,
+        has_live_server=(service_dir / "data" / DATA_SUBDIRECTORY / "postmaster.pid").exists(),
+    )
     try:
-        with _serve(server, TRIAL_SERVER_SETTINGS):
+        with _serve(server, (*overrides, *TRIAL_SERVER_SETTINGS)):
             return []
     except ServiceError as error:
         rejected_file = f"{SETTINGS_FILE}.rejected"
@@ -235,6 +243,18 @@ def _restore_settings(server: ProgramRunner, source: Path) -> list[str]:
                 f"left in {DATA_SUBDIRECTORY}/{rejected_file} ({error.cause})"
             )
         ]
+
+
+def choose_trial_overrides(settings: str, service_dir: Path, *, has_live_server: bool) -> list[str]:
+    """Return the overrides for settings that can only work once the restored server is live."""
+    overrides = ["huge_pages=off"] if has_live_server else []  # The live server holds the pages.
+    live_data_dir = service_dir / "data" / DATA_SUBDIRECTORY
+    for name, value in PATH_SETTING.findall(settings):
+        if Path(value).is_relative_to(live_data_dir):
+            overrides.append(f"{name}={Path(value).relative_to(live_data_dir)}")
+        elif name.startswith("ssl_") and Path(value).is_relative_to(service_dir):
+            overrides.append("ssl=off")  # Uploaded files are only restored in the cutover.
+    return overrides
 
 
 def _write_roles_script(source: Path) -> Path:

@@ -1,5 +1,7 @@
 """The comparison of a restored server with its backup finds what is lost."""
 
+from pathlib import Path
+
 import pytest
 
 from stead.project.agent.database_backups.contents import (
@@ -7,7 +9,7 @@ from stead.project.agent.database_backups.contents import (
     summarize_mariadb,
     summarize_postgresql,
 )
-from stead.project.agent.database_backups.postgresql import find_roles
+from stead.project.agent.database_backups.postgresql import choose_trial_overrides, find_roles
 
 POSTGRESQL = b"""-- Name: app; Type: DATABASE PROPERTIES; Schema: -; Owner: app
 ALTER DATABASE app SET search_path TO 'shop';
@@ -89,6 +91,20 @@ def test_rows_are_compared_by_column_name(row: bytes, is_equal: bool) -> None:
     orders = {}
     saved, restored = (summarize_postgresql(text.splitlines(True), orders) for text in dumps)
     assert (saved == restored) is is_equal
+
+
+@pytest.mark.parametrize(
+    ("path", "overrides"),
+    [
+        ("/svc/db/data/pgdata/tls.crt", ["ssl_cert_file=tls.crt"]),
+        ("/svc/db/files/tls.crt", ["ssl=off"]),
+        ("/etc/ssl/tls.crt", []),
+        ("tls.crt", []),
+    ],
+)
+def test_a_trial_does_not_depend_on_the_files_of_the_live_server(path, overrides) -> None:
+    settings = f"ssl = 'on'\nssl_cert_file = '{path}'\n"
+    assert choose_trial_overrides(settings, Path("/svc/db"), has_live_server=False) == overrides
 
 
 def test_the_roles_that_an_archive_needs_are_found() -> None:

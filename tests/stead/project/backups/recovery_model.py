@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from stead.project.backups import backup_copy, lineage
-from stead.project.backups.backup_catalog import Snapshot, choose_expired
+from stead.project.backups.backup_catalog import Snapshot, choose_expired, find_last_passed
 from stead.project.backups.backup_copy import Contents, CopyAction
 from stead.project.backups.cutover_rules import Journal, Outcome, decide_as_coordinator
 from stead.project.backups.lineage import LastDeployment, RestoreAction
@@ -179,14 +179,15 @@ class World:
         state, problem = replace(host.state, saved=self.now, generation=generation), ""
         if any(other.generation > generation for other in repository.snapshots):
             problem = "outdated"
-        elif repository.damage == "missing":
-            problem = "check failed"
         else:
-            state = replace(state, checked=self.now)
-            if test or state.needs_test(self.now):
+            is_complete = repository.damage != "missing"
+            state = replace(state, checked=self.now if is_complete else state.checked)
+            if test or not is_complete or state.needs_test(self.now):
                 state = state.with_test(snapshot.id, self.now, has_passed=not repository.damage)
                 problem = repository.damage
-            if expired := choose_expired(repository.snapshots, self.now, state.last_passed_id):
+            last_passed_id = find_last_passed(repository.snapshots, state)
+            expired = choose_expired(repository.snapshots, self.now, last_passed_id)
+            if expired and is_complete:
                 state = state.with_expired([entry.id for entry in expired])
                 repository.snapshots = [s for s in repository.snapshots if s not in expired]
                 repository.repacks = frozenset({snapshot.id})

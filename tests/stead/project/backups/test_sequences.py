@@ -29,7 +29,9 @@ def trust_the_record_of_the_target(patch):
 def skip_tests_after_failure(patch):
     original = BackupState.needs_test
     patch.setattr(
-        BackupState, "needs_test", lambda state, now_s: original(replace(state, problem=""), now_s)
+        BackupState,
+        "needs_test",
+        lambda state, now_s: original(replace(state, problem="", tests={}), now_s),
     )
 
 

@@ -3,7 +3,6 @@
 import json
 
 import pytest
-from msgspec.structs import replace
 
 from steadlib.messages import to_plain
 from steadlib.schedules.schedule import Schedule
@@ -98,6 +97,7 @@ def test_a_restore_test_that_is_dated_in_the_future_is_due_again() -> None:
 def test_only_a_passed_test_clears_a_failed_one() -> None:
     state = BackupState(saved=DAY_S).with_test("monday", DAY_S, has_passed=True)
     assert not state.needs_test(2 * DAY_S)
-    state = replace(state.with_test("tuesday", 2 * DAY_S, has_passed=False), problem="failed")
+    state = state.with_test("tuesday", 2 * DAY_S, has_passed=False)
+    assert state.get_warning(Schedule(cron="0 3 1 * *"), 2 * DAY_S)
     assert state.needs_test(2 * DAY_S)
     assert (state.tested, state.last_passed_id) == (DAY_S, "monday")
