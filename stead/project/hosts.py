@@ -259,10 +259,12 @@ class Hosts(ExitStack):
                 )
 
     def update_record(self, **changes: Any) -> None:
-        """Update the project record and write it to all hosts."""
+        """Update the project record and write it to the hosts that belong to the project."""
         revision = max(self.project_record.revision + 1, int(clock.wall()))
         self.project_record = replace(self.project_record, revision=revision, **changes)
-        map_concurrently(self.connected, self.save_record)
+        member_ids = self.project_record.hosts
+        members = [host for host in self.connected if host.id in member_ids or not member_ids]
+        map_concurrently(members, self.save_record)
 
     def save_record(self, host: Host) -> None:
         host.call(SaveRecord(service=self.project.service, value=to_plain(self.project_record)))

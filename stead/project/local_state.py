@@ -45,7 +45,8 @@ def read_last_deployment(directory: Path, service: str) -> LastDeployment:
     hosts_file = get_last_hosts_path(directory, service)
     logins = hosts_file.read_text().split() if hosts_file.exists() else []
     try:
-        return LastDeployment(logins, int(Path(f"{hosts_file}.generation").read_text()))
+        generation, _, base_backup = Path(f"{hosts_file}.generation").read_text().partition(" ")
+        return LastDeployment(logins, int(generation), base_backup.strip())
     except (FileNotFoundError, ValueError):
         return LastDeployment(logins)
 
@@ -54,7 +55,8 @@ def save_last_deployment(directory: Path, service: str, last: LastDeployment) ->
     hosts_file = get_last_hosts_path(directory, service)
     make_dirs(hosts_file.parent, mode=0o700)
     write_atomic(hosts_file, "".join(f"{login}\n" for login in last.logins).encode(), durable=False)
-    write_atomic(Path(f"{hosts_file}.generation"), f"{last.generation}\n".encode(), durable=False)
+    text = f"{last.generation} {last.base_backup}\n"
+    write_atomic(Path(f"{hosts_file}.generation"), text.encode(), durable=False)
 
 
 def get_backup_keys_path(service: str) -> Path:

@@ -92,8 +92,6 @@ def run_restore(
     hosts = context.hosts
     project = hosts.project
     old_record = hosts.project_record
-    abandoned_hosts.reset_listed(hosts)
-    ring.read_ring_keys(hosts)  # This raises an error early if the hosts are in different rings.
     with restore.discard_staged_on_exit(hosts):
         backup = restore.find_backup(hosts, options)
         plan: list[str] = []
@@ -109,6 +107,8 @@ def run_restore(
         confirm_plan(
             describe_other_changes(hosts, staged, package, deployment), yes=hosts.assume_yes
         )
+        abandoned_hosts.reset_listed(hosts)
+        ring.read_ring_keys(hosts)  # This raises an error if the hosts are in different rings.
         cutover = Cutover(hosts, options.retry_command)
         with add_hosts_for_restore(context, old_record, cutover):
             prepare_hosts(hosts)

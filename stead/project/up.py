@@ -42,6 +42,7 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
+from supervisor.base.text import summarize_names
 from supervisor.model.projects.record import (
     Deployment,
     Member,
@@ -241,6 +242,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     is_growing = has_new_hosts or not has_been_deployed(hosts.project_record)
     if is_growing:
         check_can_add_hosts(hosts, request)
+    start_generation_if_outdated(context)
     confirm_and_save_changes(context)
     abandoned_hosts.reset_listed(hosts)
     join_ring(hosts)
@@ -271,6 +273,30 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         packages.prune(hosts)
         raise
     return deployment
+
+
+def start_generation_if_outdated(context: RunContext) -> None:
+    """Raise ConflictError if the hosts have missed a restore, unless the user accepts that."""
+    hosts, project = context.hosts, context.hosts.project
+    last = removal.read_last_deployment(hosts)
+    if not lineage.has_missed_restore(hosts.project_record, last):
+        return
+    current_hosts = summarize_names(last.logins)
+    if not context.request.may_abandon_data:
+        raise ConflictError(
+            project.service,
+            f"was restored on {current_hosts}, so {hosts.data_host.label} has outdated data",
+            next=(
+                f"correct the hosts in {PROJECT_FILE}; or, to continue with the data on "
+                f"{hosts.data_host.label}: {project.format_command('up')} --leave-data"
+            ),
+        )
+    change = f"the data of {project.service} on {current_hosts} will no longer be used"
+    confirm_plan([change], yes=hosts.assume_yes)
+    members = {member.login for member in hosts.project_record.hosts.values()}
+    abandoned = {*hosts.project_record.abandoned, *last.logins} - members
+    generation = lineage.choose_next_generation([last.generation], clock.wall())
+    hosts.update_record(generation=generation, restore=None, abandoned=tuple(sorted(abandoned)))
 
 
 def record_data_host(hosts: Hosts) -> None:

@@ -33,8 +33,8 @@ LISTED_BACKUPS_MAX: Final = 10  # The maximum number of backups that an error me
 class Lineage(Struct, frozen=True, kw_only=True):
     """What the reachable hosts and the user's machine know about the current generation.
 
-    `base_backup` is the backup that the generation began with. It is only set while the generation
-    is known to have no backup of its own. `unreachable_hosts` may have a newer generation.
+    `base_backup` is the backup that the generation began with. It is only set if no newer backup
+    is within reach. `unreachable_hosts` may have a newer generation.
     """
 
     generation: int = 0
@@ -43,10 +43,16 @@ class Lineage(Struct, frozen=True, kw_only=True):
 
 
 class LastDeployment(Struct, frozen=True):
-    """The hosts and the generation that the user's machine saw last."""
+    """The hosts and the generation that the user's machine saw last, and its first backup."""
 
     logins: Sequence[str] = ()
     generation: int = 0
+    base_backup: str = ""
+
+    @classmethod
+    def from_record(cls, record: Record) -> LastDeployment:
+        logins = [member.login for member in record.hosts.values()]
+        return cls(logins, record.generation, record.restore.backup if record.restore else "")
 
 
 class RestoreAction(Enum):
@@ -79,9 +85,14 @@ def list_hosts_to_consult(
         *record.abandoned,
         *previous_logins,
     ]
-    if not record.deployments or (is_restore and last.generation > record.generation):
+    if not record.deployments or (is_restore and has_missed_restore(record, last)):
         logins += last.logins
     return list(dict.fromkeys(logins))
+
+
+def has_missed_restore(record: Record, last: LastDeployment) -> bool:
+    """Return whether the user's machine has seen newer data than the hosts have."""
+    return bool(record.deployments) and last.generation > record.generation
 
 
 def has_own_backup(record: Record, state: BackupState) -> bool:
@@ -94,16 +105,20 @@ def describe_lineage(
     state: BackupState | None,
     last: LastDeployment,
     unreachable_logins: Iterable[str],
+    *,
+    is_from_copy: bool,
 ) -> Lineage:
     """Summarize the record for `choose_backup`.
 
     `state` is the backup state of the host that has the data, or None if that host is unreachable.
+    `is_from_copy` means that the user has named a local copy, which is then the best source left.
     """
     if last.generation > record.generation:
-        return Lineage(generation=last.generation)
-    base_backup = ""
-    if record.restore is not None and state is not None and not has_own_backup(record, state):
-        base_backup = record.restore.backup
+        return Lineage(
+            generation=last.generation, base_backup=last.base_backup if is_from_copy else ""
+        )
+    is_base_newest = is_from_copy if state is None else not has_own_backup(record, state)
+    base_backup = record.restore.backup if record.restore and is_base_newest else ""
     known_logins = {*record.abandoned, *(member.login for member in record.hosts.values())}
     # Hosts that have never had the project claim no generation that could be outdated.
     strangers = sorted(set(unreachable_logins) - known_logins) if record.deployments else []

@@ -461,6 +461,7 @@ def rollback(environment: str, *, as_json: bool) -> None:
     with connect_hosts(environment, "stead rollout rollback GROUP") as hosts:
         host = hosts.choose_running_host()
         args = ["rollout", "rollback", hosts.project.group]
+        application.require_adopted_release(hosts)
         lock_and_check_rollback(hosts, host)
         show_equivalent_command(args, host.label)
         old_config = settings.read_applied_config(host, hosts.project.group)

@@ -98,6 +98,7 @@ def set_values(
             return
         hosts.lock("set")
         map_concurrently(hosts.configured, Host.refresh_ring_status)
+        application.require_adopted_release(hosts)
         application.await_rollout(hosts)
         require_existing_keys(hosts, unset)
         apply_changes(

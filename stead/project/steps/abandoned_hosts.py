@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
-from stead.project.agent_protocol.operations import GetInventory, SaveRecord, StopSupervisor
+from stead.project.agent_protocol.operations import GetInventory, ReadRecord, StopSupervisor
 from stead.project.configuration.project_file import Login
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
@@ -20,6 +20,7 @@ from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from supervisor.model.messages.ring import DepartRing
 from supervisor.model.messages.service import UnloadService
+from supervisor.model.projects.record import Record
 from supervisor.model.projects.services import WEB_SERVER, select_project_services
 
 
@@ -112,6 +113,15 @@ def describe_return(host: Host) -> str:
     return f"{host.label} is back online with data from before the restore"
 
 
+def is_in_use(hosts: Hosts, host: Host) -> bool:
+    """Return whether a host has other services, or belongs to another project."""
+    other_projects = set(host.call(GetInventory()).projects) - {hosts.project.service}
+    return not removal.runs_only_project(hosts, host) or any(
+        host.id in Record.from_wire(host.call(ReadRecord(service))).hosts
+        for service in other_projects
+    )
+
+
 def reset_listed(hosts: Hosts) -> None:
     """Take the abandoned hosts in stead.toml out of their old ring, so that they can join again.
 
@@ -124,7 +134,7 @@ def reset_listed(hosts: Hosts) -> None:
         if not current_keys or not is_outdated(hosts, host):
             continue
         own_keys = ring.list_ring_keys(host)
-        if not own_keys or own_keys & current_keys or not removal.serves_only_project(hosts, host):
+        if not own_keys or own_keys & current_keys or is_in_use(hosts, host):
             continue
         change = f"{describe_return(host)}: stop its services and delete its outdated settings"
         confirm_plan([change], yes=hosts.assume_yes)
@@ -134,5 +144,4 @@ def reset_listed(hosts: Hosts) -> None:
             host.send(DepartRing())
         host.call(StopSupervisor())
         host.services = {}
-        host.call(SaveRecord(service=hosts.project.service, value=None))
         hosts.save_record(host)

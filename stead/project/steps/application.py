@@ -168,10 +168,21 @@ def get_desired_release(hosts: Hosts, host: Host) -> str:
         return ""
 
 
-def is_restoring(hosts: Hosts, release: str) -> bool:
-    """Return whether the unfinished restore, if there is one, runs this release."""
-    record = hosts.project_record
-    return bool(record.unfinished_restore and record.restore and record.restore.release == release)
+def require_adopted_release(hosts: Hosts) -> None:
+    """Raise ConflictError if a restore was interrupted before the group adopted its release."""
+    if hosts.project_record.unfinished_restore and find_pinned(hosts):
+        project = hosts.project
+        raise ConflictError(
+            project.service, "has an unfinished restore", next=project.format_command("up")
+        )
+
+
+def find_pinned(hosts: Hosts) -> dict[Host, Ident]:
+    return {
+        host: Ident.parse(ident)
+        for host in hosts.running
+        if (ident := host.services[hosts.project.service].ident) and Ident.parse(ident).is_full
+    }
 
 
 def could_replace_release(hosts: Hosts, host: Host, release: str) -> bool:
@@ -217,7 +228,7 @@ def choose_ident(hosts: Hosts, host: Host, release: str) -> str:
     A host resolves a family to the release of the last successful rollout. If there was none, it
     uses its newest installed release, which may belong to another environment.
     """
-    if is_restoring(hosts, release) and could_replace_release(hosts, host, release):
+    if hosts.project_record.unfinished_restore and could_replace_release(hosts, host, release):
         return release
     family = Ident.parse(release).family
     installed = [
@@ -235,14 +246,10 @@ def unpin_services(hosts: Hosts) -> set[str]:
     Return the releases to which the services were pinned.
     """
     service = hosts.project.service
-    pinned = {
-        host: Ident.parse(ident)
-        for host in hosts.running
-        if (ident := host.services[service].ident) and Ident.parse(ident).is_full
-    }
+    pinned = find_pinned(hosts)
     releases = {str(ident) for ident in pinned.values()}
-    for release in releases:
-        if is_restoring(hosts, release):
+    if hosts.project_record.unfinished_restore:
+        for release in releases:
             adopt_restored_release(hosts, release)
     options = LoadOptions(name=service, strategy="rolling")
     map_concurrently(
@@ -465,7 +472,8 @@ def choose_overlap_policy(hosts: Hosts) -> dict[str, object]:
         hosts.running,
         lambda host: host.send(GetStatus(name=hosts.project.service, overlap=True))[0],
     )
-    overlaps = [bool(row.can_overlap) for row in rows] + [False] * len(hosts.unreachable)
+    unreachable = set(map(str, hosts.unreachable)) - set(hosts.project_record.abandoned)
+    overlaps = [bool(row.can_overlap) for row in rows] + [False] * len(unreachable)
     # Older supervisors cannot count an instance's warm-up time toward the health-check period.
     can_count_warm_up = all(row.can_count_warm_up for row in rows)
     return desired_state.choose_rollout_options(

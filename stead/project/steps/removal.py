@@ -95,9 +95,7 @@ def read_last_deployment(hosts: Hosts) -> lineage.LastDeployment:
 
 
 def save_last_hosts(hosts: Hosts) -> None:
-    record = hosts.project_record
-    logins = [member.login for member in record.hosts.values()]
-    last = lineage.LastDeployment(logins, record.generation)
+    last = lineage.LastDeployment.from_record(hosts.project_record)
     local_state.save_last_deployment(hosts.project_dir, hosts.project.service, last)
 
 
@@ -257,6 +255,10 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
         }
         if is_forgotten:
             hosts.update_record(hosts=other_members)
+        elif not member.departed and member.member_id not in read_health_by_member(hosts):
+            # The project now runs in another ring, which the host must not try to rejoin.
+            abandoned = (*hosts.project_record.abandoned, member.login)
+            hosts.update_record(hosts=other_members, abandoned=abandoned)
         else:
             hosts.update_record(
                 hosts={**other_members, host_id: structs.replace(member, departed=True)}
@@ -305,11 +307,9 @@ def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None
             )
 
 
-def serves_only_project(hosts: Hosts, host: Host) -> bool:
-    service = hosts.project.service
-    own_services = {*select_project_services(service, host.services), WEB_SERVER}
-    projects = set(host.call(GetInventory()).projects)
-    return host.services.keys() <= own_services and projects <= {service}
+def runs_only_project(hosts: Hosts, host: Host) -> bool:
+    own_services = select_project_services(hosts.project.service, host.services)
+    return host.services.keys() <= {*own_services, WEB_SERVER}
 
 
 def remove(hosts: Hosts, host: Host) -> bool:
@@ -319,7 +319,8 @@ def remove(hosts: Hosts, host: Host) -> bool:
     """
     service = hosts.project.service
     project_services = select_project_services(service, host.services)
-    is_unused = serves_only_project(hosts, host)
+    other_projects = set(host.call(GetInventory()).projects) - {service}
+    is_unused = runs_only_project(hosts, host) and not other_projects
     services_to_unload = list(project_services)
     groups = list(list_project_groups(service))
     if is_unused:

@@ -95,7 +95,7 @@ def find_backup(hosts: Hosts, options: RestoreOptions) -> Backup:
                 place=location,
                 keys=keys,
                 snapshot=options.backup_id,
-                lineage=read_lineage(hosts),
+                lineage=read_lineage(hosts, options),
             )
         )
     except NotFoundError as error:
@@ -130,12 +130,16 @@ def find_backup(hosts: Hosts, options: RestoreOptions) -> Backup:
     )
 
 
-def read_lineage(hosts: Hosts) -> lineage.Lineage:
+def read_lineage(hosts: Hosts, options: RestoreOptions) -> lineage.Lineage:
     record = hosts.project_record
     holder = next((host for host in hosts.connected if host.id == record.data_host), None)
     state = backups.read_backup_state(hosts, holder)[0] if holder else None
     return lineage.describe_lineage(
-        record, state, removal.read_last_deployment(hosts), removal.list_unreachable_logins(hosts)
+        record,
+        state,
+        removal.read_last_deployment(hosts),
+        removal.list_unreachable_logins(hosts),
+        is_from_copy=options.local_copy is not None,
     )
 
 
@@ -162,7 +166,8 @@ def should_resume(hosts: Hosts, options: RestoreOptions, *, is_older_checkout: b
     if action is lineage.RestoreAction.REFUSE:
         raise ConflictError(
             project.service,
-            f"has an unfinished restore of backup {record.restored_backup}, and newer backups",
+            f"has an unfinished restore of backup {record.restored_backup}, "
+            "and may have newer backups",
             next=(
                 f"to finish that restore and keep the current data: {project.format_command('up')}"
                 "; to restore a newer backup, pass its ID from "

@@ -42,7 +42,8 @@ def list_host_specific_keys(
 
 def list_changes(hosts: Hosts, backup_settings: StagedBackup, package: Package) -> list[str]:
     """Return the names of the running application's settings that the restore changes."""
-    if not hosts.running:
+    running = [host for host in hosts.running if host.id in hosts.project_record.hosts]
+    if not running:
         return []
     skipped_keys = {
         key.removeprefix("env.")
@@ -50,7 +51,7 @@ def list_changes(hosts: Hosts, backup_settings: StagedBackup, package: Package) 
         for key in keys
     }
     changed = variables.list_changed_keys(
-        settings.read_applied_config(hosts.running[0], hosts.project.group), backup_settings.config
+        settings.read_applied_config(running[0], hosts.project.group), backup_settings.config
     )
     return [name for name in changed if name not in skipped_keys]
 

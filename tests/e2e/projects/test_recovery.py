@@ -67,12 +67,20 @@ def test_a_stopped_old_host_does_not_restore_its_own_backups_by_default(
     backup = ann.json("restore", f"--host={second}", f"--from={tmp_path / 'copy'}", "--yes")
     hosts.switch_on(first)
     hosts.run(first, "stead sup status --wait 90")
+    current_file = (ann.folder / "stead.toml").read_text()
+    ann.git("checkout", "stead.toml")
+    ann.stead("up", "--yes", code=6)
+    (ann.folder / "stead.toml").write_text(current_file)
     ann.stead("up", "--yes")
     bob.stead("up", "--yes", code=6)
     hosts.lose(second)
     ann.stead("restore", f"--host={first}", "--yes", code=6)
     ann.stead("restore", backup["backup"], f"--host={first}", "--yes")
     assert hosts.get(first, DOMAIN, secure=False) == "before fine"
+    hosts.switch_on(second)
+    hosts.run(second, "stead sup status --wait 90")
+    ann.stead("up", "--yes")
+    assert "greeter" not in hosts.run(second, "stead svc status").stdout
 
 
 def test_the_newer_release_never_migrates_the_restored_data(ann: Laptop, hosts: Lab) -> None:

@@ -264,7 +264,7 @@ class World:
     def up(self, _: Step) -> None:
         host = self.connect(self.listed)
         record, _ = self.consult(host, is_restore=False)
-        if record.data_host != host.name:
+        if record.data_host != host.name or lineage.has_missed_restore(record, self.last):
             raise ConflictError(record.data_host, "stores the data")
         host.is_serving = True
         self.finish(record, host)
@@ -290,7 +290,7 @@ class World:
 
     def remember(self, record: Record, target: Host) -> None:
         self.listed, self.laptop_epoch = target.name, target.epoch
-        self.last = LastDeployment(list(record.hosts), record.generation)
+        self.last = LastDeployment.from_record(record)
 
     def move(self, step: Step) -> bool:
         source, target = self.hosts[self.listed], self.hosts[step.host]
@@ -319,15 +319,15 @@ class World:
             assert not own_backups, "a restore restored nothing, although a newer backup exists"
             self.finish(record, target)
             return True
-        current_ring = [name for name in record.hosts if self.hosts[name].is_on]
-        if target.name not in record.hosts and target.record.hosts and current_ring:
-            target.is_serving = target.has_job = False
-            target.record, target.state = record, BackupState()
-        snapshot = self.choose(record, repository, backup_id, unreachable)
+        snapshot = self.choose(step, record, repository, backup_id, unreachable)
         if not backup_id:
             self.check_default(snapshot, target, repository)
         if repository.damage:
             raise ServiceError(snapshot.id, "cannot be restored")
+        current_ring = [name for name in record.hosts if self.hosts[name].is_on]
+        if target.name not in record.hosts and target.record.hosts and current_ring:
+            target.is_serving = target.has_job = False
+            target.record = record
         record = self.join(record, target.name)
         if self.decide_cutover(snapshot, step) is Outcome.ROLLED_BACK:
             return False
@@ -357,7 +357,7 @@ class World:
         if not record.unfinished_restore:
             return False
         if step.from_copy and not self.remote and not backup_id:
-            backup_id = self.choose(record, repository, "", unreachable).id
+            backup_id = self.choose(step, record, repository, "", unreachable).id
         target = self.hosts[step.host or self.listed]
         action = lineage.choose_restore_action(
             record,
@@ -372,11 +372,18 @@ class World:
         return action is RestoreAction.RESUME
 
     def choose(
-        self, record: Record, repository: Repository | None, backup_id: str, unreachable: list[str]
+        self,
+        step: Step,
+        record: Record,
+        repository: Repository | None,
+        backup_id: str,
+        unreachable: list[str],
     ) -> Snapshot:
         holder = self.hosts.get(record.data_host)
         state = holder.state if holder is not None and holder.is_on else None
-        known = lineage.describe_lineage(record, state, self.last, unreachable)
+        known = lineage.describe_lineage(
+            record, state, self.last, unreachable, is_from_copy=step.from_copy and not self.remote
+        )
         snapshots = repository.snapshots if repository is not None else []
         return lineage.choose_backup("shop", snapshots, backup_id, known)
 
@@ -386,7 +393,12 @@ class World:
         recorded = [int(record.restore.id) for record in records if record.restore]
         available = [(self.saved[entry.id][1], entry.id) for entry in repository.snapshots]
         epoch = max(self.laptop_epoch, max(available)[0], *recorded)
-        has_backups = any(saved_epoch == epoch for _, saved_epoch in self.saved.values())
+        locations = [host.repository for host in self.hosts.values() if host.is_on and host.has_job]
+        has_backups = any(
+            self.saved[entry.id][1] == epoch
+            for location in (repository, *locations)
+            for entry in location.snapshots
+        )
         if has_backups or snapshot.id != self.bases.get(epoch):
             assert (epoch, snapshot.id) == max(available), "the default is an outdated backup"
 

@@ -7,10 +7,11 @@ from hypothesis import strategies as st
 from stead.project.backups.backup_catalog import (
     Snapshot,
     choose_expired,
+    find_last_passed,
     has_competing_writers,
     sort_snapshots,
 )
-from supervisor.model.projects.backup_state import DAY_S
+from supervisor.model.projects.backup_state import DAY_S, BackupState
 
 NOW = 20_000 * DAY_S
 
@@ -97,3 +98,7 @@ def test_the_last_complete_backup_outlives_any_number_of_incomplete_ones() -> No
 
 def test_the_last_backup_that_passed_its_test_never_expires() -> None:
     assert [snapshot.id for snapshot in choose_expired(make(*[0] * 7), NOW, "1")] == ["2"]
+
+
+def test_the_time_of_an_old_test_identifies_the_tested_backup() -> None:
+    assert find_last_passed(make(3, 2, 1), BackupState(tested=NOW - 1.5 * DAY_S)) == "2"

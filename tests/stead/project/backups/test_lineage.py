@@ -112,7 +112,11 @@ def test_a_host_with_a_record_does_not_hide_the_hosts_that_it_replaces():
 )
 def test_the_restored_backup_stays_the_default_only_until_a_newer_one_may_exist(state, base_backup):
     lineage = describe_lineage(
-        replace(ON_B, restore=RESTORE), state, LastDeployment(), ["root@b", "root@c"]
+        replace(ON_B, restore=RESTORE),
+        state,
+        LastDeployment(),
+        ["root@b", "root@c"],
+        is_from_copy=False,
     )
     assert lineage == Lineage(generation=7, base_backup=base_backup, unreachable_hosts=["root@c"])
 
