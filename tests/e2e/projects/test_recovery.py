@@ -113,16 +113,16 @@ def test_the_newer_release_never_migrates_the_restored_data(ann: Laptop, hosts: 
 
 
 def test_an_unfinished_restore_does_not_stand_in_for_one_of_a_newer_backup(
-    ann: Laptop, hosts: Lab
+    ann: Laptop, hosts: Lab, tmp_path: Path
 ) -> None:
     (host,) = hosts.boot(1)
     create(ann)
     ann.stead("up", f"--host={host}")
     write_note(hosts, host, "first")
-    ann.stead("backup")
+    ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
     # The restore fails after the commit, and leaves the backup location unchanged.
     ann.commit("stead.toml", "domains =", 'backup-to = "/proc/backups"\ndomains =')
-    with ann.start("restore", "--yes") as process:
+    with ann.start("restore", f"--from={tmp_path / 'copy'}", "--yes") as process:
         assert "the data is restored" in process.communicate()[0]
     assert process.returncode != 0
     ann.commit("stead.toml", 'backup-to = "/proc/backups"\n', "")
