@@ -157,11 +157,12 @@ class SnapshotKeeper(HostPart):
         self._next_recheck_at = 0.0
         if error := await self._sync_and_report(force=force):
             raise error
-        snapshot, record_count, _ = self._restored
-        if not snapshot.groups and not record_count:
+        snapshot, _, _ = self._restored
+        if not snapshot.groups and all(record.key == LINEAGE_KEY for record in snapshot.records):
             raise NotFoundError(
                 self._url,
-                "contains no service groups; a supervisor creates such an object if it finds none",
+                "contains no service groups or ring settings; a supervisor creates such an object "
+                "if it finds none",
                 next=NOTHING_SAVED_ADVICE,
             )
         return self._restored

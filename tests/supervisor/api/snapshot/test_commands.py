@@ -2,12 +2,13 @@
 
 import json
 from contextlib import contextmanager
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from hart.keys.cache import generate_ring_key
 from hart.root import Root
+from supervisor.api.snapshot import transfer
 from tests.sim.fleet import simulated_fleet
 from tests.sim.fleet_aws import SNAPSHOT_URL
 from tests.supervisor import simulated_supervisor
@@ -129,7 +130,10 @@ def test_a_restore_of_a_missing_or_newly_created_object_fails(tmp_path, monkeypa
         host = fleet.add_host()
         fleet.until("a first boot saves the snapshot", lambda: fleet.aws.snapshot)
         assert "contains no service groups" in run(host, "ring", "snapshot", "restore", code=5)
-        run(host, "config", "apply", "web.default", "word=saved")
+        with monkeypatch.context() as patches:  # The lineage record counts as restored.
+            patches.setattr(transfer, "restore_records", AsyncMock(return_value=1))
+            run(host, "ring", "snapshot", "restore", code=5)
+        run(host, "rollout", "freeze", "--until", "2h")  # This record belongs to no group.
         fleet.wait(60)
         assert "nothing was restored" in run(host, "ring", "snapshot", "restore")
         fleet.aws.snapshot = b""
