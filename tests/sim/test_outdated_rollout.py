@@ -1,7 +1,11 @@
 """A host whose disk holds only old rollouts keeps its state, and reports the loss."""
 
+from dataclasses import replace
+
 import pytest
 
+from supervisor.cluster.rollout.core import document
+from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.disk_queue import Backlog
 from tests.sim.fleet import simulated_fleet
 
@@ -53,6 +57,24 @@ def join_with_outdated_disk(fleet, monkeypatch, words=("one", "two")):
     return old, new, state
 
 
+def boot_last_host(fleet, monkeypatch, words=("one", "two")):
+    """Boot a host with an outdated disk after the other host and the snapshot are lost."""
+    old, new, state = join_with_outdated_disk(fleet, monkeypatch, words)
+    fleet.lose_host(old)
+    fleet.aws.outages.clear()
+    fleet.aws.snapshot = b"corrupt"
+    new.power_on()
+    fleet.wait(150)
+    assert is_reported(new)
+    return new, state
+
+
+def run(host, *words, stdin="", code=0):
+    result = host.stead(*words, stdin=stdin)
+    assert result.returncode == code, result.stderr
+    return result.stdout + result.stderr
+
+
 def is_reported(host):
     incidents = host.ask("incident list")["incidents"]
     return any("stored rollout" in row.get("topics", row.get("topic", "")) for row in incidents)
@@ -87,22 +109,123 @@ def test_the_host_keeps_its_state_until_its_disk_is_repaired(fleet, monkeypatch,
 @pytest.mark.parametrize("words", [("one", "two"), ("one", "two", "three")])
 def test_a_new_rollout_replaces_a_history_that_no_host_has(fleet, monkeypatch, words):
     """With three configurations, the host also lacks the one that it needs to start."""
-    old, new, state = join_with_outdated_disk(fleet, monkeypatch, words)
-    fleet.lose_host(old)
-    fleet.aws.outages.clear()
-    fleet.aws.snapshot = b"corrupt"
-    new.power_on()
-    fleet.wait(150)
-    assert is_reported(new)
+    new, state = boot_last_host(fleet, monkeypatch, words)
     assert list_started_states(fleet, new) == {tuple(state.values())}
 
     if len(words) == 2:
         new.ask("deploy start", group=GROUP, release=state["release"], wait_s=0)
     else:
         state["word"] = "four"
-        new.ask("config apply", group=GROUP, body=b'word = "four"', wait_s=0)
+        assert "complete configuration" in run(new, "config", "apply", GROUP, "extra=1", code=5)
+        run(new, "config", "apply", GROUP, "-", stdin='word = "four"')
     finish_rollout(fleet, **state)
     new.restart()
     fleet.wait(150)
     assert new.serves(**state)
     assert not is_reported(new)
+
+
+@pytest.mark.long
+def test_commands_read_the_kept_configuration_and_name_the_cause(fleet, monkeypatch):
+    new, state = boot_last_host(fleet, monkeypatch)
+    assert '"two"' in run(new, "export")
+    for command in ("rollback", "retry", "history"):
+        assert "stored rollout" in run(new, "rollout", command, GROUP, code=5)
+    run(new, "config", "apply", GROUP, "extra=1")
+    finish_rollout(fleet, **state)
+    fleet.until("the incident ends", lambda: not is_reported(new))
+
+
+@pytest.mark.long
+def test_a_host_outside_the_roster_can_start_a_rollout(fleet, monkeypatch):
+    new, _ = boot_last_host(fleet, monkeypatch)
+    proposer = new.inside.proposer
+    build = proposer.build_proposal
+    monkeypatch.setattr(
+        proposer,
+        "build_proposal",
+        lambda *args, **options: replace(
+            build(*args, **options), roster=(), base=replace(args[1], config=1)
+        ),
+    )
+    new.ask("deploy start", group=GROUP, release=fleet.publish("t/web/3"), wait_s=0)
+    assert new.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP)) is not None
+
+
+@pytest.mark.long
+def test_the_channel_starts_no_rollout_while_the_quarantine_is_unknown(fleet, monkeypatch):
+    new, state = boot_last_host(fleet, monkeypatch)
+    fleet.publish("t/web/3")
+    fleet.wait(150)
+    assert list_started_states(fleet, new) == {tuple(state.values())}
+    assert "stored rollout" in new.row("web")["held_back"]
+
+
+@pytest.mark.long
+def test_the_incident_follows_the_service(fleet, monkeypatch):
+    new, state = boot_last_host(fleet, monkeypatch)
+    new.apply("web.b", 2, 'word = "other"', wait_s=0)
+    for leave, come_back in [
+        (("stop", "web"), ("start", "web")),
+        (("load", state["release"], "--force"), ("load", "t/web", "--force")),
+        (("load", "t/web", "--force", "--group", "b"), ("load", "t/web", "--force")),
+    ]:
+        run(new, "svc", *leave)
+        fleet.until(f"{leave} ends the incident", lambda: not is_reported(new))
+        if leave[0] != "stop":
+            assert new.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP)) is not None
+            come_back += ("--strategy", "rolling", "--group", "default")
+        run(new, "svc", *come_back)
+        fleet.wait(60)
+        assert is_reported(new), leave
+        assert new.serves(**state)
+
+    run(new, "svc", "unload", "web")  # This discards the state that the host has kept.
+    run(new, "svc", "load", "t/web", "--strategy", "rolling")
+    fleet.until("the incident ends", lambda: not is_reported(new))
+    finish_rollout(fleet, release=state["release"])  # The channel is followed again.
+    assert new.ask("deploy status", group=GROUP)["desired_release"] == state["release"]
+
+
+@pytest.mark.long
+def test_an_earlier_revision_that_arrives_late_can_explain_the_state(fleet, monkeypatch):
+    new, _ = boot_last_host(fleet, monkeypatch)
+    records, group = new.inside.records, ServiceGroup.parse(GROUP)
+    [newest, oldest] = new.inside.rollouts.revisions(group)
+    choice = new.inside.services["web"].records.current
+    kept = replace(newest.desired, release=choice.choice.release, config=choice.pin)
+    history = records.history(document.key_of(group))
+    body = replace(oldest, base=kept).body()
+    late = history[-1]._replace(body=body, signature=b"late")
+    read_history = type(records).history
+    monkeypatch.setattr(
+        type(records),
+        "history",
+        lambda self, key: [*history, late] if key == late.key else read_history(self, key),
+    )
+    assert new.inside.rollouts.get_rollout(group) == newest
+
+
+@pytest.mark.long
+def test_a_formerly_pinned_host_follows_a_rollout_that_a_peer_serves(fleet):
+    release = fleet.publish("t/web/1")
+    fleet.load("t/web", strategy="rolling", policy={"min_healthy_time": "2s"})
+    first = fleet.add_host()
+    fleet.until_serving()
+    first.apply(GROUP, 1, 'word = "one"', wait_s=0)
+    finish_rollout(fleet, word="one")
+    second = fleet.add_host()
+    fleet.until_serving(word="one")
+    newer = fleet.publish("t/web/2", channel="unstable")
+    run(second, "svc", "load", newer, "--force", "--strategy", "rolling")
+    fleet.until("the pinned release serves", lambda: second.serves(release=newer))
+    run(second, "svc", "stop", "web")
+    second.power_off()
+    [spec_file] = second.root.path.rglob("specs/web.spec")
+    spec_file.write_text(spec_file.read_text().replace(newer, "t/web"))
+    second.power_on()
+    fleet.wait(60)
+    assert "ignores the rollout" in second.log()
+    run(second, "svc", "start", "web")
+    fleet.until_serving(release=release, word="one")
+    assert not is_reported(second)

@@ -30,7 +30,14 @@ from hart.config.secret_reference import SecretReference, references
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from steadlib import legacy_text
-from steadlib.errors import ConflictError, ErrorCode, InputError, ServiceError, UnavailableError
+from steadlib.errors import (
+    ConflictError,
+    ErrorCode,
+    InputError,
+    NotFoundError,
+    ServiceError,
+    UnavailableError,
+)
 from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.api.commands import update_view
 from supervisor.api.commands.config_change import (
@@ -219,7 +226,7 @@ async def apply_change(
             f"no service is running in {group}, so no rollout will start and the rollout options "
             "have no effect"
         )
-    if notice := describe_empty_input(edit, host.proposer.latest_config(group)):
+    if notice := describe_empty_input(edit, get_base_document(host, edit)):
         say(notice)
     dry_run = request.dry_run
     with host.journal.redactor.restore_in_errors(privileged=request.is_privileged):
@@ -444,12 +451,32 @@ async def roll_out(
     return rollout
 
 
+def get_base_document(host: Host, edit: ConfigEdit) -> ConfigDocument | None:
+    """Return the document that a change is merged into.
+
+    If this host lacks that version, a file counts as the complete configuration. Raise
+    NotFoundError for a change of single keys, which would delete all other keys.
+    """
+    try:
+        return host.proposer.latest_config(edit.group)
+    except NotFoundError as error:
+        is_file = bool(edit.body.strip()) and not edit.is_from_command_line and not edit.unset_keys
+        if edit.replaces_all or is_file:
+            return None
+        raise NotFoundError(
+            error.thing,
+            error.cause,
+            next=(
+                "reconnect a host that has it, or pass the complete configuration: "
+                f"stead config apply {edit.group} FILE"
+            ),
+        ) from None
+
+
 def preview_document(host: Host, edit: ConfigEdit) -> ConfigDocument:
     """Return the document that would result from applying the change now."""
     return compose_document(
-        edit,
-        host.proposer.latest_config(edit.group),
-        host.group_configs.current_version(edit.group),
+        edit, get_base_document(host, edit), host.group_configs.current_version(edit.group)
     )
 
 
@@ -491,7 +518,7 @@ async def install_for_check(host: Host, edit: ConfigEdit, release: Ident | None)
 
     Downloads can be slow, so this is done before taking the group's lock.
     """
-    current_document = host.proposer.latest_config(edit.group)
+    current_document = get_base_document(host, edit)
     new_document = compose_document(
         edit, current_document, host.group_configs.current_version(edit.group)
     )
@@ -507,7 +534,7 @@ async def store_for_release(host: Host, edit: ConfigEdit, release: Ident | None)
     """
     group = edit.group
     current_version = host.group_configs.current_version(group)
-    current_document = host.proposer.latest_config(group)
+    current_document = get_base_document(host, edit)
     document = compose_document(edit, current_document, current_version)
     if document is current_document:
         return document.version
@@ -548,17 +575,14 @@ def refuse_to_evict_active_version(
     The history keeps only the last RING_CONFIG_KEPT versions. The active version is the one that
     the members should run, and it must remain there no matter how many later versions have failed.
     """
-    rollout = host.rollouts.get_rollout(group)
-    active_version = rollout.desired.config if rollout is not None else None
-    newer_versions = [
-        version
-        for version in host.group_configs.versions(group)
-        if active_version is not None and version > active_version
-    ]
+    active_version = host.rollouts.get_desired_config(group)
+    stored_versions = host.group_configs.versions(group)
+    if not active_version or active_version not in stored_versions:
+        return
+    newer_versions = [version for version in stored_versions if version > active_version]
     if (
-        active_version
         # Leave room in the history for the active version and the new one.
-        and len(newer_versions) >= RING_CONFIG_KEPT - 2
+        len(newer_versions) >= RING_CONFIG_KEPT - 2
         and document.text != host.group_configs.get_document(group, active_version).text
     ):
         raise ConflictError(
@@ -590,7 +614,7 @@ async def store(
     """
     group = edit.group
     current_version = host.group_configs.current_version(group)
-    current_document = host.proposer.latest_config(group)
+    current_document = get_base_document(host, edit)
     hidden_keys = []
     if dry_run and not edit.privileged:
         hidden_keys = find_hidden_keys(

@@ -103,6 +103,15 @@ ID_PREFIX_MIN: Final = 4  # Shorter text is never taken for the start of a membe
 def require_rollout(host: Host, group: ServiceGroup) -> Rollout:
     rollout = host.rollouts.get_rollout(group)
     if rollout is None:
+        if (kept_state := host.rollouts.find_kept_state(group)) is not None:
+            raise NotFoundError(
+                f"rollout of {group}",
+                host.rollouts.describe_outdated(group),
+                next=(
+                    "reconnect a host that has the later rollouts, or run "
+                    f"stead rollout start {group} --release {kept_state.release}"
+                ),
+            )
         require_known_group(host, group)
         service = host.services.get(group.service)
         rollback_hint = ""

@@ -229,6 +229,10 @@ class ChannelPoller(HostPart):
         """Propose a rollout if the channel head requires one. Return False to retry later."""
         spec = service.spec
         group = spec.service_group
+        if reason := self._observed.describe_outdated(group):
+            # The head may be quarantined, which this host cannot know.
+            self._report_poll(service, reason, is_held_back=True)
+            return True
         for _ in range(PROPOSAL_ATTEMPTS):
             rollout = self._observed.get_rollout(group)
             has_moved = service.published.channel_head not in ("", str(head))

@@ -37,7 +37,6 @@ from supervisor.cluster.rollout.core.outdated import StoredState
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import (
     OlderMemberError,
-    explain_opt_out,
     find_common_state,
     is_follow_up_urgent,
 )
@@ -138,20 +137,16 @@ class RolloutDriver(HostPart):
     def check_stored_rollouts(self) -> None:
         """Compare each service with its stored rollout. Call this before the ring starts."""
         for service in self.host.services.values():
-            group, record = service.spec.service_group, service.records.current
-            rollout = self.observed.get_rollout(group)
-            if rollout is None or record.choice is None:
-                continue
-            if explain_opt_out(service.spec, rollout.desired):
+            group = service.spec.service_group
+            if (rollout := self.observed.get_rollout(group)) is None:
                 continue
             with self._error_boundary.guard(group.service):
                 stored = StoredState(
                     member=self.own_member_id,
-                    service_state=RolloutTarget(record.choice.release, record.pin),
                     local_state=member_store.read(self.host.settings.rollouts_dir, group),
                     rollout_id=rollout.id,
                 )
-                self.observed.ignore_if_outdated(rollout, stored)
+                self.observed.ignore_if_outdated(group, stored)
 
     def before_start(self, service: Service) -> None:
         """Give a service its group's last good state just before it starts.
@@ -227,7 +222,11 @@ class RolloutDriver(HostPart):
         """
         if self.host.shutdown_reason:
             return
+        # A rollout that becomes trusted below is new to this host.
+        find_new = find_new or bool(self.observed.distrusted)
         with self._error_boundary.guard("rollouts"):
+            for group in list(self.observed.distrusted):
+                self.observed.trust_if_served(group, self.proposer.candidates(group))
             await self.proposer.process_requests()
             self.observed.track_progress()
         groups = list(self.local_members)

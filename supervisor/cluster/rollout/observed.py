@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from steadlib.errors import InputError
 from steadlib.limits import ROLLOUT_OBSERVER_POLL_S
@@ -21,6 +21,7 @@ from supervisor.cluster.rollout.core.channel import choose_polling_member
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.outdated import StoredState, is_outdated
 from supervisor.cluster.rollout.core.progress import NO_MEMBER, RolloutProgress, View
+from supervisor.cluster.rollout.core.proposal import RolloutCandidate, explain_opt_out
 from supervisor.cluster.rollout.core.roster_observer import RosterObserver
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport
 from supervisor.cluster.rollout.core.target import RolloutTarget
@@ -41,6 +42,14 @@ REPORT_FACT_PREFIX = "change/"
 EMPTY_VIEW = View()
 
 
+class RevisionSummary(NamedTuple):
+    """The parts of a stored revision that are needed after a newer one has replaced it."""
+
+    rollout_id: str
+    alarms: tuple[str, ...]
+    desired: RolloutTarget
+
+
 class ObservedRollouts:
     """All rollouts in this host's copy of the ring, even of groups it does not run."""
 
@@ -58,30 +67,71 @@ class ObservedRollouts:
         self._at_risk = FactAuthors(at_risk.FACT_NAME)  # The members that may soon be terminated.
         # The members that publish alarm readings for each group.
         self._alarm_readers: dict[ServiceGroup, FactAuthors] = {}
-        # The rollout ID and alarms of each stored revision, keyed by its signature.
-        self._revision_summaries: dict[ServiceGroup, dict[bytes, tuple[str, tuple[str, ...]]]] = {}
-        # The groups whose rollout is ignored as outdated, each with the state that it predates.
-        self._outdated: dict[ServiceGroup, StoredState] = {}
+        # The summary of each stored revision, keyed by its signature. None means unreadable.
+        self._revision_summaries: dict[ServiceGroup, dict[bytes, RevisionSummary | None]] = {}
+        # The groups whose stored rollout looked outdated at startup and is not trusted yet.
+        self.distrusted: dict[ServiceGroup, StoredState] = {}
 
-    def ignore_if_outdated(self, rollout: Rollout, stored: StoredState) -> None:
-        """Hide a rollout from every reader on this host while it predates the stored state."""
-        group = rollout.group
-        if is_outdated(rollout, stored, self.revisions(group)):
-            self._outdated[group] = stored
-            self._decoded_by_key.pop(document.key_of(group), None)
-            self.host.journal.write(
-                "change", group.service, self.describe_outdated(group), level="warning"
-            )
+    def ignore_if_outdated(self, group: ServiceGroup, stored: StoredState) -> None:
+        """Hide a rollout from every reader on this host if it predates the service's state."""
+        self.distrusted[group] = stored
+        if reason := self.describe_outdated(group):
+            self.host.journal.write("change", group.service, reason, level="warning")
+        else:
+            self.trust(group)
+
+    def trust(self, group: ServiceGroup) -> None:
+        """Stop comparing the group's rollout with the state of the local service."""
+        self.distrusted.pop(group, None)
+
+    def trust_if_served(self, group: ServiceGroup, members: Iterable[RolloutCandidate]) -> None:
+        """Trust the group's rollout if another member is serving its desired state."""
+        rollout, _ = self._decode(group)
+        if rollout is not None and any(
+            member.id != self.own_member_id
+            and member.health is MemberHealth.ALIVE
+            and member.serving
+            and rollout.desired.matches(member.running_state)
+            for member in members
+        ):
+            self.trust(group)
+            self.host.changed.notify_all()
+
+    def find_kept_state(self, group: ServiceGroup) -> RolloutTarget | None:
+        """Return the state that the service keeps if its rollout is hidden, and otherwise None.
+
+        The result is not cached, because both the service and the stored revisions can change.
+        """
+        if (stored := self.distrusted.get(group)) is None:
+            return None
+        rollout, _ = self._decode(group)
+        service = self.host.services.get(group.service)
+        if rollout is None or service is None or service.spec.service_group != group:
+            return None
+        record = service.records.current
+        if record.choice is None or explain_opt_out(service.spec, rollout.desired):
+            return None
+        state = RolloutTarget(record.choice.release, record.pin)
+        desired_states = (summary.desired for summary in self._summarize_revisions(group))
+        if is_outdated(rollout, state, stored, desired_states):
+            return state
+        self.trust(group)
+        return None
 
     def describe_outdated(self, group: ServiceGroup) -> str:
         """Return why the group's rollout is ignored, or an empty string if it is not."""
-        self.read(group)  # A newer revision may have arrived.
-        if (stored := self._outdated.get(group)) is None:
+        if (state := self.find_kept_state(group)) is None:
             return ""
         return (
-            f"the stored rollout of {group} is older than {stored.service_state}, so this host "
-            "ignores the rollout and keeps that state"
+            f"the stored rollout of {group} is older than {state}, so this host ignores the "
+            "rollout and keeps that state"
         )
+
+    def get_desired_config(self, group: ServiceGroup) -> int | None:
+        """Return the configuration version of the last good state, if that state names one."""
+        rollout = self.get_rollout(group)
+        state = rollout.desired if rollout is not None else self.find_kept_state(group)
+        return state.config if state is not None else None
 
     def list_groups(self) -> list[str]:
         """Return the names of the groups that have had a rollout."""
@@ -105,10 +155,14 @@ class ObservedRollouts:
 
     def read(self, group: ServiceGroup) -> tuple[Rollout | None, str]:
         """Return the group's rollout, or None and the reason if the rollout is unreadable."""
+        if self.distrusted and self.find_kept_state(group) is not None:
+            return None, ""
+        return self._decode(group)
+
+    def _decode(self, group: ServiceGroup) -> tuple[Rollout | None, str]:
         key = document.key_of(group)
         record = self.host.records.get(key)
         if record is None or record.body is None:
-            self._outdated.pop(group, None)
             return None, ""
         cached_record, cached_result = self._decoded_by_key.get(key, (None, None))
         if cached_record is record:
@@ -117,11 +171,6 @@ class ObservedRollouts:
         rollout, read_error = document.read_or_none(record, group)
         if rollout is not None:
             rollout = self._restore_alarms(rollout, record)
-        if rollout is not None and (stored := self._outdated.get(group)) is not None:
-            if is_outdated(rollout, stored, self.revisions(group)):
-                rollout = None
-            else:
-                del self._outdated[group]
         self._decoded_by_key[key] = (record, (rollout, read_error))
         if read_error:
             self.host.journal.write(
@@ -145,9 +194,9 @@ class ObservedRollouts:
 
     def _find_alarms_in_revisions(self, rollout: Rollout) -> tuple[str, ...]:
         """Return the alarms of the newest stored revision of this rollout that has any."""
-        for rollout_id, revision_alarms in self._ids_and_alarms(rollout.group):
-            if rollout_id == rollout.id and revision_alarms:
-                return revision_alarms
+        for summary in self._summarize_revisions(rollout.group):
+            if summary.rollout_id == rollout.id and summary.alarms:
+                return summary.alarms
         return ()
 
     def _find_dropped_local_alarms(
@@ -274,24 +323,28 @@ class ObservedRollouts:
 
     def has_begun(self, group: ServiceGroup, expected_id: str) -> bool:
         """Return whether any revision of the given rollout is stored."""
-        return any(rollout_id == expected_id for rollout_id, _ in self._ids_and_alarms(group))
+        summaries = self._summarize_revisions(group)
+        return any(summary.rollout_id == expected_id for summary in summaries)
 
-    def _ids_and_alarms(self, group: ServiceGroup) -> Iterable[tuple[str, tuple[str, ...]]]:
-        """Return the rollout ID and alarms of each stored revision, newest first.
+    def _summarize_revisions(self, group: ServiceGroup) -> Iterable[RevisionSummary]:
+        """Return a summary of each readable stored revision, newest first.
 
         Each revision is decoded only once, because it may list a thousand members.
         """
-
-        def read(record: Record) -> tuple[str, tuple[str, ...]]:
-            rollout, _ = document.read_or_none(record, group)
-            return (rollout.id, rollout.policy.alarms) if rollout is not None else ("", ())
-
         cached = self._revision_summaries.get(group, {})
+
+        def summarize(record: Record) -> RevisionSummary | None:
+            if record.signature in cached:
+                return cached[record.signature]
+            rollout, _ = document.read_or_none(record, group)
+            if rollout is None:
+                return None
+            return RevisionSummary(rollout.id, rollout.policy.alarms, rollout.desired)
+
         history = self.host.records.history(document.key_of(group))
-        self._revision_summaries[group] = {
-            record.signature: cached.get(record.signature) or read(record) for record in history
-        }
-        return self._revision_summaries[group].values()
+        summaries = {record.signature: summarize(record) for record in history}
+        self._revision_summaries[group] = summaries
+        return filter(None, summaries.values())
 
     def get_active_target(self, group: ServiceGroup) -> RolloutTarget | None:
         """Return the open rollout's target, or None if there is none or it is rolling back."""

@@ -219,6 +219,7 @@ class Proposer:
             if is_stale(error):
                 raise self._build_conflict_error(change.group, over) from None
             raise error from None
+        self.observed.trust(change.group)
         self.host.rollout_wakeup.set()
         written = self.observed.get_rollout(change.group)
         assert written is not None
@@ -559,16 +560,18 @@ class Proposer:
         )
 
     def latest_config(self, group: ServiceGroup) -> ConfigDocument | None:
-        """Return the current or pending configuration, into which the next one is merged."""
-        rollout = self.observed.get_rollout(group)
+        """Return the current or pending configuration, into which the next one is merged.
+
+        Raise NotFoundError if this host lacks that version.
+        """
         active_target = self.observed.get_active_target(group)
         queued = self.queue.get_request(group)
-        config_version: int | None = None
+        config_version: int | None
         if queued is not None and queued.target.config is not None:
             config_version = queued.target.config
         elif active_target is not None:
             config_version = active_target.config
-        elif rollout is not None:
-            config_version = rollout.desired.config
+        else:
+            config_version = self.observed.get_desired_config(group)
         # The first candidate is the configuration that applies with this version pinned.
         return self.host.group_configs.candidates(group, pinned_version=config_version)[0]

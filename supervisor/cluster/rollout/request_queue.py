@@ -100,6 +100,8 @@ class RequestQueue:
             # would then reject the request and delete it.
             if self._observed.get_read_error(request.group):
                 continue
+            if self._observed.describe_outdated(request.group):
+                continue  # The request may have started in a revision that this host has lost.
             if self._has_begun(request):
                 await self._remove(record, request)
                 continue

@@ -30,7 +30,8 @@ def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:
                 next_step=f"reconnect a host that has it, or run stead config apply {group} FILE",
                 report_after_s=UNHEALTHY_DELAY_S,
             )
-        if reason := host.rollout_driver.describe_outdated(service.spec.service_group):
+        reason = host.rollout_driver.describe_outdated(service.spec.service_group)
+        if service.spec.should_run and reason:
             yield Symptom(
                 kind=IncidentKind.DEGRADED,
                 group=group,

@@ -4,9 +4,10 @@ The service's state and the rollout document are separate files. Stead 0.1 store
 oldest revisions of the document when a host joined, and a power cut can lose the newest ones.
 Following such a document would take the service back, and so would any proposal built on it.
 
-The host therefore acts as if the group had no rollout, until a revision arrives that accounts for
-the service's state. The service record names no revision, and a host that joined after the last
-rollout has no report, so the main evidence is the state itself.
+The host therefore acts as if the group had no rollout. The service record names no revision, and a
+host that joined after the last rollout has no report, so the main evidence is the state itself.
+That evidence can mislead. The host trusts the document again as soon as a revision accounts for
+the state, another member serves the desired state, or an operator starts a rollout.
 """
 
 from __future__ import annotations
@@ -23,39 +24,42 @@ from supervisor.gossip.messages import MemberId
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredState:
-    """What a member's disk held for one group when its supervisor started."""
+    """What a member's disk held about one group's rollouts when its supervisor started."""
 
     member: MemberId
-    service_state: RolloutTarget  # The release and configuration for the service's next start.
     local_state: LocalState
     rollout_id: str
 
 
-def is_outdated(rollout: Rollout, stored: StoredState, revisions: Iterable[Rollout]) -> bool:
-    """Return whether the service reached its stored state after this revision was written.
+def is_outdated(
+    rollout: Rollout,
+    state: RolloutTarget,
+    stored: StoredState,
+    desired_states: Iterable[RolloutTarget],
+) -> bool:
+    """Return whether the service reached `state` after this revision was written.
 
-    `revisions` are all revisions of the group's rollouts that this host has.
+    `desired_states` are those of all revisions of the group's rollouts that this host has.
     """
-    state, local_state = stored.service_state, stored.local_state
-    report = local_state.report
-    is_asked_to_take_part = (
-        rollout.id != stored.rollout_id
-        and rollout.open
-        and rollout.position_of(stored.member) is not None
-    )
+    report = stored.local_state.report
+    is_in_roster = rollout.position_of(stored.member) is not None
+    is_asked_to_take_part = rollout.id != stored.rollout_id and rollout.open and is_in_roster
     if rollout.desired.matches(state) or report.rollout_id == rollout.id or is_asked_to_take_part:
         return False
-    if report.revision_id.revision > rollout.revision_id.revision:
+    has_later_report = report.revision_id.revision > rollout.revision_id.revision
+    # A host outside the roster may have written its report in another ring.
+    if has_later_report and is_in_roster:
         return True
     # In each of these cases, the group has left the state on purpose.
-    is_from_earlier_rollout = bool(report.rollout_id) and state.matches(local_state.target)
-    was_desired = any(state.matches(revision.desired) for revision in revisions)
+    has_earlier_report = bool(report.rollout_id) and not has_later_report
+    is_from_earlier_rollout = has_earlier_report and state.matches(stored.local_state.target)
+    was_desired = any(state.matches(desired) for desired in desired_states)
     if is_from_earlier_rollout or was_desired or rollout.find_quarantine_entry(state.release):
         return False
-    return _is_ahead(state, rollout.desired)
+    return _has_newer_part(state, rollout.desired) and not _has_newer_part(rollout.desired, state)
 
 
-def _is_ahead(state: RolloutTarget, other: RolloutTarget) -> bool:
+def _has_newer_part(state: RolloutTarget, other: RolloutTarget) -> bool:
     """Return whether the release or the configuration is newer than in the other state."""
     has_newer_release = (
         state.release is not None

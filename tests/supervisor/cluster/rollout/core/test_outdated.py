@@ -19,13 +19,12 @@ def took_part(rollout_id, revision, target):
 
 
 def check(rollout, state, local_state=JOINED, history=()):
-    stored = StoredState(
-        member=IDS[0], service_state=state, local_state=local_state, rollout_id=CHANGE.id
-    )
-    return is_outdated(rollout, stored, [rollout, *history])
+    stored = StoredState(member=IDS[0], local_state=local_state, rollout_id=CHANGE.id)
+    desired_states = [revision.desired for revision in (rollout, *history)]
+    return is_outdated(rollout, state, stored, desired_states)
 
 
-@pytest.mark.parametrize("state", [OTHER, replace(NEW, config=1), replace(OLD, config=1)])
+@pytest.mark.parametrize("state", [OTHER, replace(NEW, config=1)])
 def test_a_rollout_that_is_behind_the_service_is_outdated(state):
     assert check(FINISHED, state)
 
@@ -42,6 +41,18 @@ def test_a_host_that_is_not_ahead_follows_the_rollout(state):
 
 def test_a_later_report_proves_the_loss_even_if_the_group_went_back():
     assert check(FINISHED, OLD, took_part("later", 9, OLD))
+
+
+def test_a_later_report_counts_only_if_the_rollout_lists_this_host():
+    """The report may be from another ring, whose revisions are numbered separately."""
+    elsewhere = replace(FINISHED, roster=())
+    assert not check(elsewhere, OLD, took_part("other ring", 9, OLD))
+    assert check(elsewhere, OTHER, took_part("later", 9, OTHER))
+
+
+def test_a_host_that_is_behind_in_release_or_configuration_follows_the_rollout():
+    assert not check(FINISHED, replace(OLD, config=1))
+    assert not check(replace(FINISHED, target=replace(NEW, config=2)), replace(OTHER, config=1))
 
 
 def test_a_state_that_the_group_has_left_on_purpose_is_not_kept():
