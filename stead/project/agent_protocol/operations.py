@@ -27,10 +27,10 @@ from stead.project.agent_protocol.replies import (
     BackupStatus,
     ChosenBackup,
     Inventory,
-    ListedBackup,
     Package,
     StagedBackup,
 )
+from stead.project.backups.backup_catalog import ListedBackup
 from stead.project.backups.cutover_rules import Outcome
 from stead.project.backups.lineage import Lineage
 from supervisor.model.projects.record import Restore

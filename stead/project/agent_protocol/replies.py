@@ -57,17 +57,6 @@ class BackupStatus(Struct, kw_only=True):
     now: float
 
 
-class ListedBackup(Struct, kw_only=True):
-    """A backup in a listing. `at` is its Unix time, and `host` is the host that made it."""
-
-    complete: bool | None = None
-    id: str
-    at: float
-    host: str | UnsetType | None = UNSET
-    generation: int = 0
-    test_passed: bool | None = None  # None if the backup has had no restore test on this host.
-
-
 class ChosenBackup(Struct, kw_only=True):
     """The backup selected for a restore, and the key that decrypts it.
 

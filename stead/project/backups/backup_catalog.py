@@ -15,6 +15,8 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final
 
+from msgspec import UNSET, Struct, UnsetType
+
 from supervisor.model.projects.backup_state import BackupState, is_in_future
 
 KEEP_LAST: Final = 5
@@ -44,6 +46,17 @@ class Snapshot:
     @property
     def host(self) -> str:
         return self.writer.partition("@")[0]
+
+
+class ListedBackup(Struct, kw_only=True):
+    """A backup in a listing. `at` is its Unix time, and `host` is the host that made it."""
+
+    complete: bool | None = None
+    id: str
+    at: float
+    host: str | UnsetType | None = UNSET
+    generation: int = 0
+    test_passed: bool | None = None  # None if the backup has had no restore test on this host.
 
 
 def sort_snapshots(snapshots: Iterable[Snapshot], now_s: float) -> list[Snapshot]:

@@ -20,7 +20,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
-from stead.project.agent_protocol.replies import ListedBackup
+from stead.project.backups.backup_catalog import ListedBackup
 from stead.project.backups.lineage import SHORT_ID_LENGTH
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, FormatError, ServiceError

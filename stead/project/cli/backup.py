@@ -12,7 +12,7 @@ import click
 
 from hart.archive.tar_sink import open_tar_sink
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups, RunJob
-from stead.project.agent_protocol.replies import ListedBackup
+from stead.project.backups.backup_catalog import ListedBackup
 from stead.project.backups.backup_copy import read_catalog, update_copy
 from stead.project.backups.backup_location import BackupPlace
 from stead.project.cli.operate import connect_hosts

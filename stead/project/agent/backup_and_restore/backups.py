@@ -25,7 +25,8 @@ from stead.project.agent.channel import Channel
 from stead.project.agent.commands import pack
 from stead.project.agent.projects import ROOT, ensure_project_dir
 from stead.project.agent_protocol import operations
-from stead.project.agent_protocol.replies import BackupStatus, ListedBackup
+from stead.project.agent_protocol.replies import BackupStatus
+from stead.project.backups.backup_catalog import ListedBackup
 from stead.project.backups.backup_location import BackupPlace
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic

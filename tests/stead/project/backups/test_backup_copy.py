@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from stead.project.agent_protocol.replies import ListedBackup
+from stead.project.backups.backup_catalog import ListedBackup
 from stead.project.backups.backup_copy import read_catalog, update_catalog, update_copy
 from steadlib.errors import FormatError, ServiceError
 from supervisor.model.projects.backup_state import BackupState
