@@ -173,7 +173,11 @@ class Service:
             self.machine.change_plan(
                 replace(self.machine.plan, restart_after=restart_threshold, **balancers)
             )
-        self.records.save(spec=spec.render())
+        # A configuration version that a rollout has selected means nothing in another group.
+        is_same_group = old_spec.service_group == spec.service_group
+        self.records.save(
+            spec=spec.render(), pin=self.records.current.pin if is_same_group else None
+        )
         if self.job is not None and not spec.is_job:
             self.job.stop_scheduler()
             self.job = None

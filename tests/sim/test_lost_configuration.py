@@ -48,3 +48,16 @@ def test_a_missing_version_is_an_incident_until_a_peer_supplies_it(tmp_path, mon
         fleet.partition([old], [new])
         new.restart()
         fleet.until_serving(word="three")
+
+
+@pytest.mark.long
+def test_a_service_that_changes_its_group_forgets_the_version_of_the_old_one(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/web/1")
+        fleet.load("t/web", strategy="rolling", policy={"min_healthy_time": "2s"})
+        host = fleet.add_host()
+        fleet.until_serving()
+        host.apply("web.default", 2, 'word = "old"', wait_s=60)
+        host.apply("web.other", 1, 'word = "new"', wait_s=0)
+        host.ask("load", ident="t/web", options={"group": "other"}, force=True)
+        fleet.until("the new group's configuration serves", lambda: host.serves(word="new"))
