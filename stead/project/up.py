@@ -42,7 +42,7 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
+from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.record import (
     Deployment,
     Member,
@@ -279,9 +279,10 @@ def start_generation_if_outdated(context: RunContext) -> None:
     """Raise ConflictError if the hosts have missed a restore, unless the user accepts that."""
     hosts, project = context.hosts, context.hosts.project
     last = removal.read_last_deployment(hosts)
-    if not lineage.has_missed_restore(hosts.project_record, last):
+    state = backups.read_backup_state(hosts)[0] if hosts.project_record.data_host else BackupState()
+    newer_generation, current_hosts = lineage.find_newer_data(hosts.project_record, last, state)
+    if not newer_generation:
         return
-    current_hosts = summarize_names(last.logins)
     if not context.request.may_abandon_data:
         raise ConflictError(
             project.service,
@@ -295,7 +296,7 @@ def start_generation_if_outdated(context: RunContext) -> None:
     confirm_plan([change], yes=hosts.assume_yes)
     members = {member.login for member in hosts.project_record.hosts.values()}
     abandoned = {*hosts.project_record.abandoned, *last.logins} - members
-    generation = lineage.choose_next_generation([last.generation], clock.wall())
+    generation = lineage.choose_next_generation([newer_generation], clock.wall())
     hosts.update_record(generation=generation, restore=None, abandoned=tuple(sorted(abandoned)))
 
 

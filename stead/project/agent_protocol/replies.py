@@ -70,6 +70,7 @@ class ChosenBackup(Struct, kw_only=True):
     key: str
     future: list[str]
     newest_generation: int = 0
+    host: str = ""  # The host that made the backup.
 
 
 class GroupSettings(Struct, kw_only=True):

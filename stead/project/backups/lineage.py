@@ -34,12 +34,14 @@ class Lineage(Struct, frozen=True, kw_only=True):
     """What the reachable hosts and the user's machine know about the current generation.
 
     `base_backup` is the backup that the generation began with. It is only set if no newer backup
-    is within reach. `unreachable_hosts` may have a newer generation.
+    is within reach. `unreachable_hosts` may have a newer generation. `is_in_use` means that the
+    data host has backed up this generation, so that a newer one is unexpected.
     """
 
     generation: int = 0
     base_backup: str = ""
     unreachable_hosts: Sequence[str] = ()
+    is_in_use: bool = False
 
 
 class LastDeployment(Struct, frozen=True):
@@ -95,6 +97,17 @@ def has_missed_restore(record: Record, last: LastDeployment) -> bool:
     return bool(record.deployments) and last.generation > record.generation
 
 
+def find_newer_data(record: Record, last: LastDeployment, state: BackupState) -> tuple[int, str]:
+    """Return a generation that the hosts have missed and the hosts that have it, or (0, "").
+
+    `state` is the backup state of the data host, whose backups may have met that generation.
+    """
+    newer = max(
+        (last.generation, ", ".join(last.logins)), (state.newer_generation, state.newer_host)
+    )
+    return newer if record.deployments and newer[0] > record.generation else (0, "")
+
+
 def has_own_backup(record: Record, state: BackupState) -> bool:
     """Return whether the data host, whose state is given, has backed up the current generation."""
     return bool(state.saved) and state.generation == record.generation
@@ -123,7 +136,10 @@ def describe_lineage(
     # Hosts that have never had the project claim no generation that could be outdated.
     strangers = sorted(set(unreachable_logins) - known_logins) if record.deployments else []
     return Lineage(
-        generation=record.generation, base_backup=base_backup, unreachable_hosts=strangers
+        generation=record.generation,
+        base_backup=base_backup,
+        unreachable_hosts=strangers,
+        is_in_use=state is not None and has_own_backup(record, state),
     )
 
 
@@ -175,6 +191,8 @@ def choose_backup(
     current = [snapshot for snapshot in snapshots if snapshot.generation == generation]
     if lineage.unreachable_hosts and generation == lineage.generation:
         reason = f"may be older than the data on {lineage.unreachable_hosts[0]} (unreachable)"
+    elif generation > lineage.generation and lineage.is_in_use and not lineage.unreachable_hosts:
+        reason = f"show that the project has moved to {current[-1].host}, so check stead.toml"
     elif not current and snapshots[-1].id == lineage.base_backup:
         return snapshots[-1]
     elif not current:

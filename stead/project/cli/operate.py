@@ -122,7 +122,11 @@ def status(environment: str, *, as_json: bool) -> int:
         host = hosts.choose_running_host()
         rows = build_service_rows(hosts)
         overview, problems = build_overview(hosts, host)
-        problems += [f"{row.service} on {row.host} is {row.state}" for row in rows if not row.well]
+        problems += [
+            f"{row.service} on {row.host} is {'degraded' if row.state == 'ready' else row.state}"
+            for row in rows
+            if not row.well
+        ]
         is_failing = any(not row.well and row.state != "unreachable" for row in rows)
         if as_json:
             show_json({**overview, "services": rows, "problems": problems})
@@ -175,6 +179,7 @@ def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[st
     project = hosts.project
     problems = list_database_url_warnings(hosts, host)
     problems += describe_unlisted_hosts(hosts)
+    problems += describe_missing_data_host(hosts)
     problems += [
         f"{login.label} is back online and runs {project.service} with other data; "
         f"next: {project.format_command('up')}"
@@ -225,6 +230,20 @@ def describe_restore(hosts: Hosts) -> str:
             f"to finish the remaining steps, run: {hosts.project.format_command('up')}"
         )
     return ""
+
+
+def describe_missing_data_host(hosts: Hosts) -> list[str]:
+    record = hosts.project_record
+    member = record.hosts.get(record.data_host)
+    if member is None or any(host.id == record.data_host for host in hosts.connected):
+        return []
+    if Login.parse(member.login) not in hosts.project.hosts:
+        return []  # It is reported as an unlisted host.
+    host_options = "".join(f" --host {host.ssh.login}" for host in hosts.configured)
+    restore = f"{hosts.project.format_command('restore')}{host_options}"
+    return [
+        f"the host with the data, {member.login}, is missing; if it is permanently lost: {restore}"
+    ]
 
 
 def describe_unlisted_hosts(hosts: Hosts) -> list[str]:

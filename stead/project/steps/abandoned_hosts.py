@@ -78,7 +78,7 @@ def try_to_stop(hosts: Hosts, login: Login) -> bool:
         return False
     try:
         with connect_separately(hosts, login) as host:
-            if is_outdated(hosts, host):
+            if removal.is_outdated(hosts, host):
                 stop(hosts, host)
                 hosts.save_record(host)
     except UnavailableError:
@@ -86,14 +86,6 @@ def try_to_stop(hosts: Hosts, login: Login) -> bool:
     except NotFoundError:
         pass  # Stead is no longer installed on the host.
     return True
-
-
-def is_outdated(hosts: Hosts, host: Host) -> bool:
-    """Return whether the host has the project, although the current record does not list it."""
-    return (
-        host.id not in hosts.project_record.hosts
-        and hosts.project.service in host.call(GetInventory()).projects
-    )
 
 
 def stop(hosts: Hosts, host: Host) -> None:
@@ -131,7 +123,7 @@ def reset_listed(hosts: Hosts) -> None:
     members = [host for host in hosts.connected if host.id in hosts.project_record.hosts]
     current_keys = {key for host in members for key in ring.list_ring_keys(host)}
     for host in hosts.configured:
-        if not current_keys or not is_outdated(hosts, host):
+        if not current_keys or not removal.is_outdated(hosts, host):
             continue
         own_keys = ring.list_ring_keys(host)
         if not own_keys or own_keys & current_keys or is_in_use(hosts, host):

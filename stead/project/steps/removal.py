@@ -136,11 +136,10 @@ def plan_removal(
             *lines,
         ]
     if record.data_host in data_host_ids:
-        raise ConflictError(
-            logins[record.data_host],
-            f"cannot be removed because it stores the data of {project.service}",
-            next=advise_move(hosts),
-        )
+        cause = f"cannot be removed because it stores the data of {project.service}"
+        if is_reinstalled(hosts, logins[record.data_host]):
+            cause = f"was reinstalled and no longer has the data of {project.service}"
+        raise ConflictError(logins[record.data_host], cause, next=advise_move(hosts))
     for host, files in dropped_files.items():
         data_rules.reject_data_loss(project, str(host.ssh.login), files)
     return lines
@@ -161,11 +160,27 @@ def describe_removals(hosts: Hosts, labels_to_purge: Collection[str]) -> list[st
                 f"{host.label}: delete all files of {service}, including its data{examples}"
             )
     lines += [
-        f"{member.login} is unreachable: continue without it"
+        f"{member.login} was reinstalled: set it up as a new host"
+        if is_reinstalled(hosts, member.login)
+        else f"{member.login} is unreachable: continue without it"
         for member in find_lost_hosts(hosts).values()
         if not member.departed
     ]
     return lines
+
+
+def is_outdated(hosts: Hosts, host: Host) -> bool:
+    """Return whether the host has the project, although the current record does not list it."""
+    return (
+        host.id not in hosts.project_record.hosts
+        and hosts.project.service in host.call(GetInventory()).projects
+    )
+
+
+def is_reinstalled(hosts: Hosts, login: str) -> bool:
+    """Return whether a different host now responds at the address of a lost host."""
+    is_lost = any(member.login == login for member in find_lost_hosts(hosts).values())
+    return is_lost and Login.parse(login).label in {host.label for host in hosts.connected}
 
 
 def advise_move(hosts: Hosts) -> str:
@@ -181,6 +196,13 @@ def advise_move(hosts: Hosts) -> str:
             if project.backup_location
             else f"move the data: {restore} --from DIR"
         )
+    for host in hosts.configured:
+        if is_outdated(hosts, host):
+            return (
+                f"{host.label} has other data, from before the last restore. To use the restored "
+                f"data, correct the hosts in {PROJECT_FILE}; to use the data on {host.label}, run "
+                f"{project.format_command('backup')} and restore that backup by its ID"
+            )
     return (
         f"move the data: with the host still in {PROJECT_FILE}, run "
         f"{project.format_command('down')} and {project.format_command('backup')}; then {restore}"
@@ -236,9 +258,9 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
     A host stays in the record so that it is stopped if it returns, unless it is one of
     `forgotten_labels` or another host has taken over its address.
     """
-    reused_labels = {host.label for host in hosts.connected}
     for host_id, member in find_lost_hosts(hosts).items():
-        is_forgotten = Login.parse(member.login).label in {*forgotten_labels, *reused_labels}
+        label = Login.parse(member.login).label
+        is_forgotten = label in forgotten_labels or is_reinstalled(hosts, member.login)
         if not member.departed or is_forgotten:
             # If another project may still use the host, it keeps its access to the shared secrets
             # of the reverse proxy and the webhook.

@@ -61,13 +61,15 @@ class Backup:
 
     id: str
     at: float
+    host: str
     location: str
     key: str
     is_complete: bool
     newest_generation: int  # The highest generation of any backup at the location.
 
     def __str__(self) -> str:
-        return f"backup {self.id} from {clock.format_timestamp(self.at)}"
+        origin = f" (made on {self.host})" if self.host else ""
+        return f"backup {self.id} from {clock.format_timestamp(self.at)}{origin}"
 
 
 def find_backup(hosts: Hosts, options: RestoreOptions) -> Backup:
@@ -123,6 +125,7 @@ def find_backup(hosts: Hosts, options: RestoreOptions) -> Backup:
     return Backup(
         id=chosen.id,
         at=chosen.at,
+        host=chosen.host,
         location=location,
         key=chosen.key,
         is_complete=chosen.is_complete,

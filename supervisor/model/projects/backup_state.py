@@ -44,6 +44,9 @@ class BackupState(Struct, frozen=True, kw_only=True):
     since: float = 0.0
     saved: float = 0.0
     generation: int = 0  # The generation of the data in the last backup.
+    # A newer generation that the last run found at the location, and the host that wrote it.
+    newer_generation: int = 0
+    newer_host: str = ""
     tested: float = 0.0
     problem: str = ""
     notes: Sequence[str] = ()

@@ -83,6 +83,30 @@ def test_a_stopped_old_host_does_not_restore_its_own_backups_by_default(
     assert "greeter" not in hosts.run(second, "stead svc status").stdout
 
 
+def test_an_outdated_clone_does_not_revive_an_abandoned_host(ann: Laptop, hosts: Lab) -> None:
+    first, second, storage = hosts.boot(3)
+    create(ann)
+    ann.commit(
+        "stead.toml", "domains =", f'backup-to = "{storage}:/home/deploy/backups"\ndomains ='
+    )
+    ann.stead("up", f"--host={first}")
+    ann.stead("backup")
+    ann.commit()
+    bob = ann.clone("bob")
+    hosts.lose(first)
+    ann.stead("restore", f"--host={second}", "--yes")
+    ann.stead("backup")
+    hosts.switch_on(first)
+    hosts.run(first, "stead sup status --wait 90")
+
+    bob.stead("restore", "--yes", code=6)
+    bob.stead("backup", code=11)
+    bob.stead("up", "--yes", code=6)
+    ann.stead("up", "--yes")
+    ann.stead("backup")
+    assert ann.json("status")["problems"] == []
+
+
 def test_the_newer_release_never_migrates_the_restored_data(ann: Laptop, hosts: Lab) -> None:
     (host,) = hosts.boot(1)
     create(ann)

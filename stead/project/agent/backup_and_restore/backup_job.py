@@ -139,14 +139,11 @@ def refuse_outdated_host(service: str, snapshots: list[Snapshot], generation: in
     """Raise ConflictError if the repository has backups of a newer generation."""
     newest = max(snapshots, key=lambda snapshot: snapshot.generation)
     if newest.generation > generation:
+        update_state(service, newer_generation=newest.generation, newer_host=newest.host)
         raise ConflictError(
             service,
-            f"was restored on {newest.host}, so this host has outdated data",
-            next=(
-                "run `stead up` with the current stead.toml to stop the project on this host; or, "
-                "to continue with this host's data, run `stead down` and `stead backup`, and "
-                "restore the last backup in `stead backup --list` by its ID"
-            ),
+            f"was restored on {newest.host}, so the data that this host has saved is outdated",
+            next="correct the hosts in stead.toml (git pull), and run `stead up` to stop this host",
         )
 
 

@@ -236,6 +236,7 @@ def find_backup(request: FindBackup) -> ChosenBackup:
         is_complete=chosen.is_complete,
         key=key,
         future=future_ids,
+        host=chosen.host,
         newest_generation=max(snapshot.generation for snapshot in snapshots),
     )
 

@@ -177,7 +177,8 @@ class World:
         self.saved[snapshot.id] = host.data, host.epoch
         repository.snapshots.append(snapshot)
         state, problem = replace(host.state, saved=self.now, generation=generation), ""
-        if any(other.generation > generation for other in repository.snapshots):
+        if (newest := max(other.generation for other in repository.snapshots)) > generation:
+            state = replace(state, newer_generation=newest)
             problem = "outdated"
         else:
             is_complete = repository.damage != "missing"
@@ -264,7 +265,8 @@ class World:
     def up(self, _: Step) -> None:
         host = self.connect(self.listed)
         record, _ = self.consult(host, is_restore=False)
-        if record.data_host != host.name or lineage.has_missed_restore(record, self.last):
+        newer_generation, _ = lineage.find_newer_data(record, self.last, host.state)
+        if record.data_host != host.name or newer_generation:
             raise ConflictError(record.data_host, "stores the data")
         host.is_serving = True
         self.finish(record, host)

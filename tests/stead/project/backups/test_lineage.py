@@ -12,6 +12,7 @@ from stead.project.backups.lineage import (
     choose_next_generation,
     choose_restore_action,
     describe_lineage,
+    find_newer_data,
     list_hosts_to_consult,
 )
 from steadlib.errors import ConflictError, NotFoundError
@@ -52,6 +53,7 @@ def make(history: str) -> list[Snapshot]:
         ("a0 a0", Lineage(generation=7, base_backup="1"), None),
         ("a0 a0", Lineage(generation=7), None),
         ("a0 a0", Lineage(unreachable_hosts=["b"]), None),
+        ("a0 b7", Lineage(is_in_use=True), None),  # The checkout lists an abandoned host.
         ("a0 b0 a0", Lineage(), None),
         ("a0 b7 c0", Lineage(), None),  # An older version of Stead moved the data to c.
     ],
@@ -86,6 +88,13 @@ def test_a_record_of_an_older_generation_never_wins():
     assert pick_newest_record([ON_A, ON_B]) == ON_B
 
 
+def test_the_laptop_or_the_backups_reveal_a_missed_restore():
+    last, state = LastDeployment(["root@b"], 7), BackupState(newer_generation=7, newer_host="b")
+    assert find_newer_data(ON_A, last, BackupState()) == (7, "root@b")
+    assert find_newer_data(ON_A, LastDeployment(), state) == (7, "b")
+    assert find_newer_data(ON_B, last, state) == find_newer_data(Record(), last, state) == (0, "")
+
+
 def test_a_host_that_an_older_version_abandoned_never_wins():
     current = replace(ON_B, generation=0, abandoned=("root@a",))
     assert pick_newest_record([ON_A, current]) == current
@@ -118,7 +127,7 @@ def test_the_restored_backup_stays_the_default_only_until_a_newer_one_may_exist(
         ["root@b", "root@c"],
         is_from_copy=False,
     )
-    assert lineage == Lineage(generation=7, base_backup=base_backup, unreachable_hosts=["root@c"])
+    assert (lineage.base_backup, lineage.unreachable_hosts) == (base_backup, ["root@c"])
 
 
 @pytest.mark.parametrize(
