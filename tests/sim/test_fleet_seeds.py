@@ -17,6 +17,13 @@ def test_a_fleet_keeps_its_promises(seed: int) -> None:
     assert outcome.error is None, outcome.describe()
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [372, 390, 1947])
+def test_a_release_and_a_configuration_at_the_same_time_both_get_their_turn(seed: int) -> None:
+    outcome = run_seed(seed)
+    assert outcome.error is None, outcome.describe()
+
+
 def test_a_seed_always_produces_the_same_trace() -> None:
     first, second = run_seed(8), run_seed(8)
     assert first.error is None, first.describe()

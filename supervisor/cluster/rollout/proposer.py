@@ -100,7 +100,11 @@ class Proposer:
     def will_resubmit(self, latest: Rollout) -> bool:
         """Return whether this revision replaced a local request that will be repeated."""
         pending = self.pending_requests.get(latest.group)
-        return pending is not None and was_overwritten(pending.written, pending.previous, latest)
+        if pending is None:
+            return False
+        if pending.has_ended and (pending.previous is None or latest.id != pending.previous.id):
+            return False
+        return was_overwritten(pending.written, pending.previous, latest)
 
     def is_queued(self, rollout: Rollout) -> bool:
         """Return whether a rollout is a queued request that has not started."""
@@ -157,6 +161,9 @@ class Proposer:
                 del self.pending_requests[group]
             elif current is not None and (should_repeat or self.will_resubmit(current)):
                 await self._resubmit_pending(group, pending, current)
+            elif not is_running:
+                # The rollout has finished or was replaced, so a later one does not override it.
+                self.pending_requests[group] = replace(pending, has_ended=True)
 
     async def _resubmit_pending(
         self, group: ServiceGroup, pending: PendingRequest, current: Rollout

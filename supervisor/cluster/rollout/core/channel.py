@@ -150,10 +150,16 @@ def evaluate_channel_head(
 def _has_handled_head(rollout: Rollout, head: Ident) -> bool:
     """Return whether the group has had its rollout of this head, or has chosen another release.
 
-    A rollout that was aborted only because it had no members left does not count.
+    A rollout that was aborted only because it had no members left does not count. Neither does
+    one that was rolled back without a quarantine, because of a change that it had taken over.
     """
-    was_abandoned = rollout.result is Result.ABORTED and rollout.mode is Mode.FORWARD
-    return head == rollout.channel_head and not (was_abandoned and rollout.target.release == head)
+    has_inherited_failure = rollout.result is Result.ROLLED_BACK and bool(rollout.replaced_ids)
+    was_not_tried = (
+        (rollout.result is Result.ABORTED or has_inherited_failure)
+        and rollout.mode is Mode.FORWARD
+        and rollout.target.release == head
+    )
+    return head == rollout.channel_head and not was_not_tried
 
 
 def _get_intended_release(rollout: Rollout | None) -> Ident | None:

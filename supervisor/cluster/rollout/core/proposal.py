@@ -9,8 +9,8 @@ The member that writes a new rollout document is called the proposer.
   share, or each member's own state where they differ.
 
 Two members can write revisions with the same number. The ring's record ordering then picks one, and
-the other has no effect. If both are proposals, the loser gets an error. However, an automatic
-revision that closes a rollout, skips a member or reorders the roster must not override an
+the other has no effect. If both are operators' proposals, the loser gets an error. However, an
+automatic revision, such as one that closes a rollout or follows the channel, must not override an
 operator's request. The member that wrote the request therefore watches it for a while, and repeats
 it until no other revision can replace it.
 
@@ -58,10 +58,24 @@ class PendingRequest:
     previous: Rollout | None
     resubmit: Callable[[Rollout], Awaitable[Rollout]]
     expires_at: float
+    has_ended: bool = False  # Whether this host has seen the rollout finish or be replaced.
+
+
+def is_automatic(rollout: Rollout) -> bool:
+    """Return whether Stead proposed a rollout. The author of any other one is USER@HOST."""
+    return "@" not in rollout.author and rollout.author.startswith(("stead", "channel "))
 
 
 def was_overwritten(written: Rollout, previous: Rollout | None, current: Rollout) -> bool:
-    """Return whether a written revision lost to another revision of the previous rollout."""
+    """Return whether a written revision lost to an automatic one that did not know of it."""
+    previous_id = previous.id if previous is not None else ""
+    if len({previous_id, written.id, current.id}) == 3:  # Both revisions belong to new rollouts.
+        return (
+            is_automatic(current)
+            and not is_automatic(written)
+            and written.id not in current.replaced_ids
+            and written.target != current.base
+        )
     if previous is None or current.id != previous.id or current.revision_id == written.revision_id:
         return False
     # The write was a proposal, and the previous rollout is continuing without it.

@@ -41,3 +41,12 @@ def test_a_command_is_not_lost_to_another_order_of_turns() -> None:
         PAUSED, CHANGE, replace(reordered, revision_id=RevisionId(NEXT + 1, b"c"))
     )
     assert not was_overwritten(PAUSED, CHANGE, replace(reordered, result=Result.DONE))
+
+
+def test_an_operator_s_proposal_is_not_lost_to_a_concurrent_one_from_the_channel() -> None:
+    written = replace(PROPOSED, author="ann@web1")
+    winner = replace(CHANGE, id="z", author="channel stable", revision_id=RevisionId(NEXT, b"c"))
+    assert was_overwritten(written, CHANGE, winner)
+    assert not was_overwritten(written, CHANGE, replace(winner, replaced_ids=(written.id,)))
+    assert not was_overwritten(written, CHANGE, replace(winner, base=written.target))
+    assert not was_overwritten(written, CHANGE, replace(winner, author="stead@web2"))

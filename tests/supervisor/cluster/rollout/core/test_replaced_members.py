@@ -115,6 +115,15 @@ def test_the_channel_repeats_an_aborted_rollout_unless_an_operator_aborted_it(mo
     assert evaluate_channel_head(aborted, OLD.release, NEW.release, spec).target == target
 
 
+@pytest.mark.parametrize(("replaced_ids", "target"), [(("x",), NEW.release), ((), None)])
+def test_the_channel_repeats_a_release_that_only_inherited_a_failure(replaced_ids, target):
+    rollout = replace(
+        CHANGE, result=Result.ROLLED_BACK, channel_head=NEW.release, replaced_ids=replaced_ids
+    )
+    spec = ServiceSpec(ident=NEW.release.family)
+    assert evaluate_channel_head(rollout, OLD.release, NEW.release, spec).target == target
+
+
 @pytest.mark.parametrize("skipped", IDS[:2])
 @pytest.mark.parametrize("me", [NEWCOMER_INPUTS, situations.me(RolloutStep.WITHDRAWN, number=2)])
 def test_a_skip_does_not_hide_a_rollback_from_the_remaining_hosts(skipped, me):
