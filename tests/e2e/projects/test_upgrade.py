@@ -122,9 +122,11 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
 
     processes = read_processes(hosts, host)
     with hosts.requests(host, DOMAIN) as responses:
-        ann.stead("up", "--yes")
+        ann.stead("host", "add", host, "--yes")  # This upgrades the host without a build.
+        assert read_processes(hosts, host) == processes
+        ann.stead("up", "--yes")  # This builds again, because old build keys are not trusted.
     assert hosts.run(host, "cat /hab/projects/.release").stdout == (release / "RELEASE").read_text()
-    assert read_processes(hosts, host) == processes
+    assert read_processes(hosts, host)["greeter-postgresql"] == processes["greeter-postgresql"]
     assert set(responses) == {"one cheerful"}
     assert (
         subprocess.run(["git", "diff", "--exit-code"], cwd=ann.folder, check=False).returncode == 0
