@@ -362,12 +362,13 @@ class ServiceConfiguration:
             bool(service.turn.wait_reason)
             and service.records.current.run.revision != self.state.effective_version
         )
+        has_taken_over = service.overlap.serving_old_run is None
         report = build_config_report(
             self.state,
             service.machine.state,
             "; ".join([service.machine.reason, *last_output]),
             applied=service.records.current.run.revision,
-            acted_on=acted_on and not is_waiting_for_turn,
+            acted_on=acted_on and has_taken_over and not is_waiting_for_turn,
             blocked=service.preparation.blocked_reason,
             trouble=service.reconfiguration.last_error,
         )

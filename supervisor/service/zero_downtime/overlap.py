@@ -112,12 +112,15 @@ class Overlap(ServicePart):
 
     @property
     def serving_old_run(self) -> ServiceRun | None:
-        """The old instance if the new one is not serving or is about to stop, else None."""
-        if not self.is_old_available:
+        """The old instance if it receives the requests or is about to get them back, else None."""
+        if self._old_run is None or not self.is_old_available:
             return None
-        if self._old_machine.is_new_instance_withdrawn or not self._service.machine.serving:
-            return self._old_run
-        return None
+        has_handed_over = (
+            self._old_run.process.holder_name != self._service.name
+            and self._service.machine.serving
+            and not self._old_machine.is_new_instance_withdrawn
+        )
+        return None if has_handed_over else self._old_run
 
     @property
     def replaced_instance(self) -> tuple[ServiceRun, OldInstanceState] | None:

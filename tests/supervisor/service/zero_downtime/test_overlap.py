@@ -640,3 +640,31 @@ def test_the_status_says_whether_a_copy_would_serve_during_a_change(
         host.does("web", "probe", fails(1))
         host.until("it is unhealthy", lambda: host.row("web")["health"] == "unhealthy")
         assert not can()
+
+
+@pytest.mark.parametrize("command", ["config apply", "restart", "load"])
+def test_a_command_waits_until_the_new_instance_receives_the_requests(
+    root: Root, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    """The new instance is ready before it is healthy, and healthy before the traffic is moved."""
+    route_connections = Overlap._route_connections
+
+    async def route_slowly(overlap: Overlap, socket_index: int) -> None:
+        await asyncio.sleep(2)
+        await route_connections(overlap, socket_index)
+
+    monkeypatch.setattr(Overlap, "_route_connections", route_slowly)
+    metafiles = {"service.toml": f"{OVERLAP['service.toml']}[health]\nexec = 'sleep 1'\n"}
+    lay_package(root, WEB, metafiles=metafiles)
+    with simulated(root) as host:
+        host.load("t/web")
+        host.wait(30)
+        old_instance = host.holder.running()["web"]
+        if command == "config apply":
+            host.apply("web.default", 1, 'word = "second"\n', wait_s=60)
+        elif command == "restart":
+            host.ask("restart", name="web", wait_s=60)
+        else:
+            lay_package(root, WEB_2, metafiles=metafiles)
+            host.load("t/web", force=True)
+        assert host.holder.running()["web"] != old_instance
