@@ -4,6 +4,10 @@ Packages are read-only, so these paths become symlinks into the service's data d
 application ships initial content for them, it is copied to the data directory before the first
 start.
 
+The patterns below search source code whose path expressions have been evaluated (see
+path_expressions.py). Each such path is enclosed in marker characters, which `MARKED_PATH` matches,
+and `*` stands for any part of the path that is only known at run time.
+
 This module performs no I/O.
 """
 
@@ -269,12 +273,13 @@ def build_data_entry(application: Application, path: str) -> DataPath:
     """
     name = path.rstrip("/")
     directory = posixpath.dirname(name)
-    has_data_name = DATA_DIRECTORY_NAME.fullmatch(posixpath.basename(directory))
-    may_hold_data = has_data_name or GENERATED_DIRS.isdisjoint(directory.split("/"))
+    is_generated = any(part in GENERATED_DIRS for part in directory.split("/"))
+    # A directory such as public/uploads holds data although the build generates its parent.
+    is_eligible = not is_generated or DATA_DIRECTORY_NAME.fullmatch(posixpath.basename(directory))
     # An installer needs write access to the entire settings directory.
     is_settings_file = name.endswith(".php") and posixpath.basename(directory) in SETTINGS_DIRS
     if directory not in {"", ".."} and (
-        is_settings_file or (may_hold_data and has_only_data(application, directory))
+        is_settings_file or (is_eligible and has_only_data(application, directory))
     ):
         # Extend the entry to the outermost ancestor that also holds only data, such as storage/.
         data_ancestors = [
@@ -359,7 +364,7 @@ def guess_data_paths(
         ):
             yield path
         elif DATA_DIRECTORY_NAME.fullmatch(parsed.name) and path not in directories:
-            yield f"{path}/*"
+            yield f"{path}/*"  # A file with an unknown name in this directory.
 
 
 def find_declared_data(
@@ -432,7 +437,7 @@ def choose_link(
 
 
 def has_only_data(application: Application, directory: str) -> bool:
-    """Return whether a directory contains only files that new releases needn't replace."""
+    """Return whether a directory has files, and none of them is code or a settings file."""
     # In a data directory, images and HTML files are content rather than code.
     is_for_data = DATA_DIRECTORY_NAME.fullmatch(posixpath.basename(directory))
     contents = [

@@ -722,11 +722,11 @@ class Ring:
             return ""
         return self.discovery_runner.explain_not_joined(self._known_addresses)
 
-    async def recheck_missing_hosts(self, *, awaits_launches: bool) -> None:
+    async def recheck_missing_hosts(self, *, waits_for_launching: bool) -> None:
         """Update `missing_hosts_reason` with the cloud provider's current list of instances."""
         if self.discovery_runner is not None:
             await self.discovery_runner.refresh_instances(
-                self._known_addresses, awaits_launches=awaits_launches
+                self._known_addresses, waits_for_launching=waits_for_launching
             )
 
     @property

@@ -174,8 +174,8 @@ def _check_revocations(reader: SqliteReader, state: ChannelState) -> None:
     if missing_keys := get_revoked_keys(reader, state.origin, state.channel) - state.revoked:
         raise TrustError(
             subject,
-            f"omits the revocation of {', '.join(map(str, sorted(missing_keys)))}, which the "
-            "previous state contains",
+            "does not list all the keys that the channel has already revoked; missing: "
+            f"{', '.join(map(str, sorted(missing_keys)))}",
             next=advice,
         )
 

@@ -113,7 +113,7 @@ async def restore_file(host: Host, path: Path, *, force: bool) -> tuple[Snapshot
             next="specify a file created by `stead ring snapshot save`",
         )
     if not force:
-        await host.ring.recheck_missing_hosts(awaits_launches=True)
+        await host.ring.recheck_missing_hosts(waits_for_launching=True)
     ring = transfer.view_ring(host)
     if ring.incomplete_reason and not force:
         raise UnavailableError(

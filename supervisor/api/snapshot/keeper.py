@@ -325,7 +325,7 @@ class SnapshotKeeper(HostPart):
         if now >= self._next_recheck_at and not host.shutdown_reason:
             self._next_recheck_at = now + compute_recheck_interval_s(len(host.ring.list_peers()))
             await host.ring.recheck_missing_hosts(
-                awaits_launches=now - self._hosts_missing_since < LAUNCH_WAIT_S
+                waits_for_launching=now - self._hosts_missing_since < LAUNCH_WAIT_S
             )
         return transfer.view_ring(host)
 

@@ -4,8 +4,8 @@ A source that stops or fails is restarted after a delay, without affecting the o
 
 New addresses are contacted immediately and then retried indefinitely with backoff, so a configured
 peer is never abandoned. Each attempt uses a random sample of at most RING_JOINS_MAX addresses,
-because the node cannot track more. Join requests are rate-limited, no matter how often a source's
-addresses change.
+which is the limit on pending join requests. Join requests are rate-limited, no matter how often a
+source's addresses change.
 """
 
 from __future__ import annotations
@@ -93,18 +93,19 @@ class DiscoveryRunner:
         return ""
 
     async def refresh_instances(
-        self, known_addresses: Collection[Address], *, awaits_launches: bool
+        self, known_addresses: Collection[Address], *, waits_for_launching: bool
     ) -> None:
-        """Query the cloud sources now, so that `explain_not_joined` names no terminated instance.
+        """Query the cloud sources now, and update the set of instances that this host waits for.
 
-        Unless `awaits_launches` is true, it also stops naming instances that are not in service.
+        Terminated instances are removed from the set. Instances that are not in service, such as
+        those that are still launching, stay in the set only if `waits_for_launching` is true.
         """
         not_awaited: set[Address] = set()
         for source in self.sources:
             if isinstance(source, InstanceSource) and await source.query_once():
                 addresses = list_accepted(source.candidates)
                 self._set_discovered(source, addresses)
-                if not awaits_launches:
+                if not waits_for_launching:
                     missing = addresses.difference(known_addresses)
                     not_awaited |= await source.find_not_in_service(missing)
         self._not_awaited = not_awaited

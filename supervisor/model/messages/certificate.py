@@ -54,7 +54,7 @@ class ListCertificates(Request[CertificateList], tag="certificate list"):
 
 
 class SealedRequest(GroupRequest[Reply], kw_only=True):
-    """A request that stores the encrypted `body` as the group's secret `key`."""
+    """A request that stores a secret of the group. `key` names it, and `body` is encrypted."""
 
     required_role = OperatorRole.ADMINISTER
     key: str
@@ -76,8 +76,14 @@ class SetAuthority(SealedRequest[AuthorityChanged], tag="certificate authority")
 
 
 class RemoveAuthority(GroupRequest[AuthorityChanged], tag="certificate authority"):
+    """A request to remove the CA.
+
+    It shares its tag with `SetAuthority`. `directory` must be empty, so that a malformed
+    `SetAuthority` request is rejected instead of being decoded as this request.
+    """
+
     required_role = OperatorRole.ADMINISTER
-    directory: Literal[""] = ""  # This keeps an incomplete SetAuthority from removing the CA.
+    directory: Literal[""] = ""
 
 
 class DnsProviderChanged(Struct):
@@ -98,10 +104,16 @@ class GetRootCertificate(GroupRequest[RootCertificate], tag="certificate root"):
 
 
 class OrderCertificates(GroupRequest[CertificateList], tag="certificate add"):
+    """A request to order certificates from the CA.
+
+    It shares its tag with `UploadCertificate`. `body` must be absent, so that a malformed upload is
+    rejected instead of being decoded as this request.
+    """
+
     required_role = OperatorRole.ADMINISTER
     names: list[str] = []
     wait_s: Duration | None = None
-    body: None = None  # This keeps an incomplete UploadCertificate from placing an order.
+    body: None = None
 
 
 class UploadCertificate(SealedRequest[CertificateList], tag="certificate add"):

@@ -547,7 +547,7 @@ def build_web_table(
         raise ConfigError(
             subject,
             f"{prepared.package.ident.family} exports no port",
-            next='add to the plan: [exports] port = "port"',
+            next='add the line port = "port" to the [exports] table of the plan',
         )
     assets = tuple(
         (path, str(prepared.package.path / directory))

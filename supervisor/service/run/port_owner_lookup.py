@@ -94,7 +94,7 @@ class PortOwnerLookup:
         now = clock.now()
         self._cached = start_id, server, result
         if result.owner is Owner.UNKNOWN and has_min_uptime:
-            # If the owner is still hidden after the startup, another search would not find it.
+            # The process has finished starting, so repeating the search would give the same result.
             self._expires_at = float("inf")
         else:
             self._expires_at = now + (now - started_at) * COOLDOWN_FACTOR
@@ -190,11 +190,11 @@ def _inspect_port_user(
         for variable in procfs.read_proc_file(f"/proc/{pid}/environ").split(b"\0")
         if variable.startswith(f"{procfs.START_ID_VARIABLE}=".encode())
     ]
-    # The hooks of all services carry this marker, and a hook may have started a helper process.
-    own_start_id = os.environ.get(procfs.START_ID_VARIABLE, "")
-    hook_variable = f"{procfs.START_ID_VARIABLE}={own_start_id}".encode()
+    # Hooks and their children inherit the supervisor's start ID, which identifies no service.
+    supervisor_start_id = os.environ.get(procfs.START_ID_VARIABLE, "")
+    supervisor_variable = f"{procfs.START_ID_VARIABLE}={supervisor_start_id}".encode()
     name = procfs.read_proc_file(f"/proc/{pid}/comm").decode(errors="replace").strip()
-    has_service_start_id = any(entry != hook_variable for entry in start_id_variables)
+    has_service_start_id = any(entry != supervisor_variable for entry in start_id_variables)
     related_pids = {pid, process_stat.pgrp, process_stat.session}
     is_service = has_service_start_id or not service_pids.isdisjoint(related_pids)
     return ListeningProcess(
