@@ -52,6 +52,23 @@ POLICY_OPTIONS: Final = {
             help="Count the warm-up toward --min-healthy-time [default: no].",
         ),
         option_spec(
+            "--traffic-check",
+            type=click.Choice(["off", "errors", "latency"]),
+            help=(
+                "Shift the reverse proxy's requests to each new instance in steps, and roll back "
+                "if it fails clearly more often. latency also rolls back a clearly slower instance "
+                "[default: off]."
+            ),
+        ),
+        option_spec(
+            "--error-counter",
+            metavar="NAME@PORT[/PATH]",
+            help=(
+                "Prometheus counter of the service. Roll back if it grows clearly faster after the "
+                "update; '' to clear [default: none]."
+            ),
+        ),
+        option_spec(
             "--deadline",
             metavar="DURATION",
             help="Time limit for updating one member [default: 5m].",

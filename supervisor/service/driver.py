@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import assert_never
+from typing import Final, assert_never
 
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.limits import CRASH_LOOP_FAILURES, STALL_POLL_S
@@ -56,6 +56,9 @@ from supervisor.service.last_failure import append_failure_cause
 from supervisor.service.run.process import KILL, TERM
 from supervisor.service.status import list_conflicts
 from supervisor.service.workers.sync import sync_processes
+
+# The time that the reverse proxy on this host needs to learn that a service is about to stop.
+ROUTE_UPDATE_S: Final = 0.25
 
 
 async def run_until_unloaded(service: Service) -> None:
@@ -154,7 +157,9 @@ class ServiceDriver:
         ):
             # Allow time for the other hosts to learn that they must stop sending requests.
             await self._host.ring.wait_for_contact()
-            event = replace(event, propagation_s=self._host.ring.propagation_s)
+            member = service.published.last_member
+            routes_s = ROUTE_UPDATE_S if member is not None and member.web is not None else 0.0
+            event = replace(event, propagation_s=max(self._host.ring.propagation_s, routes_s))
         effects = service.machine.handle(event, self._read_clock())
         service.notify_parts(lambda part: part.after_event(), "post-event processing")
         await self._execute_effects(effects)

@@ -30,6 +30,7 @@ from supervisor.ring.member import Ring
 from supervisor.service.depot.depot_access import Depots
 from supervisor.service.host_interfaces import HostPort
 from supervisor.service.instance import Service
+from supervisor.service.request_counters import REQUEST_COUNTERS_DIR, RequestCounters
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
 
 
@@ -68,6 +69,7 @@ class HostResources:
     clouds: Clouds
     services: dict[str, Service] = field(default_factory=dict)
     changed: ChangeCondition = field(default_factory=ChangeCondition)  # Signals every state change.
+    request_counters: RequestCounters = field(default_factory=RequestCounters)
     # Wakes the rollout driver.
     rollout_wakeup: asyncio.Event = field(default_factory=asyncio.Event)
     # The reason for each stop request.
@@ -91,6 +93,16 @@ class HostResources:
         """The reason why all services are being stopped, or an empty string."""
         return self.state.shutdown_reason
 
+    async def refresh_request_counters(self) -> None:
+        """Read the response counters of this host's reverse proxies."""
+        await self.request_counters.refresh(
+            [
+                self.root.service(name) / REQUEST_COUNTERS_DIR
+                for name, service in self.services.items()
+                if service.run.prepared is not None and service.run.prepared.receives_routes
+            ]
+        )
+
     def stop_services(self, reason: str) -> None:
         """Prevent any further service from starting."""
         self.state.shutdown_reason = reason
@@ -110,3 +122,6 @@ class ServicesHost(HostPort, Protocol):
     # The reason for each service that could not be loaded.
     @property
     def load_errors(self) -> dict[ServiceGroup, str]: ...
+    @property
+    def request_counters(self) -> RequestCounters: ...
+    async def refresh_request_counters(self) -> None: ...

@@ -13,6 +13,7 @@ from hart.ident import Ident
 from steadlib.limits import CRASH_LOOP_FAILURES
 from supervisor.base import clock
 from supervisor.model.groups.census import GroupMember, stamp_state_change
+from supervisor.model.groups.web_table import TrafficSplit
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
 from supervisor.model.template_rendering.disclosure import public_exports
 from supervisor.model.template_rendering.rendering import build_own_member
@@ -34,6 +35,7 @@ class PublishedState:
         self.depot_unreachable = False
         self._missing_releases: tuple[Ident, ...] = ()
         self.rollout_id = ""
+        self._split: TrafficSplit | None = None
 
     def attribute_to(self, new_rollout_id: str) -> None:
         """Attribute later state changes to the given rollout ID, or to none if it is empty."""
@@ -54,6 +56,12 @@ class PublishedState:
         """Publish the releases in the group's history that are not installed on this host."""
         if releases != self._missing_releases:
             self._missing_releases = releases
+            self.update()
+
+    def set_split(self, split: TrafficSplit | None) -> None:
+        """Tell the local reverse proxy how to divide the requests, or None to stop dividing."""
+        if split != self._split:
+            self._split = split
             self.update()
 
     def update(self) -> None:
@@ -99,6 +107,8 @@ class PublishedState:
         keeps_serving = run.prepared.plan.overlap and run.process.pid is not None
         cfg = run.applied_cfg if keeps_serving and run.applied_cfg else run.cfg
         member = build_own_member(service.host, service.spec, run.prepared, cfg)
+        if member.web is not None and self._split is not None:
+            member = replace(member, web=replace(member.web, split=self._split))
         state = machine.state if old_run is None else ServiceState.READY
         is_crash_looping = (
             machine.consecutive_failures >= CRASH_LOOP_FAILURES

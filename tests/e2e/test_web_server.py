@@ -32,7 +32,7 @@ from hart.root import Root
 from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.monitoring.metrics.counters import read_request_counts
-from supervisor.monitoring.metrics.sampler import REQUEST_COUNTERS_DIR
+from supervisor.service.request_counters import REQUEST_COUNTERS_DIR
 from tests.ports import free_port
 from tests.release_builds import build_proxy
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised

@@ -30,11 +30,13 @@ from supervisor.cluster.rollout.core.transitions import differs_only_in_reason
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.preparation import RolloutPreparation
+from supervisor.cluster.rollout.traffic_gate import TrafficGate
 from supervisor.gossip.messages import MemberId
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.lifecycle.health_counter import PASSING_RESULTS
 from supervisor.model.lifecycle.stalls import StallAllowance, measure_stall
 from supervisor.model.spec.spec import ServiceGroup, Strategy
+from supervisor.model.spec.update_policy import TrafficCheck
 from supervisor.model.spec.windows import explain_closed_windows
 
 if TYPE_CHECKING:
@@ -78,6 +80,7 @@ class LocalMember:
         self._next_write_at = 0.0
         self._reason_due_at = 0.0  # When to publish a pending new reason, or 0 if there is none.
         self._restarts_base = self._has_lost_overlap()
+        self._gate: TrafficGate | None = None
 
     def _has_lost_overlap(self) -> bool:
         """Return whether both processes were lost during a zero-downtime update.
@@ -130,6 +133,8 @@ class LocalMember:
         The service must also pass a new health check.
         """
         stalled_s = measure_stall(now - self._observed_at)
+        if self._gate is not None and self._gate.is_working:
+            self._postponed_s += now - self._observed_at  # The checks have their own time limits.
         self._observed_at = now
         if not stalled_s:
             return
@@ -154,6 +159,34 @@ class LocalMember:
         if service is None:
             return 0.0
         return service.machine.measure_warm_up(self.step_started_at, now)
+
+    def _measure_remaining_period(self, now: float) -> float:
+        """Return how long the new instance must be healthy once it has all the requests."""
+        held_s = self._gate.held_s if self._gate is not None else 0.0
+        period_s = self.local_state.policy.subtract_warm_up(self._measure_warm_up(now))
+        return max(0.0, period_s - held_s)
+
+    def _open_gate(self, service: Service) -> None:
+        """Begin the traffic checks of this member's turn if its policy has any."""
+        policy = self.local_state.policy
+        is_checked = policy.traffic_check is not TrafficCheck.OFF or policy.error_counter
+        if is_checked and self._gate is None and not self._restarts_base:
+            self._gate = TrafficGate(
+                self.host,
+                service,
+                policy,
+                is_update_running=self._is_update_running,
+                get_remaining_period_s=lambda: self._measure_remaining_period(clock.now()),
+            )
+
+    def _is_update_running(self) -> bool:
+        """Return whether an instance of the target is able to serve requests."""
+        service, target = self.service, self.local_state.target
+        if service is None or not target.matches(self.get_running_state()):
+            return False
+        if service.overlap.awaits_handover:
+            return service.is_idle and target.release in (None, self.get_started_release())
+        return self.is_serving_desired_state()
 
     @property
     def service(self) -> Service | None:
@@ -273,13 +306,15 @@ class LocalMember:
         is_serving = self.is_serving_desired_state()
         warmed_s = self._measure_warm_up(now)
         is_switching = self.local_state.report.step is RolloutStep.SWITCHING
+        if service is not None and is_switching:
+            self._open_gate(service)
         if service is not None:
-            self._inform_service(service, warmed_s)
+            self._inform_service(service, now)
         self._update_serving_timer(service, now, is_serving_now=is_serving)
         preparation = self._get_preparation_for(rollout)
-        failure = self.failure_reason
+        failure, gate = self.failure_reason, self._gate
         if not failure and service is not None and is_switching:
-            failure = service.reconfiguration.last_error or failure
+            failure = service.reconfiguration.last_error or (gate.failure if gate else "")
         if service is not None and service.release_hook.is_in_progress:
             # A migration may outlast the deadline and must not be killed for doing so.
             self._restart_deadline(now)
@@ -296,6 +331,9 @@ class LocalMember:
             serving=service is not None and service.serving,
             served_s=served_s,
             warmed_s=warmed_s,
+            held_s=gate.held_s if gate is not None else 0.0,
+            lacks_baseline=gate is not None and not gate.has_baseline,
+            traffic_wait=gate.wait_reason if gate is not None else "",
             has_served=has_served,
             serving_peers=frozenset() if has_served else self._find_serving_peers(),
             is_restarting_base=self._restarts_base,
@@ -330,12 +368,12 @@ class LocalMember:
             if member.sys.member_id != self.host.sys.member_id
         )
 
-    def _inform_service(self, service: Service, warmed_s: float) -> None:
+    def _inform_service(self, service: Service, now: float) -> None:
         """Tell the service which rollout is updating it, and how long it must stay healthy."""
         report = self.local_state.report
         service.published.attribute_to(report.rollout_id if report.step in ACTIVE_STEPS else "")
         is_switching = report.step is RolloutStep.SWITCHING
-        period_s = self.local_state.policy.subtract_warm_up(warmed_s) if is_switching else None
+        period_s = self._measure_remaining_period(now) if is_switching else None
         service.set_rollout_check_period(period_s)
 
     def _update_serving_timer(
@@ -381,7 +419,7 @@ class LocalMember:
         active_s, idle_s = ROLLOUT_POLL_S
         if self.local_state.report.step not in ACTIVE_STEPS:
             return idle_s
-        period_s = self.local_state.policy.subtract_warm_up(self._measure_warm_up(now))
+        period_s = self._measure_remaining_period(now)
         if self.serving_since is None:
             return active_s
         remaining_s = max(self.serving_since, self.step_started_at) + period_s - now
@@ -405,6 +443,9 @@ class LocalMember:
             return preparation.waiting_for if preparation is not None else ""
         if service is None:
             return ""
+        gate = self._gate
+        if gate is not None and gate.wait_reason and service.overlap.awaits_handover:
+            return gate.wait_reason
         if service.serving and service.overlap.serving_old_run is None:
             starting = ", ".join(
                 f"process {process.name} is {process.machine.state}"
@@ -469,6 +510,10 @@ class LocalMember:
             self._restart_deadline(clock.now())
             self.forget_observations()
             self._restarts_base = False
+            if self._gate is not None:
+                is_rolling_back = local_state.report.step in ACTIVE_STEPS
+                self._gate.close(is_approved=not is_rolling_back)
+                self._gate = None
         self.local_state = local_state
         self.last_error = ""
         return True

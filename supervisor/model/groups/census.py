@@ -208,7 +208,17 @@ class GroupMember:
     @property
     def routing_state(self) -> tuple[object, ...] | None:
         """The values that reverse proxy routes depend on, or None if there is no route."""
-        return None if self.web is None else (self.web, self.sys.ip, self.serving, self.host_health)
+        if self.web is None:
+            return None
+        return self.web, self.sys.ip, self.serving, self.is_stopping, self.host_health
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the process has been told to stop, or is about to be.
+
+        During a drain period from its plan, the process is expected to keep responding.
+        """
+        return self.state == "stopping" or (self.state == "draining" and not self.drain_s)
 
 
 def stamp_state_change(

@@ -6,7 +6,8 @@ The routes come from the census, which lists the members of each service group. 
 - Requests for a domain and path go to the local member, and to other members only if the local one
   is unavailable.
 - Only serving members receive requests. If none is serving, all known members stay in the route so
-  that requests wait for them, for example during a restart.
+  that requests wait for them, for example during a restart. A member that is being stopped is
+  omitted even then, because it may accept connections that it will never answer.
 - An exact domain takes precedence over a wildcard, and then the longest path wins. If two groups
   claim the same domain and path, every host routes to the group whose name sorts first.
 - Each member publishes its own domains (see web_table.py), because a new configuration reaches a
@@ -38,7 +39,7 @@ from steadlib.limits import GROUP_CONFIG_MAX
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, get_member_id
 from supervisor.model.groups.config import GroupConfigs
-from supervisor.model.groups.web_table import WEB_KEY, WebTable, has_domains, read_web_table
+from supervisor.model.groups.web_table import WEB_KEY, TrafficSplit, WebTable, has_domains, read_web_table
 from supervisor.model.spec.spec import ServiceGroup
 
 LOCALHOST: Final = "127.0.0.1"
@@ -56,7 +57,7 @@ class WebRoute:
 
     `addresses` lists the members in order of preference, and `local` is true if the first is on
     this host. `assets` holds the static file directories of the local member, even while it is not
-    serving.
+    serving. `split` is set while a rollout checks the local member's responses.
     """
 
     group: str
@@ -65,16 +66,22 @@ class WebRoute:
     addresses: tuple[str, ...]
     local: bool
     assets: tuple[tuple[str, str], ...] = ()
+    split: TrafficSplit | None = None
 
     def to_template_data(self) -> dict[str, object]:
         """Return the route as template data."""
         assets = [{"path": path, "folder": folder} for path, folder in self.assets]
-        return {
+        data = {
             **shallow_dict(self),
             "domains": list(self.domains),
             "addresses": list(self.addresses),
             "assets": assets,
         }
+        if self.split is None:
+            del data["split"]
+        else:
+            data["split"] = {**shallow_dict(self.split), "control": list(self.split.control)}
+        return data
 
 
 class MemberRank(IntEnum):
@@ -82,8 +89,9 @@ class MemberRank(IntEnum):
 
     SERVING = 0
     PRESENT = 1  # The member's host is reachable, but the member is not serving.
-    KNOWN = 2  # The member's host is unreachable.
-    NONE = 3  # The member has departed, or serves other domains and paths.
+    STOPPING = 2
+    KNOWN = 3  # The member's host is unreachable.
+    NONE = 4  # The member has departed, or serves other domains and paths.
 
 
 # Tables for `bytes.translate` that map one rank to 1 and the others to 0.
@@ -135,7 +143,7 @@ class GroupRoutes:
                 claim: (*self._tables_by_claim.get(claim, ()), table) for claim in claims
             }
             best = get_best_rank(ranks)
-            if best <= MemberRank.PRESENT:
+            if best <= MemberRank.STOPPING:
                 self.reachable_claims.update(claims)
             if best <= MemberRank.KNOWN:
                 self.all_claims.update(claims)
@@ -188,7 +196,7 @@ class GroupRoutes:
         else:
             ranks = bytearray()
         best = get_best_rank(ranks)
-        if best is MemberRank.NONE:
+        if best in (MemberRank.STOPPING, MemberRank.NONE):
             return bytearray(len(self._members))
         return ranks.translate(RANK_MASKS[best])
 
@@ -197,6 +205,7 @@ class GroupRoutes:
         is_selected = self._select_best_members(tables)
         local: list[str] = []
         assets: tuple[tuple[str, str], ...] = ()
+        split = None
         index = bisect_left(self._members, member_id, key=get_member_id)
         local_member = self._members[index] if index < len(self._members) else None
         if (
@@ -210,6 +219,7 @@ class GroupRoutes:
                 # The local member goes first, under its loopback address.
                 local = [format_member_address(LOCALHOST, local_member)]
                 is_selected[index] = 0
+                split = local_member.web.split
         addresses = (*local, *compress(self._addresses, is_selected))
         return WebRoute(
             group=self._group,
@@ -218,6 +228,7 @@ class GroupRoutes:
             addresses=addresses,
             local=bool(local),
             assets=assets,
+            split=split,
         )
 
 
@@ -339,8 +350,10 @@ def get_domains_and_paths(member: GroupMember) -> DomainsAndPaths | None:
 
 
 def rank_member(member: GroupMember) -> MemberRank:
+    if member.is_reachable and member.serving:
+        return MemberRank.SERVING
     if member.is_reachable:
-        return MemberRank.SERVING if member.serving else MemberRank.PRESENT
+        return MemberRank.STOPPING if member.is_stopping else MemberRank.PRESENT
     return MemberRank.NONE if member.host_health is MemberHealth.DEPARTED else MemberRank.KNOWN
 
 

@@ -41,18 +41,33 @@ DOMAIN: Final = re.compile(rf"\*|(?:\*\.)?{LABEL}(?:\.{LABEL})*")
 PATH: Final = re.compile(r"/[\w.~!$&'()+,;=:@/-]*")
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TrafficSplit:
+    """An instruction to the local reverse proxy to divide a service's requests during an update.
+
+    The new instance, at the address `candidate`, receives the fraction `share` of the requests. The
+    `control` addresses receive the rest. The proxy counts the responses of both sides under `id`.
+    """
+
+    id: str
+    share: float
+    candidate: str
+    control: tuple[str, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class WebTable:
     """The domains and paths that the reverse proxy routes to a service.
 
     `port` is the exported port that receives the requests. `assets` pairs request paths with local
-    directories and is not published to other hosts.
+    directories. Neither `assets` nor `split` is published to other hosts.
     """
 
     domains: tuple[str, ...]
     paths: tuple[str, ...] = ("/",)
     port: int = 0
     assets: tuple[tuple[str, str], ...] = ()
+    split: TrafficSplit | None = None
 
     def to_wire(self) -> dict[str, list[str] | int]:
         return {"domains": list(self.domains), "paths": list(self.paths), "port": self.port}

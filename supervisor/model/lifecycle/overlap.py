@@ -77,7 +77,8 @@ class NewInstance:
     `can_serve` means that it is able to serve requests, and `should_run` that the service should
     be running. `has_ended` means that it has exited or never started, and will not be started.
     `needs_old_stopped` means that it cannot start until the old instance has stopped, which other
-    hosts need `propagation_s` seconds to learn.
+    hosts need `propagation_s` seconds to learn. `is_held` means that a rollout has yet to approve
+    its responses.
     """
 
     can_serve: bool
@@ -86,6 +87,7 @@ class NewInstance:
     has_ended: bool = False
     needs_old_stopped: bool = False
     propagation_s: float = 0.0
+    is_held: bool = False
 
 
 @dataclass(slots=True)
@@ -137,7 +139,8 @@ class OldInstance:
         if not new.can_serve:
             # The withdrawn instance has stopped serving, so its replacement may get the requests.
             self.is_new_instance_withdrawn = False
-        if new.should_run and new.can_serve and not self.is_new_instance_withdrawn:
+        is_approved = not new.is_held and not self.is_new_instance_withdrawn
+        if new.should_run and new.can_serve and is_approved:
             self.state = OldInstanceState.STANDBY
             self.deadline = now + ACCEPT_GRACE_S
             return HandoverStep.SWITCH_TO_NEW

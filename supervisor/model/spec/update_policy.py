@@ -7,8 +7,9 @@ arrive from other hosts in the ring, the cluster of supervisors. This module per
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, fields
+from enum import StrEnum
 from typing import Any, Final
 
 from steadlib.cli.duration import format_duration
@@ -17,6 +18,7 @@ from steadlib.limits import ROLLOUT_ALARM_TEXT_MAX, ROLLOUT_ALARMS_MAX, ROLLOUT_
 from steadlib.schedules.schedule import read_duration
 from steadlib.schedules.time_zone import find_time_zone
 from supervisor.model.spec.windows import Window
+from supervisor.model.traffic.error_counter import ErrorCounter
 
 ROLLOUT_CANARY_MAX: Final = 64  # The maximum for both `canary` and `failure_budget`.
 # The longest time for which a member can be observed before the next is updated. It covers a full
@@ -110,6 +112,14 @@ class AbsentPolicy:
 WAIT_FOR_ABSENT: Final = AbsentPolicy()
 
 
+class TrafficCheck(StrEnum):
+    """The responses for which a rollout fails. LATENCY includes ERRORS."""
+
+    OFF = "off"
+    ERRORS = "errors"
+    LATENCY = "latency"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Policy:
     """The settings for a group's rollouts. Durations are in seconds.
@@ -128,6 +138,9 @@ class Policy:
     If there are `windows`, a member's turn begins only during one of them. If `approve` is set, a
     user must start the rollout of each new release in the channel. `alarms` names CloudWatch alarms
     that can delay or fail the rollout (see rollout/core/alarms.py).
+
+    `traffic_check` and `error_counter` fail a member whose new instance handles requests clearly
+    worse than the old one (see rollout/traffic_gate.py).
     """
 
     canary: int = 0
@@ -142,6 +155,8 @@ class Policy:
     approve: bool = False
     alarms: tuple[str, ...] = ()
     count_warm_up: bool = False
+    traffic_check: TrafficCheck = TrafficCheck.OFF
+    error_counter: str = ""
 
     def subtract_warm_up(self, warmed_s: float) -> float:
         """Return how long an instance must serve after a warm-up of `warmed_s`."""
@@ -207,6 +222,10 @@ class Policy:
             parts.append(f"windows {'; '.join(map(str, self.windows))}")
         if self.alarms:
             parts.append(f"alarms {', '.join(self.alarms)}")
+        if self.traffic_check is not TrafficCheck.OFF:
+            parts.append(f"traffic check for {self.traffic_check}")
+        if self.error_counter:
+            parts.append(f"error counter {self.error_counter}")
         if self.absent != WAIT_FOR_ABSENT:
             parts.append(str(self.absent))
         if self.approve:
@@ -222,7 +241,11 @@ FILE_KEYS: Final = {
     "progress_s": ("progress_deadline", True),
 }
 # Settings that older versions ignore. Each host publishes which of them it supports.
-NEWER_SETTINGS: Final = {"alarms": "--alarm"}
+NEWER_SETTINGS: Final = {
+    "alarms": "--alarm",
+    "traffic_check": "--traffic-check",
+    "error_counter": "--error-counter",
+}
 POLICY_KEYS: Final = frozenset(
     FILE_KEYS.get(field.name, (field.name, False))[0] for field in fields(Policy)
 )
@@ -247,18 +270,12 @@ def read(table: Mapping[str, object], thing: str, before: Policy | None = None) 
         match key:
             case "canary" | "failure_budget":
                 values[key] = _parse_count(value, label, ROLLOUT_CANARY_MAX)
-            case "max_unavailable":
-                values[key] = Amount.parse(value, label)
             case "auto_rollback" | "approve" | "count_warm_up":
                 if not isinstance(value, bool):
                     raise FormatError(label, "must be true or false")
                 values[key] = value
-            case "absent":
-                values[key] = AbsentPolicy.parse(value, label)
-            case "windows":
-                values[key] = _parse_windows(value, label)
-            case "alarms":
-                values[key] = _parse_alarms(value, label)
+            case _ if key in PARSERS:
+                values[key] = PARSERS[key](value, label)
             case "min_healthy_time":
                 values["min_healthy_s"] = _parse_seconds(
                     value, label, 0.0, ROLLOUT_MIN_HEALTHY_MAX_S
@@ -335,3 +352,25 @@ def _parse_windows(value: object, label: str) -> tuple[Window, ...]:
         return tuple(Window.parse(str(text)) for text in value if text)
     except InputError as error:
         raise FormatError(label, f"{error.thing} {error.cause}", next=error.next) from None
+
+
+def _parse_traffic_check(value: object, label: str) -> TrafficCheck:
+    if value not in list(TrafficCheck):
+        raise FormatError(f"{label} {value!r}", f"must be one of {', '.join(TrafficCheck)}")
+    return TrafficCheck(str(value))
+
+
+def _parse_error_counter(value: object, label: str) -> str:
+    if value != "":
+        ErrorCounter.parse(value, label)
+    return str(value)
+
+
+PARSERS: Final[Mapping[str, Callable[[object, str], object]]] = {
+    "max_unavailable": Amount.parse,
+    "absent": AbsentPolicy.parse,
+    "windows": _parse_windows,
+    "alarms": _parse_alarms,
+    "traffic_check": _parse_traffic_check,
+    "error_counter": _parse_error_counter,
+}

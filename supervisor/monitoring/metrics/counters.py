@@ -14,7 +14,6 @@ See proc(5) for /proc/stat, /proc/meminfo, /proc/PID/stat and /proc/PID/statm.
 
 from __future__ import annotations
 
-import json
 import os
 import re
 from collections.abc import Iterable, Mapping
@@ -22,19 +21,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from steadlib.errors import SteadError
-from steadlib.files import read_optional
-from steadlib.limits import KIB, MIB
+from steadlib.limits import KIB
 from steadlib.linux import procfs
 from supervisor.holder.cgroup import ControlGroup
 from supervisor.holder.processtree import find_instance_cgroup
 from supervisor.monitoring.metrics.core.rows import Cell
 from supervisor.monitoring.metrics.core.samples import Usage
+from supervisor.service.request_counters import read_counter_files
 
-# The maximum number of reverse proxy counter files to read, which covers ten minutes of restarts.
-COUNTER_FILES_MAX: Final = 32
-# The maximum size of one counter file, enough for thousands of groups.
-COUNTER_FILE_SIZE_MAX: Final = 1 * MIB
 TICKS_PER_SECOND: Final = os.sysconf("SC_CLK_TCK")
 PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 # Matches the lines `MemTotal:  8000000 kB` and `MemAvailable:  500000 kB` in /proc/meminfo.
@@ -129,34 +123,8 @@ def read_host_usage(root: Path) -> tuple[Cell, Cell]:
 def read_request_counts(
     directory: Path, earlier: Mapping[str, Mapping[str, Cell]] | None = None
 ) -> dict[str, Mapping[str, Cell]]:
-    """Return the reverse proxy's request counts by file name and service group.
-
-    Each proxy instance writes one file, whose name begins with its start time. An unreadable file
-    keeps its counts from `earlier`. Otherwise, it would look new when it became readable again, and
-    its requests would be counted twice.
-    """
-    counts: dict[str, Mapping[str, Cell]] = {}
-    earlier = earlier or {}
-    try:
-        paths = sorted(path for path in directory.iterdir() if path.suffix == ".json")
-    except OSError:
-        return dict(earlier)
-    for path in paths[-COUNTER_FILES_MAX:]:
-        if path.name in earlier:
-            counts[path.name] = earlier[path.name]
-        with suppress(SteadError, ValueError, RecursionError):
-            groups = json.loads(read_optional(path, limit=COUNTER_FILE_SIZE_MAX) or b"")
-            if isinstance(groups, dict):
-                counts[path.name] = {
-                    name: cell
-                    for name, raw_counts in groups.items()
-                    if _is_group(name) and (cell := _parse_counts(raw_counts))
-                }
-    return counts
-
-
-def _is_group(name: str) -> bool:
-    return "." in name and name.isascii()
+    """Return the reverse proxy's request counts by file name and service group."""
+    return read_counter_files(directory, _parse_counts, earlier or {})
 
 
 def _parse_counts(raw_counts: object) -> Cell:

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from steadlib.errors import SteadError, with_next
 from supervisor.base import clock
@@ -24,12 +24,11 @@ from supervisor.monitoring.metrics.core.samples import Reading, ServiceCounters,
 from supervisor.monitoring.metrics.core.spans import SAMPLE_S, seconds_until_sample
 from supervisor.monitoring.metrics.counters import UsageReader, read_host_usage, read_request_counts
 from supervisor.monitoring.metrics.store import add_sample
+from supervisor.service.request_counters import REQUEST_COUNTERS_DIR
 
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
     from supervisor.service.instance import Service
-
-REQUEST_COUNTERS_DIR: Final = "var/requests"  # Relative to the reverse proxy's service directory.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,8 +2,10 @@
 
 Both sockets use SO_REUSEPORT and share a small BPF filter that returns the index of one of them.
 Index 0 is the older socket. The supervisor's probes use a dedicated source address, which the
-filter routes to the other instance. Once one socket is closed, the remaining one gets all
-connections regardless of the filter.
+filter routes to the other instance. So do the connections with which the reverse proxy shifts
+traffic to the new instance, but they are marked by their TTL: many servers trust forwarding headers
+only from 127.0.0.1. Once one socket is closed, the remaining one gets all connections regardless of
+the filter.
 
 See SO_ATTACH_REUSEPORT_CBPF in socket(7), bpf_helpers, and net/core/sock_reuseport.c in Linux. The
 sockets themselves are managed in sockets.py.
@@ -21,15 +23,18 @@ from hart.runtime.listen import parse_listen_address
 
 # This is a loopback address, so no other host can use it.
 PROBE_SOURCE_ADDRESS: Final = "127.83.84.68"
+CANDIDATE_TTL: Final = 83  # This must match candidateTTL in the reverse proxy's connections.go.
 # Go listens with Multipath TCP by default, which does not support this filter.
 PLAIN_TCP: Final = {"GODEBUG": "multipathtcp=0"}
 SO_ATTACH_REUSEPORT_CBPF: Final = 51
 SO_DETACH_REUSEPORT_BPF: Final = 68
 SKF_NET_OFF: Final = 0x1_0000_0000 - 0x10_0000  # Offsets from this base refer to the IP header.
 IPV4_SOURCE: Final = 12  # The offset of the source address in the IPv4 header.
+IPV4_TTL: Final = 8
 OLD_INSTANCE, NEW_INSTANCE = 0, 1  # The socket index of each instance.
 # The opcodes of classic BPF.
 LOAD_WORD = 0x20
+LOAD_BYTE = 0x30
 JUMP_EQUAL = 0x15
 RETURN = 0x06
 INSTRUCTION = struct.Struct("HBBI")  # struct sock_filter
@@ -45,12 +50,17 @@ def can_route_probes(address: str) -> bool:
 
 
 def build_filter(socket_index: int) -> bytes:
-    """Build a filter that routes clients to socket 0 or 1, and probes to the other one."""
-    (address,) = struct.unpack("!I", socket.inet_aton(PROBE_SOURCE_ADDRESS))
+    """Build a filter that routes clients to socket 0 or 1, and marked ones to the other."""
+    probe_source, localhost = (
+        int.from_bytes(socket.inet_aton(address)) for address in (PROBE_SOURCE_ADDRESS, "127.0.0.1")
+    )
     # Each instruction is (opcode, instructions to skip if true, to skip if false, operand).
     instructions = [
         (LOAD_WORD, 0, 0, SKF_NET_OFF + IPV4_SOURCE),
-        (JUMP_EQUAL, 0, 1, address),
+        (JUMP_EQUAL, 3, 0, probe_source),
+        (JUMP_EQUAL, 0, 3, localhost),
+        (LOAD_BYTE, 0, 0, SKF_NET_OFF + IPV4_TTL),
+        (JUMP_EQUAL, 0, 1, CANDIDATE_TTL),
         (RETURN, 0, 0, 1 - socket_index),
         (RETURN, 0, 0, socket_index),
     ]

@@ -90,6 +90,7 @@ class Overlap(ServicePart):
         self._new_has_traffic = False  # Whether the new instance has been given traffic.
         # Whether the new instance has been assigned a name and is being started.
         self._is_starting = False
+        self._is_handover_held = False
         self._lock = asyncio.Lock()
         self.failed_hook = ""  # The hook in which the last new instance failed, if any.
         self.rollback_reason = ""
@@ -240,7 +241,7 @@ class Overlap(ServicePart):
         if (
             self._old_run is None
             or not self._may_overlap
-            or (self.is_old_available and not self._service.machine.serving)
+            or self.serving_old_run is not None
         ):
             return False
         if self._is_rollback_to_old:
@@ -299,6 +300,28 @@ class Overlap(ServicePart):
 
     def clear_failure(self) -> None:
         self.rollback_reason = self.failed_hook = ""
+
+    @property
+    def awaits_handover(self) -> bool:
+        """Whether the new instance is able to serve while the old one still gets the requests."""
+        return (
+            self.serving_old_run is not None
+            and self._service.machine.serving
+            and self._new_is_listening
+            and not self._old_machine.is_new_instance_withdrawn
+        )
+
+    def hold_handover(self) -> None:
+        """Keep the requests with the old instance, apart from those of a traffic split."""
+        self._is_handover_held = True
+
+    def release_handover(self, *, is_approved: bool) -> None:
+        """End the hold. A new instance that is not approved never takes over."""
+        if not is_approved and self.awaits_handover:
+            self._old_machine.switch_back(withdraw_new_instance=True)
+            self._new_has_traffic = True  # It must finish the requests of the split.
+        self._is_handover_held = False
+        self._service.host.changed.notify_all()
 
     def begin(self) -> None:
         """Begin an update by making the current process the old instance."""
@@ -602,6 +625,7 @@ class Overlap(ServicePart):
             has_ended=machine.state is ServiceState.DOWN,
             needs_old_stopped=self._must_stop_first,
             propagation_s=service.host.ring.propagation_s,
+            is_held=self._is_handover_held,
         )
 
     async def _drive_old_instance(self, run: ServiceRun) -> None:

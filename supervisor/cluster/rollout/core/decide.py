@@ -53,6 +53,8 @@ In both directions:
   base first. It then repeats the switch with a warm-up.
 - A member finishes its current step before it follows a newer document. Only a rollback command or
   an alarm in the same rollout reverses the step, and the member stays active while it reverses.
+  A member whose traffic check is unfinished also reverses when the rollout rolls back, so that no
+  more of its users get the errors.
 - Serving members wait for an unreachable member, because its state is unknown. Only a rollback
   continues without it, so that a dead host cannot keep the others on a bad release. The rollback
   first waits for twice the policy's deadline, which is long enough for a turn and its reversal.
@@ -185,6 +187,9 @@ class MemberInputs:
     - `passed_checks` counts the health checks passed in that time, or is None without a health
       check.
     - `warmed_s` is the warm-up time that the current instance has completed since the step began.
+    - `held_s` is how long the new instance has served a part of the requests in a traffic check.
+      `traffic_wait` describes that check until it has finished, and `lacks_baseline` means that it
+      is still measuring the old instance.
     - `active_s` is how long the step has been active in this process, excluding stalls.
     - `disk_error` describes a disk error.
     - `turn_blocked_reason` is the reason why no turn may begin (a deployment window, a freeze, an
@@ -203,6 +208,9 @@ class MemberInputs:
     serving: bool = False
     served_s: float = 0.0
     warmed_s: float = 0.0
+    held_s: float = 0.0
+    traffic_wait: str = ""
+    lacks_baseline: bool = False
     passed_checks: int | None = None
     active_s: float = 0.0
     failure_reason: str = ""
@@ -249,13 +257,13 @@ class MemberInputs:
     def has_passed_health_period(self, policy: Policy) -> bool:
         """Return whether the service has been healthy for the whole health-check period."""
         # At 0 seconds, the old process may still be the one that is serving.
-        has_served_long_enough = self.served_s > 0 and self.served_s >= policy.subtract_warm_up(
-            self.warmed_s
-        )
+        required_s = policy.subtract_warm_up(self.warmed_s) - self.held_s
+        has_served_long_enough = self.served_s > 0 and self.served_s >= required_s
         has_enough_checks = (
             self.passed_checks is None or self.passed_checks >= ROLLOUT_MIN_PASSED_CHECKS
         )
-        return self.serving and has_served_long_enough and has_enough_checks
+        is_checked = has_enough_checks and not self.traffic_wait
+        return self.serving and has_served_long_enough and is_checked
 
 
 def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDecision:
@@ -390,6 +398,16 @@ def _decide_active_step(rollout: Rollout | None, me: MemberInputs, view: View) -
         and RolloutProgress(rollout, me.id, me.local_state, view).has_no_healthy_base
     ):
         return RolloutDecision(RolloutAction.FAIL_AND_STAY, decision.reason)
+    is_checking_traffic = decision.action is RolloutAction.WAIT and me.traffic_wait
+    if (
+        is_checking_traffic
+        and rollout is not None
+        and rollout.open
+        and rollout.is_same_attempt(me.local_state.report)
+    ):
+        progress = RolloutProgress(rollout, me.id, me.local_state, view)
+        if progress.is_rolling_back and not progress.has_no_healthy_base:
+            return RolloutDecision(RolloutAction.REVERT, progress.describe_rollback_cause())
     return decision
 
 
@@ -425,6 +443,8 @@ def _finish_switch(me: MemberInputs) -> RolloutDecision:
     policy = local_state.policy
     is_overdue = me.active_s >= policy.deadline_s
     if not local_state.target.matches(me.running_state):
+        if me.lacks_baseline and not is_overdue:
+            return RolloutDecision(RolloutAction.WAIT, me.traffic_wait)
         if is_overdue:
             cause = me.disk_error or "the update was not applied"
             return RolloutDecision(
@@ -478,7 +498,7 @@ def _describe_health_progress(me: MemberInputs, policy: Policy) -> str:
         text = f"healthy for {me.served_s:.0f} of {required_s:g} s"
         if me.passed_checks is not None and me.passed_checks < ROLLOUT_MIN_PASSED_CHECKS:
             text += f", {me.passed_checks} of {ROLLOUT_MIN_PASSED_CHECKS} health checks passed"
-        return text
+        return f"{text}, {me.traffic_wait}" if me.traffic_wait else text
     return f"not serving yet: {me.wait_reason}" if me.wait_reason else "not serving yet"
 
 

@@ -131,20 +131,31 @@ func writeJSON(file string, value any) error {
 	return errors.Join(os.WriteFile(tempFile, text, 0o600), os.Rename(tempFile, file))
 }
 
+// assetType returns the content type of the asset that a request asks for, if it asks for one.
+func assetType(r *http.Request) (kind string, isAsset bool) {
+	kind, isAsset = assetTypes[strings.ToLower(path.Ext(r.URL.Path))]
+	return kind, isAsset && (r.Method == http.MethodGet || r.Method == http.MethodHead)
+}
+
+// isAssetMissing reports whether a response means that the service does not have an asset.
+// Single-page applications return HTML instead of 404.
+func isAssetMissing(status int, header http.Header) bool {
+	return status == http.StatusNotFound ||
+		(status == http.StatusOK && strings.HasPrefix(header.Get("Content-Type"), "text/html"))
+}
+
 // serve forwards the request to the service, and falls back to a previous release for an asset that
-// the service does not have. Single-page applications return HTML instead of 404.
+// the service does not have.
 func (all *releases) serve(w http.ResponseWriter, r *http.Request, group string,
 	routes *watchedFiles[table], service caddyhttp.Handler) error {
-	kind, isAsset := assetTypes[strings.ToLower(path.Ext(r.URL.Path))]
-	if !isAsset || (r.Method != http.MethodGet && r.Method != http.MethodHead) {
+	kind, isAsset := assetType(r)
+	if !isAsset {
 		return service.ServeHTTP(w, r)
 	}
 	var file *os.File
 	recorder := caddyhttp.NewResponseRecorder(w, new(bytes.Buffer),
 		func(status int, header http.Header) bool {
-			if status == http.StatusNotFound ||
-				(status == http.StatusOK && strings.HasPrefix(header.Get("Content-Type"),
-					"text/html")) {
+			if isAssetMissing(status, header) {
 				file = all.openPrevious(group, r.URL.Path, routes)
 			}
 			return file != nil

@@ -1,11 +1,16 @@
 package main
 
 import (
+	"context"
+	"errors"
+	"net"
 	"net/http"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/caddyserver/caddy/v2"
+	"github.com/caddyserver/caddy/v2/modules/caddyhttp"
 	"github.com/caddyserver/caddy/v2/modules/caddyhttp/reverseproxy"
 )
 
@@ -18,6 +23,13 @@ func init() {
 // s), so that no request is sent on a connection that is being closed.
 const connectionAge = time.Second
 
+// candidateTTL marks the connections that are meant for the new instance while the old one is still
+// serving on the same port. It must match CANDIDATE_TTL in the supervisor's reuseport_filter.py.
+const candidateTTL = 83
+
+// hangDuration is the wait after which a request that its client abandons counts as an error.
+const hangDuration = 5 * time.Second
+
 // Connections is the transport for upstream connections.
 type Connections struct {
 	reverseproxy.HTTPTransport
@@ -26,8 +38,8 @@ type Connections struct {
 }
 
 type pool struct {
-	*http.Transport
-	created time.Time
+	usual, candidate *http.Transport
+	created          time.Time
 }
 
 // CaddyModule describes the module.
@@ -47,17 +59,59 @@ func (c *Connections) Provision(ctx caddy.Context) error {
 }
 
 func (c *Connections) newPool() *pool {
-	return &pool{c.Transport.Clone(), time.Now()}
+	created := &pool{c.Transport.Clone(), c.Transport.Clone(), time.Now()}
+	created.candidate.DialContext = c.dialCandidate
+	return created
+}
+
+func (c *Connections) dialCandidate(ctx context.Context, network, address string) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: time.Duration(c.DialTimeout), Control: markForCandidate}
+	if connection, err := dialer.DialContext(ctx, network, address); err == nil {
+		return connection, nil
+	}
+	// Only Caddy's own dialer returns the kind of error that Caddy retries for every method.
+	return c.Transport.DialContext(ctx, network, address)
+}
+
+func markForCandidate(_, _ string, connection syscall.RawConn) error {
+	var optionErr error
+	err := connection.Control(func(fd uintptr) {
+		optionErr = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, syscall.IP_TTL, candidateTTL)
+	})
+	return errors.Join(err, optionErr)
 }
 
 // RoundTrip sends a request and rotates the pool. In-flight requests keep their connections.
 func (c *Connections) RoundTrip(r *http.Request) (*http.Response, error) {
 	if old := c.current.Load(); time.Since(old.created) >= connectionAge &&
 		c.current.CompareAndSwap(old, c.newPool()) {
-		go old.CloseIdleConnections()
+		go old.usual.CloseIdleConnections()
+		go old.candidate.CloseIdleConnections()
 	}
 	c.SetScheme(r)
-	return c.current.Load().RoundTrip(r)
+	if chosen, ok := caddyhttp.GetVar(r.Context(), choiceKey).(*choice); ok && chosen.followsSplit() {
+		return c.roundTripSplit(r, chosen)
+	}
+	return c.current.Load().usual.RoundTrip(r)
+}
+
+// roundTripSplit sends a request to its side of a split, and counts the result for that side.
+func (c *Connections) roundTripSplit(r *http.Request, chosen *choice) (*http.Response, error) {
+	transport := c.current.Load().usual
+	if chosen.side == candidateSide {
+		transport = c.current.Load().candidate
+	}
+	counter := requestCounts.forSide(chosen.group, chosen.split.ID, chosen.side)
+	started := time.Now()
+	response, err := transport.RoundTrip(r)
+	waited := time.Since(started)
+	wasAbandoned := r.Context().Err() != nil && waited < hangDuration
+	if !wasAbandoned && !chosen.hasChangedSide {
+		isError := err != nil || response.StatusCode >= http.StatusInternalServerError
+		counter.add(clientAddress(r), waited, isError)
+		requestCounts.splitChanged.Store(true)
+	}
+	return response, err
 }
 
 var _ http.RoundTripper = (*Connections)(nil)

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"math/bits"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,24 +20,87 @@ import (
 
 const (
 	countsInterval = 5 * time.Second
+	splitInterval  = 100 * time.Millisecond // while a rollout is waiting for the counts
 	// after an instance exits; the supervisor reads every minute
 	countsRetention = 10 * time.Minute
+	// These sizes are part of the file format. See the supervisor's model/traffic/responses.py.
+	clientBuckets  = 16
+	latencyBuckets = 16
 )
 
-// counts holds this process's per-group counters for the supervisor's metrics. Each proxy instance
-// writes its own file.
+// counts holds this process's per-group counters for the supervisor's metrics and rollouts. Each
+// proxy instance writes its own file.
 type counts struct {
-	groups  sync.Map // by name: *count
-	changed atomic.Bool
-	writing sync.Mutex
+	groups       sync.Map // by name: *groupCounts
+	changed      atomic.Bool
+	splitChanged atomic.Bool
+	writing      sync.Mutex
 }
 
-// count holds a group's requests, its 5xx responses and its total time to first byte.
+type groupCounts struct {
+	total count
+	split atomic.Pointer[splitCounts] // of the latest split
+}
+
+type splitCounts struct {
+	id    string
+	sides [2]count
+}
+
+// count holds a number of responses, their errors and their time to first byte.
 type count struct {
-	requests, errors, waitedUS atomic.Int64
+	waitedUS  atomic.Int64
+	clients   [clientBuckets]struct{ requests, errors atomic.Int64 } // by a hash of the address
+	latencies [latencyBuckets]atomic.Int64                           // bucket n: below 2^n ms
+}
+
+func (c *count) add(client string, waited time.Duration, isError bool) {
+	bucket := &c.clients[crc32.ChecksumIEEE([]byte(client))%clientBuckets]
+	bucket.requests.Add(1)
+	if isError {
+		bucket.errors.Add(1)
+	}
+	c.waitedUS.Add(waited.Microseconds())
+	c.latencies[min(bits.Len64(uint64(waited.Milliseconds())), latencyBuckets-1)].Add(1)
+}
+
+func (c *count) encode() object {
+	var requests, errors, latencies []int64
+	var allRequests, allErrors int64
+	for i := range c.clients {
+		// Read the errors first, so that they never exceed the requests.
+		errors = append(errors, c.clients[i].errors.Load())
+		requests = append(requests, c.clients[i].requests.Load())
+		allRequests, allErrors = allRequests+requests[i], allErrors+errors[i]
+	}
+	for i := range c.latencies {
+		latencies = append(latencies, c.latencies[i].Load())
+	}
+	return object{"requests": allRequests, "errors": allErrors, "waited_us": c.waitedUS.Load(),
+		"client_requests": requests, "client_errors": errors, "latencies": latencies}
 }
 
 var requestCounts counts
+
+func (c *counts) forGroup(group string) *groupCounts {
+	entry, ok := c.groups.Load(group)
+	if !ok {
+		entry, _ = c.groups.LoadOrStore(group, new(groupCounts))
+	}
+	return entry.(*groupCounts)
+}
+
+// forSide returns the counter for one side of a split, discarding those of any earlier split.
+func (c *counts) forSide(group, splitID string, side side) *count {
+	latest := &c.forGroup(group).split
+	for {
+		current := latest.Load()
+		if current != nil && current.id == splitID {
+			return &current.sides[side]
+		}
+		latest.CompareAndSwap(current, &splitCounts{id: splitID})
+	}
+}
 
 // startWriting periodically writes the counters to the directory until the process exits.
 func (c *counts) startWriting(directory string) {
@@ -51,8 +116,14 @@ func (c *counts) startWriting(directory string) {
 	file := filepath.Join(directory, fmt.Sprintf("%d-%d.json", time.Now().Unix(), os.Getpid()))
 	caddy.OnExit(func(context.Context) { c.write(file) })
 	go func() {
-		for range time.Tick(countsInterval) {
+		for written := time.Now(); ; time.Sleep(splitInterval) {
+			if c.splitChanged.Swap(false) {
+				c.changed.Store(true)
+			} else if time.Since(written) < countsInterval {
+				continue
+			}
 			c.write(file)
+			written = time.Now()
 		}
 	}()
 }
@@ -66,9 +137,13 @@ func (c *counts) write(file string) {
 	}
 	all := object{}
 	c.groups.Range(func(name, value any) bool {
-		counter := value.(*count)
-		all[name.(string)] = object{"requests": counter.requests.Load(),
-			"errors": counter.errors.Load(), "waited_us": counter.waitedUS.Load()}
+		group := value.(*groupCounts)
+		encoded := group.total.encode()
+		if split := group.split.Load(); split != nil {
+			encoded["split"] = object{"id": split.id, "control": split.sides[controlSide].encode(),
+				"candidate": split.sides[candidateSide].encode()}
+		}
+		all[name.(string)] = encoded
 		return true
 	})
 	text, _ := json.Marshal(all)
@@ -80,16 +155,13 @@ func (c *counts) write(file string) {
 
 // serve counts a request when its response starts, so that streams and downloads do not count as
 // slow requests.
-func (c *counts) serve(w http.ResponseWriter, group string,
+func (c *counts) serve(w http.ResponseWriter, group, client string,
 	respond func(http.ResponseWriter) error) error {
-	entry, ok := c.groups.Load(group)
-	if !ok {
-		entry, _ = c.groups.LoadOrStore(group, new(count))
-	}
 	writer := &countingWriter{
 		ResponseWriterWrapper: caddyhttp.ResponseWriterWrapper{ResponseWriter: w},
 		all:                   c,
-		count:                 entry.(*count),
+		count:                 &c.forGroup(group).total,
+		client:                client,
 		started:               time.Now(),
 	}
 	err := respond(writer)
@@ -107,6 +179,7 @@ type countingWriter struct {
 	caddyhttp.ResponseWriterWrapper
 	all     *counts
 	count   *count
+	client  string
 	started time.Time
 	done    bool
 }
@@ -123,10 +196,6 @@ func (w *countingWriter) record(status int) {
 		return
 	}
 	w.done = true
-	w.count.requests.Add(1)
-	w.count.waitedUS.Add(time.Since(w.started).Microseconds())
-	if status >= http.StatusInternalServerError {
-		w.count.errors.Add(1)
-	}
+	w.count.add(w.client, time.Since(w.started), status >= http.StatusInternalServerError)
 	w.all.changed.Store(true)
 }

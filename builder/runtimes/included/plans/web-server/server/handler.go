@@ -103,6 +103,9 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 	if routes != nil {
 		matched = routes.find(host, r.URL.Path)
 	}
+	if isProbe(r) {
+		return h.serveProbe(w, r, matched, host, next)
+	}
 	if matched == nil {
 		return reject(r, http.StatusNotFound,
 			"No service has this domain and path (web.domains of its configuration).",
@@ -113,8 +116,14 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 			`The path must not contain ".." (web.paths of the service).`,
 			errors.New("parent segment"))
 	}
-	if routes.Redirect && r.TLS == nil && !wasForwardedFromTLS(r) && h.store.get(host) != nil {
-		return h.redirect(w, r, host)
+	if location := h.findRedirect(r, routes, matched, host); location != "" {
+		w.Header().Set("Location", location)
+		w.Header().Set("Connection", "close")
+		w.WriteHeader(http.StatusPermanentRedirect)
+		return nil
+	}
+	if matched.site != nil && matched.site.intercept(w, r) {
+		return nil
 	}
 	if h.http3 != nil && r.TLS != nil && r.ProtoMajor < 3 {
 		w.Header()["Alt-Svc"] = h.http3
@@ -125,11 +134,38 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 	if h.Settings.Cfg.Compression {
 		restoreIfMatch(r.Header)
 	}
-	caddyhttp.SetVar(r.Context(), choiceKey,
-		&choice{routes: h.routes, host: host, path: r.URL.Path, first: h.turn.Add(1)})
-	return requestCounts.serve(w, matched.Group, func(w http.ResponseWriter) error {
+	chosen := h.startChoice(r, host)
+	if matched.Split != nil {
+		chosen.group, chosen.split = matched.Group, matched.Split
+		chosen.side = matched.Split.chooseSide()
+		if len(matched.Split.Control) > 0 {
+			next = chosen.withAssetsOfBothSides(next)
+		}
+	}
+	forward := func(w http.ResponseWriter) error {
 		return h.Settings.explainError(r, h.releases.serve(w, r, matched.Group, h.routes, next))
-	})
+	}
+	return requestCounts.serve(w, matched.Group, clientAddress(r), forward)
+}
+
+// startChoice attaches the routing state to a request.
+func (h *Routes) startChoice(r *http.Request, host string) *choice {
+	chosen := &choice{routes: h.routes, host: host, path: r.URL.Path, first: h.turn.Add(1)}
+	caddyhttp.SetVar(r.Context(), choiceKey, chosen)
+	return chosen
+}
+
+func (h *Routes) serveProbe(w http.ResponseWriter, r *http.Request, matched *route, host string,
+	next caddyhttp.Handler) error {
+	if matched == nil {
+		w.Header().Set(groupHeader, noGroup)
+		w.WriteHeader(http.StatusNotFound)
+		return nil
+	}
+	w.Header().Set(groupHeader, matched.Group)
+	r.Header = http.Header{"User-Agent": {"stead"}} // a probe has no cookies or credentials
+	h.startChoice(r, host)
+	return h.Settings.explainError(r, next.ServeHTTP(&statusWriter{w, http.Header{}}, r))
 }
 
 // wasForwardedFromTLS reports whether a trusted load balancer received the request over HTTPS.
@@ -138,14 +174,32 @@ func wasForwardedFromTLS(r *http.Request) bool {
 	return trusted && strings.EqualFold(r.Header.Get("X-Forwarded-Proto"), "https")
 }
 
-func (h *Routes) redirect(w http.ResponseWriter, r *http.Request, host string) error {
-	if port := h.Settings.Cfg.HTTPSPort; port != 443 {
-		host = net.JoinHostPort(host, strconv.Itoa(port))
+// findRedirect returns the URL of the request on the site's canonical domain and with HTTPS, or ""
+// if the request needs no redirect.
+func (h *Routes) findRedirect(r *http.Request, routes *table, matched *route, host string) string {
+	domain := host
+	// Redirect only to a domain of the same service, which also rules out loops.
+	if matched.site != nil && matched.site.CanonicalDomain != "" {
+		target := routes.find(matched.site.CanonicalDomain, r.URL.Path)
+		if target != nil && target.Group == matched.Group {
+			domain = matched.site.CanonicalDomain
+		}
 	}
-	w.Header().Set("Location", "https://"+host+r.URL.RequestURI())
-	w.Header().Set("Connection", "close")
-	w.WriteHeader(http.StatusPermanentRedirect)
-	return nil
+	isSecure := r.TLS != nil || wasForwardedFromTLS(r)
+	needsHTTPS := routes.Redirect && !isSecure && h.store.get(domain) != nil
+	if domain == host && !needsHTTPS {
+		return ""
+	}
+	scheme := "http://"
+	if isSecure || needsHTTPS {
+		scheme = "https://"
+	}
+	if port := h.Settings.Cfg.HTTPSPort; needsHTTPS && port != 443 {
+		domain = net.JoinHostPort(domain, strconv.Itoa(port))
+	} else if _, port, err := net.SplitHostPort(r.Host); err == nil && !needsHTTPS {
+		domain = net.JoinHostPort(domain, port)
+	}
+	return scheme + domain + r.URL.RequestURI()
 }
 
 var (

@@ -26,7 +26,16 @@ type choice struct {
 	tries  uint32
 
 	retried bool
+
+	group          string
+	split          *split // nil unless an update is being checked
+	side           side
+	hasChangedSide bool // whether the other side has already reported a missing asset
 }
+
+// followsSplit reports whether the current attempt goes to the side that the split has chosen.
+// Retries use the route's usual addresses.
+func (c *choice) followsSplit() bool { return c.split != nil && c.tries == 1 }
 
 // Members selects the upstream for each attempt: the local host first, then the others in turn.
 type Members struct{}
@@ -54,6 +63,12 @@ func (*Members) GetUpstreams(r *http.Request) ([]*reverseproxy.Upstream, error) 
 func (c *choice) next() string {
 	routes, try := c.routes.get(), c.tries
 	c.tries++
+	if c.followsSplit() {
+		if c.side == candidateSide {
+			return c.split.Candidate
+		}
+		return c.split.Control[c.first%uint32(len(c.split.Control))]
+	}
 	if routes == nil {
 		return ""
 	}

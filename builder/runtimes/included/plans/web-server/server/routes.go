@@ -14,12 +14,16 @@ type route struct {
 	Addresses []string `json:"addresses"`
 	Local     bool     `json:"local"`
 	Assets    []assets `json:"assets"` // assets of the local member
+	Split     *split   `json:"split"`  // set while the local member's update is being checked
+
+	site *site // nil if the service has no rules
 }
 
 // table is the routing table, which is reloaded without a restart.
 type table struct {
-	Redirect bool     `json:"redirect"` // from http to https
-	Routes   []*route `json:"routes"`
+	Redirect bool             `json:"redirect"` // from http to https
+	Sites    map[string]*site `json:"sites"`    // by service name
+	Routes   []*route         `json:"routes"`
 
 	byDomain map[string][]*route // "*.example.org" and "*" are domains too
 }
@@ -29,7 +33,12 @@ func readTable(text []byte) (table, error) {
 	if err := json.Unmarshal(text, &parsed); err != nil {
 		return parsed, err
 	}
+	for _, rules := range parsed.Sites {
+		rules.parseNetworks()
+	}
 	for _, entry := range parsed.Routes {
+		service, _, _ := strings.Cut(entry.Group, ".")
+		entry.site = parsed.Sites[service]
 		for _, domain := range entry.Domains {
 			parsed.byDomain[domain] = append(parsed.byDomain[domain], entry)
 		}

@@ -1,0 +1,268 @@
+"""Check that a member's new instance handles requests as well as the old one did.
+
+A gate exists during a member's turn if the policy has `traffic_check` or `error_counter`. It
+measures the old instance before the update, and then puts the new one through these checks:
+
+1. The service's own pages are requested directly, which also works without any traffic.
+2. The local reverse proxy shifts requests to the new instance, and their responses are compared.
+3. The growth of the service's Prometheus counter is compared.
+
+The decisions are made in model/traffic/. A check does not fail while a service that this one
+depends on is down, because the errors then say nothing about the update.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from supervisor.base import clock
+from supervisor.cluster.rollout.traffic_probes import find_page_error, measure_increase
+from supervisor.model.groups.web_routes import LOCALHOST, format_member_address
+from supervisor.model.groups.web_table import TrafficSplit, WebTable
+from supervisor.model.projects.services import list_project_groups
+from supervisor.model.spec.update_policy import Policy, TrafficCheck
+from supervisor.model.template_rendering.release import build_web_table
+from supervisor.model.traffic.comparison import CONFIRMATION_S, BaselineComparison, SplitComparison
+from supervisor.model.traffic.error_counter import (
+    ErrorCounter,
+    Increase,
+    describe_counter_regression,
+)
+from supervisor.model.traffic.evidence import MIN_REQUESTS
+from supervisor.model.traffic.responses import NO_RESPONSES
+from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from supervisor.service.host import HostResources
+    from supervisor.service.instance import Service
+
+POLL_S: Final = 0.1
+BASELINE_S: Final = 300.0  # The period before the update with which the responses are compared.
+# Traffic is shifted only if the service had MIN_REQUESTS in this period.
+RECENT_TRAFFIC_S: Final = 20.0
+PATIENCE_MAX_S: Final = 9.0  # How long to wait for enough requests to compare.
+PAGE_ATTEMPTS: Final = 5  # A page fails only if this many requests in a row fail.
+PAGE_RETRY_S: Final = 0.5
+PAGES_MAX: Final = 4
+CONTROL_MAX: Final = 8  # The number of other hosts that serve as the control.
+COUNTER_PERIOD_RANGE_S: Final = (5.0, 60.0)
+
+
+class TrafficGate:
+    """The traffic checks of one member's turn.
+
+    `is_update_running` returns whether the new instance is able to serve. The update must not begin
+    until `has_baseline` is true, and is not done until `wait_reason` is empty. `failure` is set if
+    a check has failed.
+    """
+
+    def __init__(
+        self,
+        host: HostResources,
+        service: Service,
+        policy: Policy,
+        *,
+        is_update_running: Callable[[], bool],
+        get_remaining_period_s: Callable[[], float],
+    ) -> None:
+        self._host, self._service, self._policy = host, service, policy
+        self._is_update_running = is_update_running
+        self._get_remaining_period_s = get_remaining_period_s
+        self._group = str(service.spec.service_group)
+        self._baseline = NO_RESPONSES
+        self._working_pages: list[str] = []
+        self._counter_before: Increase | None = None
+        self.has_baseline = False
+        self.wait_reason = "measuring the responses before the update"
+        self.failure = ""
+        self.held_s = 0.0  # How long the checks have delayed the handover to the new instance.
+        if policy.traffic_check is not TrafficCheck.OFF:
+            service.overlap.hold_handover()
+        self._task = service.error_boundary.spawn(self._run, "traffic check")
+
+    @property
+    def is_working(self) -> bool:
+        """Whether the gate is measuring, as opposed to waiting for the new instance."""
+        return bool(self.wait_reason) and (not self.has_baseline or self._is_update_running())
+
+    def close(self, *, is_approved: bool) -> None:
+        """Stop checking. A new instance that is not approved never replaces the old one."""
+        self._task.cancel()
+        self._service.published.set_split(None)
+        self._service.overlap.release_handover(is_approved=is_approved)
+
+    async def _run(self) -> None:
+        # An unexpected error is reported, and leaves the decision to the health checks.
+        with self._service.error_boundary.guard("traffic check"):
+            await self._measure_baseline()
+            self.has_baseline = True
+            self._set_wait_reason("checking the responses")
+            while not self._is_update_running():
+                await self._host.changed.wait_for_change_since(self._host.changed.count, POLL_S)
+            self.failure = await self._check_responses()
+            if not self.failure:
+                self._service.overlap.release_handover(is_approved=True)
+                self.failure = await self._check_counter()
+        self.has_baseline = True
+        self._service.published.set_split(None)
+        if not self.failure:
+            self._service.overlap.release_handover(is_approved=True)
+        self._set_wait_reason("")
+
+    def _set_wait_reason(self, reason: str) -> None:
+        if reason != self.wait_reason:
+            self.wait_reason = reason
+            self._host.rollout_wakeup.set()
+
+    async def _measure_baseline(self) -> None:
+        member = self._service.published.last_member
+        if member is None or not member.serving:
+            return  # Any new instance is an improvement.
+        if member.web is not None and self._policy.traffic_check is not TrafficCheck.OFF:
+            await self._host.refresh_request_counters()
+            self._baseline = self._host.request_counters.get_recent(self._group, BASELINE_S)
+            address = format_member_address(LOCALHOST, member)
+            self._working_pages = [
+                path
+                for path in member.web.paths[:PAGES_MAX]
+                if not await find_page_error(address, member.web, path)
+            ]
+        self._counter_before = await self._measure_counter()
+
+    async def _check_responses(self) -> str:
+        """Check the pages and the proxy's counters, and return the failure if there is one."""
+        service = self._service
+        if self._policy.traffic_check is TrafficCheck.OFF or service.run.prepared is None:
+            return ""
+        web = build_web_table(service.spec, service.run.prepared, service.run.cfg or {})
+        if web is None:
+            return ""
+        is_held, started_at = service.overlap.awaits_handover, clock.now()
+        try:
+            return await self._check_pages(web) or await self._shift_traffic(web)
+        finally:
+            self.held_s = clock.now() - started_at if is_held else 0.0
+
+    async def _check_pages(self, web: WebTable) -> str:
+        for path in (path for path in self._working_pages if path in web.paths):
+            error = await self._request_new_page(web, path)
+            if error and not self._list_control() and self._list_dependencies():
+                await asyncio.sleep(CONFIRMATION_S)
+                error = await self._request_new_page(web, path)
+            if error and not self._is_dependency_down():
+                return f"the page {path} worked before the update, but now {error}"
+        return ""
+
+    async def _request_new_page(self, web: WebTable, path: str) -> str:
+        """Return a page's error if it fails consistently, and only on the new instance."""
+        error = ""
+        for _ in range(PAGE_ATTEMPTS):
+            has_old_instance = self._service.overlap.serving_old_run is not None
+            source = PROBE_SOURCE_ADDRESS if has_old_instance else ""
+            error = await find_page_error(f"{LOCALHOST}:{web.port}", web, path, source)
+            control = self._list_control()
+            if not error or (control and await find_page_error(control[0], web, path)):
+                return ""
+            await asyncio.sleep(PAGE_RETRY_S)
+        return error
+
+    async def _shift_traffic(self, web: WebTable) -> str:
+        host, published = self._host, self._service.published
+        await host.refresh_request_counters()
+        if host.request_counters.get_recent(self._group, RECENT_TRAFFIC_S).requests < MIN_REQUESTS:
+            return ""
+        comparison = self._start_comparison()
+        nonce = f"{host.random_source.getrandbits(32):08x}"
+        while True:
+            control = self._list_control() if isinstance(comparison, SplitComparison) else ()
+            if isinstance(comparison, SplitComparison) and not control:
+                comparison, nonce = self._start_comparison(), f"{nonce}b"
+            split = TrafficSplit(
+                id=f"{nonce}-{comparison.round}",
+                share=comparison.share,
+                candidate=f"{LOCALHOST}:{web.port}",
+                control=control,
+            )
+            published.set_split(split)
+            self._set_wait_reason(f"checking the responses with {split.share:.0%} of the requests")
+            await asyncio.sleep(POLL_S)
+            await host.refresh_request_counters()
+            responses = host.request_counters.get_split(self._group, split.id)
+            if not control and self._is_dependency_down():
+                return ""
+            if (verdict := comparison.update(responses, clock.now())).is_final:
+                published.set_split(None)
+                return verdict.failure and f"the new instance is worse: {verdict.failure}"
+
+    def _start_comparison(self) -> SplitComparison | BaselineComparison:
+        remaining_s = self._get_remaining_period_s()
+        checks_latency = self._policy.traffic_check is TrafficCheck.LATENCY
+        if self._list_control():
+            return SplitComparison(
+                started_at=clock.now(),
+                min_duration_s=remaining_s,
+                patience_s=min(PATIENCE_MAX_S, self._policy.min_healthy_s),
+                checks_latency=checks_latency,
+            )
+        return BaselineComparison(
+            started_at=clock.now(),
+            duration_s=remaining_s,
+            baseline=self._baseline,
+            checks_latency=checks_latency,
+        )
+
+    def _list_control(self) -> tuple[str, ...]:
+        """Return the address of the old instance, or else those of hosts that are not updating."""
+        own = self._service.published.last_member
+        if own is None or own.web is None:
+            return ()
+        if self._service.overlap.serving_old_run is not None:
+            return (format_member_address(LOCALHOST, own),)
+        peers = [
+            format_member_address(peer.sys.ip, peer)
+            for peer in self._service.host.census.serving_members(own.group)
+            if peer.sys.member_id != own.sys.member_id
+            and not peer.rollout_id
+            and peer.web is not None
+            and (peer.web.domains, peer.web.paths) == (own.web.domains, own.web.paths)
+        ]
+        return tuple(peers[:CONTROL_MAX])
+
+    def _list_dependencies(self) -> list[str]:
+        """Return the bound groups, and those of the databases that belong to the service."""
+        census, spec = self._service.host.census, self._service.spec
+        groups = {*(bind.group for bind in spec.binds), *list_project_groups(spec.name)}
+        return [group for group in groups - {self._group} if census.members(group)]
+
+    def _is_dependency_down(self) -> bool:
+        census = self._service.host.census
+        return any(not census.serving_members(group) for group in self._list_dependencies())
+
+    async def _measure_counter(self) -> Increase | None:
+        if not self._policy.error_counter:
+            return None
+        minimum_s, maximum_s = COUNTER_PERIOD_RANGE_S
+        counter = ErrorCounter.parse(self._policy.error_counter, "error counter")
+        return await measure_increase(
+            counter, min(max(self._policy.min_healthy_s, minimum_s), maximum_s)
+        )
+
+    async def _check_counter(self) -> str:
+        name = self._policy.error_counter
+        if not name:
+            return ""
+        if self._counter_before is None:
+            message = f"not checking {name}, because it could not be read before the update"
+            self._host.journal.write("change", self._service.name, message, level="warning")
+            return ""
+        self._set_wait_reason(f"watching {name}")
+        while self._service.overlap.serving_old_run is not None:
+            await asyncio.sleep(POLL_S)
+        if (after := await self._measure_counter()) is None:
+            return f"{name} could be read before the update, but not after it"
+        if self._is_dependency_down():
+            return ""
+        return describe_counter_regression(name, after, self._counter_before)

@@ -1,0 +1,1 @@
+"""Count the responses of a service, and compare those of its old and new instances."""

@@ -1,0 +1,161 @@
+"""Decide, step by step, whether a new instance handles real requests as well as the old one.
+
+The reverse proxy gives the new instance, the *candidate*, a `share` of the requests and counts the
+responses. Its counters restart whenever `round` changes. There are two ways to compare them:
+
+- `SplitComparison` is used if other instances can serve the remaining requests at the same time.
+  They are the *control*. An outage or a malicious client affects both sides alike.
+- `BaselineComparison` is used if the candidate is the only instance. It is compared with the
+  responses before the update.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from supervisor.model.traffic import evidence
+from supervisor.model.traffic.evidence import CLEAR_EVIDENCE, ErrorCounts
+from supervisor.model.traffic.responses import NO_SPLIT_RESPONSES, Responses, SplitResponses
+
+
+class Step(NamedTuple):
+    """A step of the traffic shift.
+
+    `time_fraction` is the step's part of the comparison's duration, and `requests` is the number of
+    requests that the candidate should handle during the step.
+    """
+
+    share: float
+    time_fraction: float
+    requests: int
+
+
+# An error rate of 20% goes unnoticed in these 50 requests with a probability of 0.001%.
+STEPS: Final = (Step(0.1, 0.2, 5), Step(0.25, 0.45, 20), Step(0.5, 0.35, 25))
+# The evidence above which a comparison is extended. Two errors on the candidate alone are enough in
+# the last step, and one is enough in the others.
+SUSPICIOUS_EVIDENCE: Final = 1.7
+EXTENSION_MAX_S: Final = 60.0
+# The evidence that fails an update once the extension has run out, which happens only with little
+# traffic.
+FINAL_EVIDENCE: Final = 1_000.0
+# How long errors must persist if there is no control. This is longer than a brief disturbance, and
+# long enough to detect that the host of a database is lost.
+CONFIRMATION_S: Final = 8.0
+CONTROL_NAME: Final = "on the other instances"
+BASELINE_NAME: Final = "before the update"
+
+
+@dataclass(frozen=True, slots=True)
+class TrafficVerdict:
+    """The state of a comparison. `failure` describes why the candidate is worse, if it is."""
+
+    is_final: bool = False
+    failure: str = ""
+
+
+UNDECIDED: Final = TrafficVerdict()
+PASSED: Final = TrafficVerdict(is_final=True)
+
+
+def fail(reason: str) -> TrafficVerdict:
+    return TrafficVerdict(is_final=True, failure=reason)
+
+
+@dataclass(slots=True, kw_only=True)
+class SplitComparison:
+    """A comparison with a control, during which the candidate's share grows in steps.
+
+    It lasts at least `min_duration_s`. If the candidate has not handled enough requests by then, it
+    lasts up to `patience_s`.
+    """
+
+    started_at: float
+    min_duration_s: float
+    patience_s: float
+    checks_latency: bool = False
+    round: int = 0
+    _rounds: list[SplitResponses] = field(default_factory=list)  # Those that have ended.
+    _round_began_s: float = 0.0  # This is relative to `started_at`.
+
+    @property
+    def share(self) -> float:
+        return STEPS[self.round].share
+
+    def update(self, responses: SplitResponses, now: float) -> TrafficVerdict:
+        """Evaluate the responses of the current round, and begin the next round if it is due."""
+        rounds = [*self._rounds, responses]
+        total = sum(rounds, NO_SPLIT_RESPONSES)
+        weight = 0.0
+        if evidence.has_higher_error_rate(total.candidate, total.control):
+            weight = evidence.measure_evidence(
+                [
+                    ErrorCounts(step.share, counts.candidate.errors, counts.control.errors)
+                    for step, counts in zip(STEPS, rounds, strict=False)
+                ]
+            )
+        elapsed_s = now - self.started_at
+        may_extend = elapsed_s < max(self.min_duration_s, self.patience_s) + EXTENSION_MAX_S
+        if weight >= (CLEAR_EVIDENCE if may_extend else FINAL_EVIDENCE):
+            return fail(evidence.describe_errors(total.candidate, total.control, CONTROL_NAME))
+        is_suspicious = may_extend and weight >= SUSPICIOUS_EVIDENCE
+        if is_suspicious or not self._is_round_over(responses, elapsed_s):
+            return UNDECIDED
+        if self.round < len(STEPS) - 1:
+            self._rounds, self._round_began_s = rounds, elapsed_s
+            self.round += 1
+            return UNDECIDED
+        # Latency is judged last, because a new instance is slow until its caches are warm.
+        slowdown = evidence.describe_slowdown(total.candidate, total.control, CONTROL_NAME)
+        return fail(slowdown) if self.checks_latency and slowdown else PASSED
+
+    def _is_round_over(self, responses: SplitResponses, elapsed_s: float) -> bool:
+        step = STEPS[self.round]
+        has_enough = responses.candidate.requests >= step.requests
+        duration_s = max(self.min_duration_s, 0.0 if has_enough else self.patience_s)
+        return elapsed_s - self._round_began_s >= step.time_fraction * duration_s
+
+
+@dataclass(slots=True, kw_only=True)
+class BaselineComparison:
+    """A comparison with the responses before the update, which lasts at least `duration_s`.
+
+    Errors count only if they are found again in a second, separate round.
+    """
+
+    started_at: float
+    duration_s: float
+    baseline: Responses
+    checks_latency: bool = False
+    round: int = 0
+    share: float = 1.0
+    _suspected_at: float | None = None
+
+    def update(self, responses: SplitResponses, now: float) -> TrafficVerdict:
+        """Evaluate the responses of the current round, and begin the next round if it is due."""
+        candidate = responses.candidate
+        weight = evidence.measure_regression(candidate, self.baseline)
+        elapsed_s = now - self.started_at
+        if self._suspected_at is not None and now - self._suspected_at < CONFIRMATION_S:
+            return UNDECIDED
+        if weight >= CLEAR_EVIDENCE and self._suspected_at is not None:
+            return fail(evidence.describe_errors(candidate, self.baseline, BASELINE_NAME))
+        if elapsed_s >= self.duration_s + EXTENSION_MAX_S:
+            return PASSED
+        if weight >= CLEAR_EVIDENCE:
+            self._begin_round(suspected_at=now)
+        elif weight >= SUSPICIOUS_EVIDENCE:
+            pass
+        elif elapsed_s >= self.duration_s:
+            slowdown = evidence.describe_slowdown(candidate, self.baseline, BASELINE_NAME)
+            return fail(slowdown) if self.checks_latency and slowdown else PASSED
+        elif self._suspected_at is not None:
+            self._begin_round(suspected_at=None)
+        return UNDECIDED
+
+    def _begin_round(self, suspected_at: float | None) -> None:
+        self._suspected_at = suspected_at
+        self.round += 1

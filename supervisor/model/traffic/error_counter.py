@@ -1,0 +1,75 @@
+"""Read a Prometheus counter that a rollout watches for a service without the reverse proxy.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from steadlib.errors import FormatError
+from supervisor.model.traffic.evidence import CLEAR_EVIDENCE, ErrorCounts, measure_evidence
+
+# Matches `jobs_failed_total@9102` or `http_requests_total{code="500"}@8080/internal/metrics`.
+COUNTER_PATTERN: Final = re.compile(
+    r"(?P<name>[A-Za-z_:][\w:]{0,200})(?:\{(?P<label>\w{1,100}=\"[^\"\n]{0,100}\")\})?"
+    r"@(?P<port>\d{1,5})(?P<path>/[\w./-]{0,200})?",
+    re.ASCII,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ErrorCounter:
+    """A counter that the service exposes on a local port, optionally restricted to one label."""
+
+    name: str
+    label: str
+    port: int
+    path: str
+
+    @classmethod
+    def parse(cls, text: object, subject: str) -> ErrorCounter:
+        match = COUNTER_PATTERN.fullmatch(text) if isinstance(text, str) else None
+        if match is None or not 0 < int(match["port"]) < 65536:
+            raise FormatError(
+                f"{subject} {text!r}",
+                "is not in the format NAME@PORT[/PATH]",
+                next='use a value such as jobs_failed_total@9102 or requests{code="500"}@80/metrics',
+            )
+        path = match["path"] or "/metrics"
+        return cls(match["name"], match["label"] or "", int(match["port"]), path)
+
+    def read(self, exposition: str) -> float:
+        """Return the sum of the matching samples in Prometheus's text format.
+
+        A counter with labels is usually absent until it is first incremented, so that counts as 0.
+        """
+        total = 0.0
+        pattern = rf"^{re.escape(self.name)}(?:\{{(.*)\}})?[ \t]+(\S+)"
+        for labels, text in re.findall(pattern, exposition, re.MULTILINE):
+            if not self.label or f",{self.label}," in f",{labels},":
+                with suppress(ValueError):
+                    total += value if math.isfinite(value := float(text)) else 0.0
+        return total
+
+
+class Increase(NamedTuple):
+    """The increase of a counter during a period."""
+
+    errors: int
+    seconds: float
+
+
+def describe_counter_regression(name: str, after: Increase, before: Increase) -> str:
+    """Describe how much faster a counter grows after an update, or return "" if not clearly."""
+    share = after.seconds / (after.seconds + before.seconds)
+    if measure_evidence([ErrorCounts(share, after.errors, before.errors)]) < CLEAR_EVIDENCE:
+        return ""
+    return (
+        f"{name} rose by {after.errors} in {after.seconds:.0f} s, compared with {before.errors} in "
+        f"{before.seconds:.0f} s before the update"
+    )

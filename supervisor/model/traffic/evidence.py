@@ -1,0 +1,100 @@
+"""Decide whether one set of responses is clearly worse than another.
+
+Suppose that the new instance handles 10% of the requests. If it is as good as the old one, each
+error comes from it with a probability of 10%, whatever causes the errors. The *evidence* is the
+ratio by which the actual distribution of the errors is more likely if the new instance is worse.
+This is a sequential probability ratio test with a mixture of alternatives. However often it is
+evaluated, the evidence against a good instance exceeds N with a probability of at most 1/N (Ville's
+inequality).
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from supervisor.model.traffic.responses import BUCKETS, Responses
+
+# The alternatives: how many times as often the new instance fails, and the weight of each.
+ERROR_RATIOS: Final = {1000.0: 0.5, 12.0: 0.3, 2.5: 0.2}
+# The evidence that fails an update. Five errors on a side with 10% of the requests are enough.
+CLEAR_EVIDENCE: Final = 20_000.0
+# A smaller increase of the error rate is not worth a rollback, however certain it is.
+ERROR_RATE_MARGIN: Final = 0.01
+MIN_REQUESTS: Final = 10  # Fewer responses are no basis for a rate or a median.
+# Medians are known only as powers of two, so a ratio of 4 means at least twice as slow.
+SLOWDOWN: Final = 4
+SLOW_MS: Final = 128  # Users do not notice a median below this bound.
+
+
+class ErrorCounts(NamedTuple):
+    """The errors of both sides while the new instance had a constant share of the requests."""
+
+    share: float
+    candidate: int
+    control: int
+
+
+def measure_evidence(periods: Sequence[ErrorCounts]) -> float:
+    """Return the evidence that the new instance fails more often. A value of 1 means none."""
+    evidence = 0.0
+    for ratio, weight in ERROR_RATIOS.items():
+        log_likelihood = sum(
+            candidate * math.log(ratio) - (candidate + control) * math.log1p(share * (ratio - 1))
+            for share, candidate, control in periods
+        )
+        evidence += weight * math.exp(min(log_likelihood, 100.0))  # The limit avoids an overflow.
+    return evidence
+
+
+def has_higher_error_rate(candidate: Responses, control: Responses) -> bool:
+    return candidate.error_rate >= control.error_rate + ERROR_RATE_MARGIN
+
+
+def describe_errors(candidate: Responses, control: Responses, control_name: str) -> str:
+    return (
+        f"{candidate.errors} of {candidate.requests} requests failed, compared with "
+        f"{control.errors} of {control.requests} {control_name}"
+    )
+
+
+def describe_slowdown(candidate: Responses, control: Responses, control_name: str) -> str:
+    """Describe how much slower the candidate responds, or return "" if it is not clearly slower."""
+    if min(sum(candidate.latencies), sum(control.latencies)) < 2 * MIN_REQUESTS:
+        return ""
+    if candidate.median_ms <= SLOW_MS or candidate.median_ms < SLOWDOWN * control.median_ms:
+        return ""
+    return (
+        f"the median response time is over {candidate.median_ms // 2} ms, compared with under "
+        f"{control.median_ms} ms {control_name}"
+    )
+
+
+def discount_single_client(responses: Responses, earlier: Responses) -> Responses:
+    """Return the responses without those of a single client that may be provoking errors.
+
+    If there are enough other clients, the one with the most errors is omitted. Otherwise, only the
+    clients that also sent requests in the `earlier` period are kept.
+    """
+    worst = max(range(BUCKETS), key=responses.client_errors.__getitem__)
+    others = responses.select_clients(set(range(BUCKETS)) - {worst})
+    if others.requests >= MIN_REQUESTS:
+        return others
+    return responses.select_clients(
+        bucket for bucket, count in enumerate(earlier.client_requests) if count >= MIN_REQUESTS
+    )
+
+
+def measure_regression(after: Responses, before: Responses) -> float:
+    """Return the evidence that more requests fail after an update than before it.
+
+    The two periods differ in more than the release, so this is less reliable than a split.
+    """
+    after = discount_single_client(after, before)
+    if before.requests < MIN_REQUESTS or not has_higher_error_rate(after, before):
+        return 0.0
+    share = after.requests / (after.requests + before.requests)
+    return measure_evidence([ErrorCounts(share, after.errors, before.errors)])
