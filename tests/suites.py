@@ -54,6 +54,7 @@ SUITES = {
     "proxy": Suite(("e2e/test_web_server.py", "supervisor/cluster/certificates"), workers=3),
     "aws": Suite(("stead/aws", "supervisor/clouds")),
     "up": Suite(("e2e/projects",), dist="load"),
+    "health": project_suite("health"),
     "upgrade": project_suite("upgrade", "release", "existing"),
     "backup": project_suite("backup", "restore"),
     "recovery": project_suite("recovery", "damaged_backups"),

@@ -15,11 +15,13 @@ from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.version import ident_key
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
 from steadlib.errors import ConflictError
 from steadlib.schedules.schedule import read_duration
 from supervisor.model.messages.service import LoadOptions
-from supervisor.model.spec.update_policy import DEFAULT_POLICY
+from supervisor.model.projects.record import Record
+from supervisor.model.spec.spec import JobMode
+from supervisor.model.spec.update_policy import DEFAULT_POLICY, TrafficCheck
 
 # Django responds with 400 for any domain that these variables do not list.
 ALLOWED_HOSTS_VARIABLES: Final = ("ALLOWED_HOSTS", "DJANGO_ALLOWED_HOSTS")
@@ -30,18 +32,44 @@ WARM_UP_FRACTION: Final = 0.7
 START_ALLOWANCE_S: Final = 120.0
 ALL_INTERFACES = "0.0.0.0"  # noqa: S104  The proxies of other hosts must be able to connect.
 LOOPBACK = "127.0.0.1"
+NO_RECORD: Final = Record()
 
 
-def build_load_options(project: Project) -> tuple[str, ...]:
+def build_load_options(project: Project, record: Record = NO_RECORD) -> tuple[str, ...]:
     """Return the `svc load` options in the form in which the hosts store them."""
+    member_ids = {
+        Login.parse(host.login).label: host.member_id
+        for host in record.hosts.values()
+        if not host.departed
+    }
+    placement = {
+        name: ",".join(member_ids.get(login.label, login.host) for login in logins)
+        for name, logins in project.placement.items()
+    }
     return (
         "--strategy=rolling",
         f"--min-healthy-time={project.health_check_period}",
         f"--max-unavailable={project.rollout_batch_size or 1}",
-        f"--warm-up={compute_warm_up_s(project):g}",
+        format_warm_up_option(project),
+        f"--traffic-check={project.traffic_check if project.domains else TrafficCheck.OFF}",
+        f"--jobs={project.jobs or choose_default_jobs(record)}",
         *(f"--limit={name}={value}" for name, value in sorted(project.limits.items())),
         *(f"--instances={name}={count}" for name, count in sorted(project.instances.items())),
+        *(f"--run-on={name}={hosts}" for name, hosts in sorted(placement.items())),
     )
+
+
+def format_warm_up_option(project: Project) -> str:
+    return f"--warm-up={compute_warm_up_s(project):g}"
+
+
+def choose_default_jobs(record: Record) -> str:
+    """Return how jobs run if stead.toml does not say.
+
+    An older version of Stead ran them on each host, which a project with several hosts may rely on.
+    """
+    has_run_on_each_host = bool(record.options) and len(record.hosts) > 1
+    return record.default_jobs or (JobMode.EACH_HOST if has_run_on_each_host else JobMode.ONCE)
 
 
 def read_load_options(stored: Sequence[str]) -> LoadOptions:
@@ -53,7 +81,7 @@ def read_load_options(stored: Sequence[str]) -> LoadOptions:
     last_values = dict(pairs)
     policy: dict[str, object] = {
         name.replace("-", "_"): last_values[name]
-        for name in ("min-healthy-time", "max-unavailable")
+        for name in ("min-healthy-time", "max-unavailable", "traffic-check")
         if name in last_values
     }
     return LoadOptions(
@@ -64,6 +92,8 @@ def read_load_options(stored: Sequence[str]) -> LoadOptions:
         binds=[value for name, value in pairs if name == "bind"] or None,
         limits=[value for name, value in pairs if name == "limit"] or None,
         instances=[value for name, value in pairs if name == "instances"] or None,
+        run_on=[value for name, value in pairs if name == "run-on"] or None,
+        jobs=last_values.get("jobs"),
     )
 
 

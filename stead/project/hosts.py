@@ -19,6 +19,7 @@ from stead.project.agent_protocol.operations import Forward, Lock, ReadRecord, S
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.commit import get_deployer_name
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
+from stead.project.history import is_fork
 from stead.project.preflight import PROGRAM
 from stead.project.ssh_transport.connection import Agent
 from stead.project.ssh_transport.ssh import Ssh, is_interactive
@@ -119,6 +120,8 @@ class Hosts(ExitStack):
         self.leaving: list[Host] = []
         self.unreachable: dict[Login, SteadError] = {}
         self.project_record = Record()
+        self.forked_hosts: list[str] = []
+        self.is_locked = False
 
     @property
     def connected(self) -> list[Host]:
@@ -191,8 +194,8 @@ class Hosts(ExitStack):
                 )
         self.read_record()
 
-    def connect(self) -> None:
-        """Connect to the reachable hosts and warn about the rest.
+    def connect(self, *, is_quiet: bool = False) -> None:
+        """Connect to the reachable hosts and, unless `is_quiet` is set, warn about the rest.
 
         Commands other than `up` use this method.
         """
@@ -203,7 +206,7 @@ class Hosts(ExitStack):
         ]
         if not self.configured:
             raise errors[0]
-        for error in errors:
+        for error in [] if is_quiet else errors:
             warn(str(error))
 
     def _read_or_drop(self, host: Host) -> None:
@@ -219,7 +222,22 @@ class Hosts(ExitStack):
         records = map_concurrently(
             self.connected, lambda host: Record.from_wire(host.call(request))
         )
-        self.project_record = pick_newest_record(records)
+        self.project_record = newest = pick_newest_record(records)
+        self.forked_hosts = [
+            host.label
+            for host, record in zip(self.connected, records, strict=True)
+            if record.generation == newest.generation and is_fork(newest.states, record.states)
+        ]
+
+    def describe_fork(self) -> str:
+        """Describe the hosts whose history has diverged, or return "" if there are none."""
+        if not self.forked_hosts:
+            return ""
+        return (
+            f"{', '.join(self.forked_hosts)} recorded changes while the other hosts were "
+            "unreachable, and the other hosts' history replaces them; next: check "
+            f"{self.project.format_command('releases')}, and repeat any missing change"
+        )
 
     def lock(self, command_name: str) -> None:
         """Lock all hosts, waiting for other commands to finish.
@@ -233,7 +251,10 @@ class Hosts(ExitStack):
         known_ids = {*self.project_record.hosts, *(host.id for host in self.connected)}
         for host in sorted(self.connected, key=lambda host: host.id):
             host.call(Lock(lock_description), told=host.say)
+        self.is_locked = True
         self.read_record()
+        if fork := self.describe_fork():
+            warn(fork)
         for host_id in self.project_record.hosts.keys() - known_ids:
             raise ConflictError(
                 self.project_record.hosts[host_id].login,

@@ -27,6 +27,7 @@ from stead.project.steps import (
     restore,
     restore_settings,
     ring,
+    states,
     web,
 )
 from stead.project.steps.cutover import Cutover
@@ -79,6 +80,7 @@ def restore_project(
             application.unpin_services(hosts)
             application.await_ready(hosts)
     finish_deployment(hosts, context.checkout, context.request)
+    states.record_state(hosts, "restore", deployment)
     result = build_result(hosts, deployment, web.await_addresses(hosts))
     result = replace(result, backup=hosts.project_record.restored_backup, resumed=is_resumed)
     mark_restore_finished(hosts)
@@ -139,7 +141,7 @@ def run_cutover(
         "load",
         deployment.release,
         f"--name={project.service}",
-        *desired_state.build_load_options(project),
+        *desired_state.build_load_options(project, hosts.project_record),
         *(f"--bind={bind}" for bind in binds or [""]),  # An empty value means no binds.
     ]
     operation = Restore(

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from stead.project import commit, data_rules, desired_state
 from stead.project.agent_protocol.operations import DescribePackage
-from stead.project.agent_protocol.replies import Package
+from stead.project.agent_protocol.replies import Claim, Package
 from stead.project.backups import lineage
 from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.configuration.project_file import PROJECT_FILE, Login
@@ -28,6 +28,7 @@ from stead.project.steps import (
     application,
     backing_services,
     backups,
+    claims,
     connect,
     data,
     packages,
@@ -35,10 +36,11 @@ from stead.project.steps import (
     restore,
     ring,
     settings,
+    states,
     web,
 )
 from stead.project.steps.build import Builder
-from steadlib.cli.console import say
+from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
@@ -49,6 +51,7 @@ from supervisor.model.projects.record import (
     Record,
     replaces_newer_commit,
 )
+from supervisor.model.spec.spec import JobMode
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,7 +81,8 @@ class Request:
 class RunContext:
     """The context of a command that holds the locks on all hosts.
 
-    `used_ports` is the set of ports that were in use when the command started.
+    `used_ports` is the set of ports that were in use when the command started, or that belong to
+    other services.
     """
 
     hosts: Hosts
@@ -86,6 +90,7 @@ class RunContext:
     request: Request
     builder: Builder | None
     used_ports: set[int]
+    claims: Sequence[Claim] = ()
 
 
 class Result(Struct, kw_only=True):
@@ -103,9 +108,12 @@ def up(checkout: ProjectDirectory, request: Request) -> Result:
     """Set up the hosts, build and deploy, and then remove the hosts that are leaving."""
     with build_and_lock(checkout, request) as (context, deployment):
         hosts = context.hosts
+        working_tree = deployment
         deployment = run_deployment(context, deployment)
         finish_deployment(hosts, checkout, request)
         mark_restore_finished(hosts)
+        states.record_state(hosts, request.command_name, working_tree)
+        warn_about_repeated_jobs(hosts)
         return build_result(hosts, deployment, web.await_addresses(hosts))
 
 
@@ -133,8 +141,16 @@ def build_and_lock(
         ):
             # Two users built in the same second and got the same release number.
             release = builder.build_application(force=True)
+        claims.reject_foreign_data(hosts)
+        all_claims = claims.read_claims(hosts)
+        claims.reject_foreign_domains(hosts, all_claims, hosts.project.domains)
         context = RunContext(
-            hosts=hosts, checkout=checkout, request=request, builder=builder, used_ports=ports
+            hosts=hosts,
+            checkout=checkout,
+            request=request,
+            builder=builder,
+            used_ports=ports | claims.list_foreign_ports(hosts, all_claims),
+            claims=all_claims,
         )
         yield context, replace(working_tree, release=release, at=clock.wall())
 
@@ -143,6 +159,21 @@ def mark_restore_finished(hosts: Hosts) -> None:
     record = hosts.project_record
     if record.unfinished_restore or record.rolled_back_restore:
         hosts.update_record(unfinished_restore="", restored_backup="", rolled_back_restore=None)
+
+
+def warn_about_repeated_jobs(hosts: Hosts) -> None:
+    """Ask a project whose jobs still run on each host to confirm or change that."""
+    project = hosts.project
+    has_jobs = any(
+        process.schedule
+        for host in hosts.running
+        for process in host.services[project.service].processes or ()
+    )
+    if has_jobs and not project.jobs and hosts.project_record.default_jobs == JobMode.EACH_HOST:
+        warn(
+            f'the scheduled jobs of {project.service} run on each host; next: set jobs = "once" '
+            f'or jobs = "each-host" in {PROJECT_FILE}'
+        )
 
 
 def build_result(hosts: Hosts, deployment: Deployment, addresses: list[str]) -> Result:
@@ -230,7 +261,10 @@ def join_ring(hosts: Hosts) -> None:
         host.id: Member(login=str(host.ssh.login), member_id=host.member_id)
         for host in hosts.configured
     }
-    hosts.update_record(hosts={**hosts.project_record.hosts, **members})
+    hosts.update_record(
+        hosts={**hosts.project_record.hosts, **members},
+        default_jobs=desired_state.choose_default_jobs(hosts.project_record),
+    )
 
 
 def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
@@ -242,6 +276,8 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     is_growing = has_new_hosts or not has_been_deployed(hosts.project_record)
     if is_growing:
         check_can_add_hosts(hosts, request)
+    if not request.force:
+        states.reject_outdated_settings(hosts, deployment)
     start_generation_if_outdated(context)
     confirm_and_save_changes(context)
     abandoned_hosts.reset_listed(hosts)
@@ -249,6 +285,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     removal.save_last_hosts(hosts)
     removal.mark_lost_hosts_departed(hosts)
     application.await_rollout(hosts)
+    states.record_state(hosts, command="")
     # The user has accepted any half-finished restore with --force.
     hosts.update_record(restoring="")
     deployment = choose_deployment(hosts, deployment, request)
@@ -425,6 +462,11 @@ def start_release(context: RunContext, deployment: Deployment, package: Package)
     config_changes = read_config_changes(
         hosts, package, () if hosts.running else context.used_ports
     )
+    if hosts.running:
+        applied = settings.read_applied_config(hosts.data_host, project.group)
+        claims.reject_foreign_port(
+            hosts, context.claims, {**package.defaults, **applied}.get("port")
+        )
     reason = (
         desired_state.find_restart_reason(current_binds, binds, config_changes)
         if hosts.running

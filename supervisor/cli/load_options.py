@@ -297,6 +297,23 @@ LOAD_OPTIONS: Final = {
                 "Use PROCESS= to reset; may be repeated [default: from the plan]."
             ),
         ),
+        option_spec(
+            "--run-on",
+            multiple=True,
+            metavar="PROCESS=HOST,HOST",
+            help=(
+                "Run a process or job only on these hosts, given as names or member IDs. "
+                "Use PROCESS= to reset; may be repeated [default: all hosts]."
+            ),
+        ),
+        option_spec(
+            "--jobs",
+            type=click.Choice(["each-host", "once"]),
+            help=(
+                "each-host: every member runs the scheduled jobs; once: one reachable member runs "
+                "them for the group [default: each-host]."
+            ),
+        ),
     ),
     "Limits": (
         option_spec(

@@ -30,8 +30,8 @@ from supervisor.ring.member import Ring
 from supervisor.service.depot.depot_access import Depots
 from supervisor.service.host_interfaces import HostPort
 from supervisor.service.instance import Service
-from supervisor.service.request_counters import REQUEST_COUNTERS_DIR, RequestCounters
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
+from supervisor.service.request_counters import REQUEST_COUNTERS_DIR, RequestCounters
 
 
 @dataclass(slots=True)

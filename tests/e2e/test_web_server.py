@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import http.client
 import json
 import os
@@ -604,3 +606,37 @@ def test_a_setting_that_caddy_refuses_gets_no_requests(root: Root) -> None:
             if "rolled back" in line and "10.0.0.0/33" in line
         ], host.log()
         assert host.log().count("web-server: ready: the service reported") == 1
+
+
+def set_rules(host: Supervised, rules: str) -> None:
+    body = f"[sites.shop]\n{rules}".encode()
+    host.ask("config apply", group="web-server.default", body=body, wait_s=60)
+
+
+def test_a_site_has_a_canonical_domain_access_rules_and_a_maintenance_page(root: Root) -> None:
+    with served(root) as (host, port, _):
+        until_served(host, port)
+        pid = host.row("web-server")["pid"]
+        domains = b'web.domains = "shop.example.org,www.example.org"'
+        host.ask("config apply", group="shop.default", body=domains, wait_s=60)
+        set_rules(host, 'canonical-domain = "shop.example.org"')
+        redirect = (308, "http://shop.example.org/a?b")
+        host.until("it redirects", lambda: get(port, "www.example.org", "/a?b") == redirect)
+
+        set_rules(host, 'allow-from = ["192.0.2.0/24"]')
+        assert get(port, "shop.example.org", X_Forwarded_For="192.0.2.1")[0] == 403
+        set_rules(host, f'password-sha256 = "{hashlib.sha256(b"open").hexdigest()}"')
+        for password, status in (("wrong", 401), ("", 401), ("open", 200)):
+            login = base64.b64encode(f"any:{password}".encode()).decode()
+            assert get(port, "shop.example.org", Authorization=f"Basic {login}")[0] == status
+        assert get(port, "blog.example.org")[0] == 200
+
+        # A probe passes the rules, but learns only the status of the home page.
+        assert get(port, "shop.example.org", Stead_Probe="1") == (200, "")
+        assert get(port, "shop.example.org", "/a", Stead_Probe="1")[0] == 401
+        assert get(port, "shop.example.org", Stead_Probe="1", X_Forwarded_For="::2")[0] == 401
+
+        set_rules(host, 'allow-from = ["127.0.0.1"]\nmaintenance = "Back soon"')
+        status, page = get(port, "shop.example.org")
+        assert (status, "Back soon" in page) == (503, True)
+        assert host.row("web-server")["pid"] == pid

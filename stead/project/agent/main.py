@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stead.project.agent import (
+    claims,
     cleanup,
     commands,
     control,
@@ -23,6 +24,7 @@ from stead.project.agent_protocol.protocol import PROTOCOL_VERSION, TYPED_COMMAN
 
 MODULES = (
     backups,
+    claims,
     cleanup,
     commands,
     control,

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import http.client
 import socket
 import ssl
+from contextlib import closing
 from typing import Final
 
 from stead.project.agent.control import send
@@ -16,8 +18,10 @@ from stead.project.agent_protocol.operations import (
     CheckWebhook,
     ProbeCertificate,
     ProbeDomain,
+    ProbeSite,
     TryWebhook,
 )
+from stead.project.agent_protocol.replies import SiteResponse
 from supervisor.base import clock
 from supervisor.model.messages.ring import GetRingStatus
 from supervisor.monitoring.notifications.core.chat import detect_format
@@ -46,29 +50,31 @@ def get_served_fingerprint(request: ProbeCertificate) -> str:
         return ""
 
 
-def probe_domain(request: ProbeDomain) -> str:
-    """Request a domain from the local reverse proxy and return the HTTP status code.
+def probe_site(request: ProbeSite) -> SiteResponse:
+    """Request a domain's home page from the local reverse proxy.
 
-    Return an error message if there is no response. The certificate is not verified.
+    The request bypasses the proxy's redirects and access rules. The certificate is not verified.
     """
-    port = 443 if request.secure else 80
+    domain, secure, timeout_s = request.domain, request.secure, request.timeout_s
     try:
         with (
-            socket.create_connection(("127.0.0.1", port), RESPONSE_TIMEOUT_S) as connection,
-            start_tls(connection, request.domain) if request.secure else connection as stream,
-            stream.makefile("rb") as reader,
+            socket.create_connection(("127.0.0.1", 443 if secure else 80), timeout_s) as plain,
+            start_tls(plain, domain) if secure else plain as stream,
+            closing(http.client.HTTPConnection(domain)) as connection,
         ):
-            stream.sendall(
-                (
-                    f"GET / HTTP/1.1\r\nHost: {request.domain}\r\nUser-Agent: stead\r\n"
-                    "Connection: close\r\n\r\n"
-                ).encode()
-            )
-            status_line = reader.readline(200).decode(errors="replace")  # "HTTP/1.1 200 OK"
-            _version, _, status = status_line.partition(" ")
-            return status[:3] or "no response"
-    except OSError as error:
-        return str(error)
+            connection.sock = stream
+            connection.request("GET", "/", headers={"User-Agent": "stead", "Stead-Probe": "1"})
+            with connection.getresponse() as response:
+                group = response.getheader("Stead-Group", "")
+                return SiteResponse(status=response.status, group=group)
+    except (OSError, http.client.HTTPException) as error:
+        return SiteResponse(error=str(error) or "no response")
+
+
+def probe_domain(request: ProbeDomain) -> str:
+    """Return the status code of a home page or an error message. Only older clients use this."""
+    response = probe_site(ProbeSite(request.domain, request.secure, RESPONSE_TIMEOUT_S))
+    return response.error or str(response.status)
 
 
 def try_webhook(request: TryWebhook) -> None:
@@ -96,4 +102,4 @@ def check_webhook(request: CheckWebhook) -> None:
     detect_format(request.address)
 
 
-OPERATIONS = (probe_domain, get_served_fingerprint, try_webhook, check_webhook)
+OPERATIONS = (probe_site, probe_domain, get_served_fingerprint, try_webhook, check_webhook)

@@ -37,6 +37,7 @@ from supervisor.model.projects.record import Record
 ROOT: Final = Root(DEFAULT_ROOT)
 # An empty file in this directory marks each archive that a project command sent to this host.
 SENT_MARKERS_DIR: Final = ".sent"
+NEWER_FIELDS: Final = ("generation", "restore", "states", "default_jobs")
 
 
 def ensure_project_dir(service: str) -> Path:
@@ -59,7 +60,7 @@ def save_record(request: operations.SaveRecord) -> None:
     """Save the project's record on this host.
 
     A value of None removes the host from the project, which also deletes the backup keys. Older
-    clients drop the fields that they do not know, so the lineage is kept unless it is given.
+    clients drop the fields that they do not know, so those are kept unless they are given.
     """
     if request.value is None:
         for path in ensure_project_dir(request.service).iterdir():
@@ -68,10 +69,10 @@ def save_record(request: operations.SaveRecord) -> None:
                 path.unlink()
     else:
         stored = read_raw_record(operations.ReadRecord(request.service))
-        lineage = {key: stored[key] for key in ("generation", "restore") if key in stored}
+        kept = {key: stored[key] for key in NEWER_FIELDS if key in stored}
         write_atomic(
             ensure_project_dir(request.service) / "record.json",
-            json.dumps({**lineage, **request.value}, indent=2).encode(),
+            json.dumps({**kept, **request.value}, indent=2).encode(),
             mode=0o600,
         )
 

@@ -26,8 +26,10 @@ from stead.project.agent_protocol.replies import (
     Artifact,
     BackupStatus,
     ChosenBackup,
+    Claim,
     Inventory,
     Package,
+    SiteResponse,
     StagedBackup,
 )
 from stead.project.backups.backup_catalog import ListedBackup
@@ -249,6 +251,10 @@ class ReadConfig(Operation[dict[str, Any]], tag="applied"):
     group: str
 
 
+class ListClaims(Operation[list[Claim]], tag="claims"):
+    pass
+
+
 class ListVersions(Operation[dict[str, int]], tag="documents"):
     pass
 
@@ -300,6 +306,12 @@ class ChooseAuthority(Operation[None], tag="choose_authority"):
 class ProbeDomain(Operation[str], tag="answer"):
     domain: str
     secure: bool  # Whether to use HTTPS.
+
+
+class ProbeSite(Operation[SiteResponse], tag="probe_site"):
+    domain: str
+    secure: bool  # Whether to use HTTPS.
+    timeout_s: float
 
 
 class ProbeCertificate(Operation[str], tag="served_fingerprint"):

@@ -36,6 +36,26 @@ class Package(Struct, kw_only=True):
     accepts_any_variable: bool = False
 
 
+class Claim(Struct, kw_only=True):
+    """The ports on one host, and the domains in its ring, that belong to a service group."""
+
+    group: str
+    ports: list[int] = []
+    domains: list[str] = []
+
+
+class SiteResponse(Struct, kw_only=True):
+    """The reverse proxy's response to a request for a domain's home page.
+
+    `status` is 0 if there was no response, in which case `error` says why. `group` is the service
+    group to which the proxy routed the request, or "none". Older proxies leave it empty.
+    """
+
+    status: int = 0
+    group: str = ""
+    error: str = ""
+
+
 class Artifact(Struct, kw_only=True):
     """A package archive and the name of the key that signed it."""
 

@@ -1,4 +1,4 @@
-"""The `stead status`, `logs`, `run`, `rollback` and `down` commands.
+"""The `stead status`, `logs`, `run` and `down` commands.
 
 Each is a shortcut that runs lower-level commands on the hosts of the project in the current
 directory. The project record holds the project's state and deployment history, and is stored on the
@@ -20,15 +20,16 @@ import click
 from click import Context
 from msgspec import Struct
 
+from stead.project import site_rules
 from stead.project.agent_protocol.operations import ReadLogs
 from stead.project.cli.options import env_option, show_equivalent_command, yes_option
-from stead.project.configuration import project_directory, variables
+from stead.project.configuration import project_directory
 from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.preflight import PROGRAM
 from stead.project.ssh_transport.old_agent import format_logs_command
-from stead.project.steps import abandoned_hosts, application, backups, settings, web
+from stead.project.steps import abandoned_hosts, application, backups, health, settings, states, web
 from steadlib.cli import declare
 from steadlib.cli.console import (
     say,
@@ -42,13 +43,12 @@ from steadlib.cli.console import (
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option
 from steadlib.cli.text_layout import escape_controls
-from steadlib.errors import EXIT_DIFFERS, ConflictError, NotFoundError, UsageError
+from steadlib.errors import EXIT_DIFFERS, NotFoundError, UsageError
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.base.duration import normalize_time
-from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.groups.web_routes import can_be_certified
-from supervisor.model.messages.deploy import GetRollout, RollBack, RolloutState
+from supervisor.model.messages.deploy import GetRollout, RolloutState
 from supervisor.model.messages.service import StopService
 from supervisor.model.projects.services import (
     WEB_SERVER,
@@ -84,7 +84,9 @@ no_service_argument = click.argument(
 )
 
 
-def connect_hosts(environment: str, local_command: str = "", host: str | None = None) -> Hosts:
+def connect_hosts(
+    environment: str, local_command: str = "", host: str | None = None, *, is_quiet: bool = False
+) -> Hosts:
     """Connect to the project's reachable hosts. Use the result as a context manager."""
     checkout = project_directory.find_project(environment, local_command=local_command)
     project = checkout.project
@@ -96,7 +98,7 @@ def connect_hosts(environment: str, local_command: str = "", host: str | None = 
         project = replace(project, hosts=chosen)
     hosts = Hosts(project, checkout.path)
     try:
-        hosts.connect()
+        hosts.connect(is_quiet=is_quiet)
     except BaseException:
         hosts.close()
         raise
@@ -112,25 +114,38 @@ def connect_hosts(environment: str, local_command: str = "", host: str | None = 
 def status(environment: str, *, as_json: bool) -> int:
     """Show the release, the services on each host, the certificates and the last backup.
 
-    The exit code is 12 if something needs attention.
+    The exit code is 12 if something needs attention, such as failing requests, repeated crashes, a
+    full disk or a lost host. The problems are printed first, starting with the likely cause.
 
     This is equivalent to running `stead svc status`, `rollout status` and `certificate list` on the
     hosts.
     """
-    with connect_hosts(environment, "stead svc status") as hosts:
+    with connect_hosts(environment, "stead svc status", is_quiet=True) as hosts:
         project = hosts.project
+        if not hosts.running:
+            for error in hosts.unreachable.values():
+                warn(str(error))
         host = hosts.choose_running_host()
         rows = build_service_rows(hosts)
-        overview, problems = build_overview(hosts, host)
+        overview, other_problems = build_overview(hosts, host)
+        problems = health.list_host_problems(hosts)
         problems += [
             f"{row.service} on {row.host} is {'degraded' if row.state == 'ready' else row.state}"
             for row in rows
             if not row.well
         ]
-        is_failing = any(not row.well and row.state != "unreachable" for row in rows)
+        if "maintenance" not in overview:
+            certificates = web.list_certificates(host) if project.domains else {}
+            secure_domains = [name for name, row in certificates.items() if row.expires]
+            problems += health.list_site_problems(hosts, secure_domains)
+        is_failing = bool(problems) and not hosts.unreachable
+        problems += other_problems
+        overview = {"health": "needs attention" if problems else "healthy", **overview}
         if as_json:
             show_json({**overview, "services": rows, "problems": problems})
         else:
+            for problem in problems:
+                warn(problem)
             show_equivalent_command(["svc", "status"], "each host")
             show_fields(overview, as_json=False)
             show_rows(
@@ -139,8 +154,6 @@ def status(environment: str, *, as_json: bool) -> int:
                 as_json=False,
                 empty_message="",
             )
-            for problem in problems:
-                warn(problem)
             if is_failing:
                 say(f"next: {project.format_command('logs')}")
     return EXIT_DIFFERS if problems else 0
@@ -178,6 +191,7 @@ def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[st
     """Return the project-wide status fields by their displayed names, and a list of problems."""
     project = hosts.project
     problems = list_database_url_warnings(hosts, host)
+    problems += filter(None, [hosts.describe_fork()])
     problems += describe_unlisted_hosts(hosts)
     problems += describe_missing_data_host(hosts)
     problems += [
@@ -197,6 +211,8 @@ def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[st
         overview["restore"] = restore_summary
     if rollout_summary := describe_incomplete_rollout(hosts, host):
         overview["rollout"] = rollout_summary
+    if project.domains and web.read_rules(hosts).get(site_rules.MAINTENANCE_KEY):
+        overview["maintenance"] = f"on; to end it: {project.format_command('maintenance off')}"
     overview["addresses"], certificate_problems = describe_domains(hosts, host)
     problems += certificate_problems
     # Only the recorded data host knows about the backups, and it may be unreachable.
@@ -265,9 +281,10 @@ def describe_unlisted_hosts(hosts: Hosts) -> list[str]:
 def describe_incomplete_rollout(hosts: Hosts, host: Host) -> str:
     """Describe the last rollout, or return "" if there is none or it has succeeded."""
     rollout = host.send(GetRollout(group=hosts.project.group))
-    rollout_id = rollout.rollout_id
-    if not rollout_id or rollout.result == RolloutState.DONE:
-        return ""
+    if not rollout.rollout_id or rollout.result == RolloutState.DONE:
+        last_states = hosts.project_record.states[-1:]
+        rollbacks = [state for state in last_states if state.command == "rollback"]
+        return f"rolled back by {rollbacks[0].by}" if rollbacks else ""
     if rollout.is_manual_rollback:
         return f"rolled back by {rollout.by}"
     return f"{rollout.result}: {rollout.reason}"
@@ -464,95 +481,6 @@ def run(command: tuple[str, ...], host: str | None, environment: str) -> int:
         return target.ssh.run_attached([PROGRAM, *args])
 
 
-@declare.command(
-    "rollback",
-    "Roll back this project's last deployment or configuration change",
-    section=declare.Section.DEPLOY,
-    affects_others=True,
-)
-@env_option
-@json_option
-def rollback(environment: str, *, as_json: bool) -> None:
-    """Roll back the last deployment or `stead set`, even if it is still rolling out.
-
-    Data is not rolled back. This is equivalent to running `stead rollout rollback` on a host.
-    """
-    with connect_hosts(environment, "stead rollout rollback GROUP") as hosts:
-        host = hosts.choose_running_host()
-        args = ["rollout", "rollback", hosts.project.group]
-        application.require_adopted_release(hosts)
-        lock_and_check_rollback(hosts, host)
-        show_equivalent_command(args, host.label)
-        old_config = settings.read_applied_config(host, hosts.project.group)
-        with (
-            application.report_interrupt(hosts.project, is_rollback=True),
-            show_progress(indent="  ") as on_progress,
-        ):
-            request = RollBack(
-                group=hosts.project.group,
-                policy=application.choose_rollback_policy(hosts),
-                by=hosts.user_name,
-                wait_s=settings.ROLLOUT_TIMEOUT_S,
-            )
-            host.send(request, told=on_progress)
-        show_rollback_result(hosts, host, old_config, as_json=as_json)
-
-
-def lock_and_check_rollback(hosts: Hosts, host: Host) -> None:
-    """Lock the hosts, and raise ConflictError if the last rollout cannot be rolled back.
-
-    Do nothing during a rollout. The command that started the rollout holds the lock and will notice
-    the rollback.
-    """
-    project = hosts.project
-    rollout = host.send(GetRollout(group=project.group))
-    is_in_progress = rollout.is_unfinished
-    if is_in_progress:
-        return
-    hosts.lock("rollback")
-    latest = host.send(GetRollout(group=project.group))
-    if latest.rollout_id != rollout.rollout_id:
-        cause = f"was changed by {latest.by} in the meantime; nothing was rolled back"
-        raise ConflictError(project.service, cause, next=project.format_command("status"))
-    if rollout.result in (RolloutState.ROLLED_BACK, RolloutState.ABORTED):
-        next_step = (
-            "to deploy an earlier version, check out its commit and run "
-            f"{project.format_command('up')} --force"
-        )
-        raise ConflictError(
-            project.service, "the last rollout has already been rolled back", next=next_step
-        )
-    if rollout.result == RolloutState.FAILED:
-        next_step = f"{project.format_command('logs')} --failed"
-        raise ConflictError(
-            project.service, "has no previous healthy state to roll back to", next=next_step
-        )
-    if rollout.result == RolloutState.DONE and rollout.from_release:
-        application.require_same_binds(hosts, host, rollout.from_release)
-
-
-def show_rollback_result(
-    hosts: Hosts, host: Host, old_config: dict[str, Any], *, as_json: bool
-) -> None:
-    """Show the release that now runs, and the settings that the rollback has reverted."""
-    host.refresh_services()
-    release = host.services[hosts.project.service].release
-    deployment = hosts.project_record.find_deployment(release)
-    source = f" ({deployment.source})" if deployment is not None and deployment.commit else ""
-    reverted_keys = variables.list_changed_keys(
-        old_config, settings.read_applied_config(host, hosts.project.group)
-    )
-    text = (
-        f"{hosts.project.service} is running "
-        f"{application.format_short_release(release or '')}{source}"
-    )
-    if reverted_keys:
-        text += f"; reverted: {', '.join(reverted_keys)}"
-    show_outcome({"release": release, "changed": reverted_keys}, text, as_json=as_json)
-    for problem in list_database_url_warnings(hosts, host):
-        warn(problem)
-
-
 def list_database_url_warnings(hosts: Hosts, host: Host) -> list[str]:
     """Return a warning if the project has a database but DATABASE_URL is not set.
 
@@ -596,6 +524,7 @@ def down(environment: str, *, yes: bool, as_json: bool) -> None:
         map_concurrently(hosts.configured, Host.refresh_services)
         show_equivalent_command(["svc", "unload", project.service], "each host")
         stopped = [host.label for host in hosts.running]
+        states.record_state(hosts, command="")
         application.unload(hosts)  # Stop the application before the databases that it uses.
         for host in hosts.configured:
             for name in select_project_services(

@@ -18,7 +18,7 @@ from stead.project.configuration import project_directory, variables
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.ssh_transport.ssh import is_interactive
-from stead.project.steps import application, settings
+from stead.project.steps import application, claims, settings, states
 from stead.project.steps.build import PLAN_PATHS
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows, warn
@@ -101,9 +101,13 @@ def set_values(
         application.require_adopted_release(hosts)
         application.await_rollout(hosts)
         require_existing_keys(hosts, unset)
+        if (port := plain_values.get("port", "")).isdecimal():
+            claims.reject_foreign_port(hosts, claims.read_claims(hosts), int(port))
+        states.record_state(hosts, command="")
         apply_changes(
             hosts, plain_values, secret_values, [variables.to_config_key(name) for name in unset]
         )
+        states.record_state(hosts, "set")
         show_changed_keys(hosts, [*plain_values, *secret_values, *unset], as_json=as_json)
 
 

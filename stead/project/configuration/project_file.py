@@ -1,14 +1,16 @@
 """Parse and edit `stead.toml`, which defines an application's hosts, domains and resources.
 
 The top-level keys configure the `production` environment. Every other environment has its own table
-and inherits all top-level settings except `hosts` and `domains`. The file is committed to version
-control, so it must not contain secrets.
+and inherits all top-level settings except those that name hosts or domains. The file is committed
+to version control, so it must not contain secrets.
 
 This module performs no I/O.
 """
 
 from __future__ import annotations
 
+import ipaddress
+import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -25,10 +27,13 @@ from steadlib.fields import Fields
 from steadlib.schedules import schedule
 from steadlib.spelling import did_you_mean
 from supervisor.model.groups.web_table import parse_domain
+from supervisor.model.spec.spec import JobMode
+from supervisor.model.spec.update_policy import TrafficCheck
 
 PROJECT_FILE: Final = "stead.toml"
 PRODUCTION: Final = "production"
-UNINHERITED_KEYS: Final = ("hosts", "domains")  # The keys that environments do not inherit.
+# The keys that environments do not inherit.
+UNINHERITED_KEYS: Final = ("hosts", "domains", "canonical-domain", "run-on")
 ENVIRONMENT_KEYS: Final = (
     *UNINHERITED_KEYS,
     "memory",
@@ -36,6 +41,11 @@ ENVIRONMENT_KEYS: Final = (
     "instances",
     "healthy-for",
     "hosts-at-once",
+    "traffic-check",
+    "check-home-page",
+    "jobs",
+    "allow-from",
+    "password",
     "database",
     "separate-data",
     "certificates",
@@ -125,6 +135,13 @@ class Project:
     instances: Mapping[str, int] = field(default_factory=dict)
     health_check_period: str = "10s"  # How long a new release must stay healthy during a rollout.
     rollout_batch_size: int | None = None  # The batch size of a rollout.
+    traffic_check: TrafficCheck = TrafficCheck.ERRORS
+    checks_home_page: bool = True  # Whether an error for the path / is a failure of the project.
+    jobs: str = ""  # A value of JobMode, or empty if the project has not chosen one.
+    placement: Mapping[str, tuple[Login, ...]] = field(default_factory=dict)  # By process.
+    canonical_domain: str = ""
+    allowed_networks: tuple[str, ...] = ()
+    requires_password: bool = False
     database: str = ""
     allows_separate_data: bool = False  # Whether each host may keep its own, different files.
     certificate_authority: str = "letsencrypt"  # One of AUTHORITIES, or an ACME directory URL.
@@ -141,6 +158,28 @@ class Project:
     @property
     def group(self) -> str:
         return f"{self.service}.default"
+
+    def describe_settings(self) -> dict[str, str]:
+        """Return the settings that take effect on the hosts as text, by their keys in the file."""
+        values = {
+            "domains": sorted(self.domains),
+            "canonical-domain": self.canonical_domain,
+            "allow-from": sorted(self.allowed_networks),
+            "password": self.requires_password,
+            "memory": self.limits.get("memory", ""),
+            "cpu": self.limits.get("cpu", ""),
+            "instances": self.instances,
+            "jobs": self.jobs,
+            "run-on": {name: sorted(map(str, hosts)) for name, hosts in self.placement.items()},
+            "healthy-for": self.health_check_period,
+            "hosts-at-once": self.rollout_batch_size,
+            "traffic-check": self.traffic_check,
+            "database": self.database,
+            "certificates": self.certificate_authority,
+            "backup-to": self.backup_location,
+            "backup-at": self.backup_schedule,
+        }
+        return {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
 
     def format_command(self, arguments: str) -> str:
         """Format a `stead` command line that targets this environment."""
@@ -250,6 +289,13 @@ def build_project(fields: Fields, environment: str) -> Project:
         instances={name: instances.integer(name) for name in instances.table},
         health_check_period=fields.text("healthy-for", "10s"),
         rollout_batch_size=parse_hosts_at_once(fields),
+        traffic_check=fields.choice("traffic-check", TrafficCheck, TrafficCheck.ERRORS),
+        checks_home_page=fields.flag("check-home-page", True),
+        jobs=fields.choice("jobs", JobMode, JobMode.ONCE) if "jobs" in fields else "",
+        placement=parse_placement(fields.subtable("run-on"), hosts),
+        canonical_domain=parse_canonical_domain(fields),
+        allowed_networks=tuple(map(parse_network, fields.texts("allow-from", []))),
+        requires_password=fields.flag("password", False),
         database=fields.text("database", ""),
         allows_separate_data=fields.flag("separate-data", False),
         certificate_authority=fields.text("certificates", "letsencrypt"),
@@ -259,6 +305,42 @@ def build_project(fields: Fields, environment: str) -> Project:
         builder=Login.parse(builder) if builder else None,
         depot_url=fields.text("depot", ""),
     )
+
+
+def parse_placement(table: Fields, hosts: Sequence[Login]) -> dict[str, tuple[Login, ...]]:
+    """Parse the `run-on` table. Hosts that the project no longer has are ignored."""
+    placement = {}
+    for process in table.table:
+        labels = {Login.parse(text).label for text in table.texts(process, [])}
+        placement[process] = tuple(login for login in hosts if login.label in labels)
+        if hosts and not placement[process]:
+            raise FormatError(
+                f"{PROJECT_FILE}: run-on.{process}",
+                "lists none of the project's hosts, so the process would not run",
+                next=f"list at least one of {', '.join(login.label for login in hosts)}",
+            )
+    return placement
+
+
+def parse_canonical_domain(fields: Fields) -> str:
+    if not (text := fields.text("canonical-domain", "")):
+        return ""
+    domain = parse_domain(text, PROJECT_FILE)
+    domains = [parse_domain(entry, PROJECT_FILE) for entry in fields.texts("domains", [])]
+    if domain not in domains or "*" in domain or ":" in domain:
+        raise fields.build_type_error("canonical-domain", "one of the domains, without a wildcard")
+    return domain
+
+
+def parse_network(text: str) -> str:
+    try:
+        return str(ipaddress.ip_network(text, strict=False))
+    except ValueError:
+        raise FormatError(
+            f"{PROJECT_FILE}: allow-from {text[:80]!r}",
+            "is not an IP address or network",
+            next='use a value such as "192.0.2.7" or "10.0.0.0/8"',
+        ) from None
 
 
 def parse_hosts_at_once(fields: Fields) -> int | None:

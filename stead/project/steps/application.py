@@ -78,7 +78,7 @@ def deploy(
 ) -> None:
     """Deploy a release to all hosts, together with the configuration in `config_changes`."""
     project = hosts.project
-    options = desired_state.build_load_options(project)
+    options = desired_state.build_load_options(project, hosts.project_record)
     with explain_failure(hosts):
         if not hosts.running:
             start_on_first_host(hosts, release, config_changes, binds)
@@ -124,7 +124,8 @@ def start_on_first_host(
     """Apply the configuration, which needs no rollout yet, and start on the data host."""
     if config_changes:
         settings.apply_config(hosts, hosts.data_host, hosts.project.group, config_changes)
-    hosts.update_record(options=desired_state.build_load_options(hosts.project), changing=False)
+    options = desired_state.build_load_options(hosts.project, hosts.project_record)
+    hosts.update_record(options=options, changing=False)
     load_and_start(hosts, hosts.data_host, release, binds)
 
 
@@ -137,7 +138,7 @@ def start_on_other_hosts(hosts: Hosts, release: str, binds: Sequence[str]) -> No
 
 def load_and_start(hosts: Hosts, host: Host, release: str, binds: Sequence[str]) -> None:
     ident = choose_ident(hosts, host, release)
-    options = desired_state.build_load_options(hosts.project)
+    options = desired_state.build_load_options(hosts.project, hosts.project_record)
     start_on_host(hosts, host, build_load_request(hosts, ident, binds, options), release)
 
 
@@ -294,7 +295,7 @@ def apply_load_options(hosts: Hosts, options: tuple[str, ...]) -> None:
     # Record both sets of options, so that the next command can finish an interrupted change.
     hosts.update_record(options=tuple(dict.fromkeys((*old_options, *options))), changing=True)
     for count, host in enumerate(hosts.running, start=1):
-        host.say(f"applying the limits and timing settings in stead.toml to {service}")
+        host.say(f"applying the settings in stead.toml to {service}")
         try:
             load(host, old_options, options)
         except (InputError, ServiceError):
@@ -441,7 +442,7 @@ def choose_rollout_policy(hosts: Hosts, release: str = "") -> dict[str, object]:
     """Return the policy for rolling out `release`. Omit `release` for a configuration change."""
     # Until the options in stead.toml have been applied, the hosts may be using a different warm-up
     # period, so keep the default policy.
-    if hosts.project_record.options != desired_state.build_load_options(hosts.project):
+    if desired_state.format_warm_up_option(hosts.project) not in hosts.project_record.options:
         return {}
     for host in hosts.running:
         current_release = host.services[hosts.project.service].release
@@ -463,7 +464,12 @@ def choose_rollback_policy(hosts: Hosts) -> dict[str, object]:
     """
     default_batch_size = str(hosts.project.rollout_batch_size or 1)
     overlap_policy = choose_overlap_policy(hosts)
-    return {"max_unavailable": overlap_policy.get("max_unavailable", default_batch_size)}
+    policy = {"max_unavailable": overlap_policy.get("max_unavailable", default_batch_size)}
+    # The earlier release has served before, and users are waiting for it.
+    options = desired_state.read_load_options(hosts.project_record.options)
+    if "traffic_check" in (options.policy or {}):
+        policy["traffic_check"] = "off"
+    return policy
 
 
 def choose_overlap_policy(hosts: Hosts) -> dict[str, object]:

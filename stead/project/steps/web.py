@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
 from msgspec import UNSET
 
-from stead.project.agent_protocol.operations import GetInventory, ProbeCertificate, ProbeDomain
+from stead.project import site_rules
+from stead.project.agent_protocol.operations import GetInventory, ProbeCertificate, ProbeSite
+from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.steps import authority
+from stead.project.steps import authority, settings
 from steadlib import legacy_text
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, ServiceError, UnavailableError
@@ -28,6 +31,8 @@ CERTIFICATE_TIMEOUT_S: Final = 120.0
 PROPAGATION_TIMEOUT_S: Final = 30.0
 # How long to wait for each reverse proxy to pick up the domain and its certificate.
 RESPONSE_TIMEOUT_S: Final = 15.0
+PROBE_TIMEOUT_S: Final = 35.0  # The reverse proxy waits up to 30 s for a service.
+PAGE_ATTEMPTS: Final = 5  # A home page fails only if this many requests fail.
 
 
 def set_up_proxy(hosts: Hosts) -> None:
@@ -50,6 +55,21 @@ def set_up_proxy(hosts: Hosts) -> None:
     authority.share_certificates(hosts)
     if hosts.project.domains:
         authority.apply_setting(hosts)
+        change_rules(hosts, site_rules.build_rule_changes(hosts.project, read_rules(hosts)))
+        if read_rules(hosts).get(site_rules.PASSWORD_KEY) == site_rules.NO_PASSWORD_YET:
+            warn(f"the site has no password yet; next: {hosts.project.format_command('password')}")
+
+
+def read_rules(hosts: Hosts) -> dict[str, object]:
+    """Return the reverse proxy's rules for the project's domains."""
+    config = settings.read_applied_config(hosts.configured[0], PROXY_GROUP)
+    return dict(config.get("sites", {}).get(hosts.project.service, {}))
+
+
+def change_rules(hosts: Hosts, changes: Mapping[str, object]) -> None:
+    if changes:
+        table = {"sites": {hosts.project.service: changes}}
+        settings.apply_config(hosts, hosts.configured[0], PROXY_GROUP, table)
 
 
 def extract_release(ident: str) -> str:
@@ -144,23 +164,22 @@ def await_served_certificate(hosts: Hosts, domain: str) -> None:
 
 
 def await_response(hosts: Hosts, host: Host, domain: str, *, uses_tls: bool) -> None:
-    """Wait until a host's reverse proxy reaches the application, or raise ServiceError."""
+    """Wait until the application itself responds through a host's proxy, or raise ServiceError."""
+    project = hosts.project
     deadline = time.monotonic() + RESPONSE_TIMEOUT_S
+    page_errors = 0
     while True:
-        status = host.call(ProbeDomain(domain=domain, secure=uses_tls))  # A code or an error text.
-        # With these status codes, the proxy reports that it cannot reach the application.
-        if status.isdecimal() and status not in ("502", "503", "504"):
-            break
-        if time.monotonic() > deadline:
-            raise ServiceError(
-                f"{domain} on {host.label}",
-                f"is not responding: {status}",
-                next=f"{hosts.project.format_command('logs')} --web-server",
+        response = host.call(ProbeSite(domain, uses_tls, PROBE_TIMEOUT_S))
+        error = site_rules.describe_routing_error(project, response)
+        next_step = f"{project.format_command('logs')} --web-server"
+        if not error:
+            if not (error := site_rules.describe_page_error(project, response)):
+                return
+            page_errors += 1
+            next_step = (
+                f"{project.format_command('logs')}; or, if this response is intended, set "
+                f"check-home-page = false in {PROJECT_FILE}"
             )
+        if time.monotonic() > deadline or page_errors == PAGE_ATTEMPTS:
+            raise ServiceError(f"{domain} on {host.label}", error, next=next_step)
         time.sleep(0.2)
-    # Frameworks such as Django return 400 for an unknown domain. Warn for one host only.
-    if (status == "400" or status.startswith("5")) and host is hosts.configured[0]:
-        warn(
-            f"the application returned HTTP {status} for /; next: "
-            f"{hosts.project.format_command('logs')}"
-        )

@@ -46,7 +46,7 @@ from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.model.groups.config import ConfigDocument, GroupConfigs
 from supervisor.model.lifecycle import release_choice
 from supervisor.model.lifecycle.order import check_no_cycle
-from supervisor.model.lifecycle.processes import ProcessSettings
+from supervisor.model.lifecycle.processes import ProcessSettings, update_placement
 from supervisor.model.messages.service import LoadOptions, LoadService
 from supervisor.model.spec import update_policy
 from supervisor.model.spec.load_balancer import LoadBalancer
@@ -309,6 +309,8 @@ async def admit(
     check_unused_binds(spec, host.specs.get(spec.name), prepared.declared_binds, say)
     check_balancers(spec, package.metadata.exports)
     check_instances(spec, host.specs.get(spec.name), prepared.processes)
+    for name in sorted(spec.placement.keys() - prepared.processes.keys()):
+        say(f"--run-on {name} has no effect, because {package.ident} has no such process")
     await refuse_shared_data(host, spec, package)
     if document is not None:
         merge_and_validate_config(host, spec, prepared, document)
@@ -490,6 +492,8 @@ def with_options(spec: ServiceSpec, options: LoadOptions) -> ServiceSpec:
         restart_after=override(spec.restart_after, options.restart_after),
         hook_timeouts=update_timeouts(spec.hook_timeouts, options.hook_timeouts or []),
         instances=update_instances(spec.instances, options.instances or []),
+        placement=update_placement(spec.placement, options.run_on or []),
+        jobs=override_choice(spec.jobs, options.jobs, "jobs"),
     )
 
 

@@ -177,7 +177,12 @@ class LocalMember:
                 policy,
                 is_update_running=self._is_update_running,
                 get_remaining_period_s=lambda: self._measure_remaining_period(clock.now()),
+                list_updating_members=self._list_updating_members,
             )
+
+    def _list_updating_members(self) -> list[str]:
+        reports = self._observed.view(self.group).reports
+        return [member.hex() for member, report in reports.items() if report.step in ACTIVE_STEPS]
 
     def _is_update_running(self) -> bool:
         """Return whether an instance of the target is able to serve requests."""

@@ -34,7 +34,7 @@ from supervisor.model.traffic.responses import NO_RESPONSES
 from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from supervisor.service.host import HostResources
     from supervisor.service.instance import Service
@@ -67,10 +67,12 @@ class TrafficGate:
         *,
         is_update_running: Callable[[], bool],
         get_remaining_period_s: Callable[[], float],
+        list_updating_members: Callable[[], Collection[str]],
     ) -> None:
         self._host, self._service, self._policy = host, service, policy
         self._is_update_running = is_update_running
         self._get_remaining_period_s = get_remaining_period_s
+        self._list_updating_members = list_updating_members
         self._group = str(service.spec.service_group)
         self._baseline = NO_RESPONSES
         self._working_pages: list[str] = []
@@ -100,8 +102,7 @@ class TrafficGate:
             await self._measure_baseline()
             self.has_baseline = True
             self._set_wait_reason("checking the responses")
-            while not self._is_update_running():
-                await self._host.changed.wait_for_change_since(self._host.changed.count, POLL_S)
+            await self._wait_until(self._is_update_running)
             self.failure = await self._check_responses()
             if not self.failure:
                 self._service.overlap.release_handover(is_approved=True)
@@ -111,6 +112,10 @@ class TrafficGate:
         if not self.failure:
             self._service.overlap.release_handover(is_approved=True)
         self._set_wait_reason("")
+
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
+        while not condition():
+            await self._host.changed.wait_for_change_since(self._host.changed.count, POLL_S)
 
     def _set_wait_reason(self, reason: str) -> None:
         if reason != self.wait_reason:
@@ -221,11 +226,11 @@ class TrafficGate:
             return ()
         if self._service.overlap.serving_old_run is not None:
             return (format_member_address(LOCALHOST, own),)
+        updating = {own.sys.member_id, *self._list_updating_members()}
         peers = [
             format_member_address(peer.sys.ip, peer)
             for peer in self._service.host.census.serving_members(own.group)
-            if peer.sys.member_id != own.sys.member_id
-            and not peer.rollout_id
+            if peer.sys.member_id not in updating
             and peer.web is not None
             and (peer.web.domains, peer.web.paths) == (own.web.domains, own.web.paths)
         ]
@@ -259,8 +264,7 @@ class TrafficGate:
             self._host.journal.write("change", self._service.name, message, level="warning")
             return ""
         self._set_wait_reason(f"watching {name}")
-        while self._service.overlap.serving_old_run is not None:
-            await asyncio.sleep(POLL_S)
+        await self._wait_until(lambda: self._service.overlap.serving_old_run is None)
         if (after := await self._measure_counter()) is None:
             return f"{name} could be read before the update, but not after it"
         if self._is_dependency_down():

@@ -39,7 +39,13 @@ from steadlib.limits import GROUP_CONFIG_MAX
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, get_member_id
 from supervisor.model.groups.config import GroupConfigs
-from supervisor.model.groups.web_table import WEB_KEY, TrafficSplit, WebTable, has_domains, read_web_table
+from supervisor.model.groups.web_table import (
+    WEB_KEY,
+    TrafficSplit,
+    WebTable,
+    has_domains,
+    read_web_table,
+)
 from supervisor.model.spec.spec import ServiceGroup
 
 LOCALHOST: Final = "127.0.0.1"

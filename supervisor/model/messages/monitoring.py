@@ -55,6 +55,26 @@ class ListIncidents(Request[IncidentList], tag="incident list"):
     required_role = OperatorRole.VIEW
 
 
+class Problem(Struct, kw_only=True):
+    """A reason why a project is not healthy.
+
+    A problem with a lower `rank` may be the cause of those with a higher one. All hosts use the
+    same `key` for the same problem.
+    """
+
+    rank: int
+    key: str
+    text: str
+
+
+class GetProjectProblems(Request[list[Problem]], tag="project problems"):
+    """List the problems of a project that this host knows about."""
+
+    required_role = OperatorRole.VIEW
+    service: str
+    members: list[str]  # The member IDs of the project's hosts.
+
+
 class AddSilence(Request[SilenceRow], tag="incident silence"):
     required_role = OperatorRole.OPERATE
     matchers: list[str] = []

@@ -47,6 +47,8 @@ class LoadOptions(Struct, kw_only=True, omit_defaults=True):
     restart_after: int | None = None
     hook_timeouts: list[str] | None = None
     instances: list[str] | None = None
+    run_on: list[str] | None = None
+    jobs: str | None = None
     limits: list[str] | None = None
     new_privileges: bool | None = None
     share_data: bool | None = None

@@ -14,7 +14,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -75,6 +75,30 @@ class Restore(Struct, frozen=True, kw_only=True):
     at: float = 0.0
 
 
+class State(Struct, frozen=True, kw_only=True):
+    """An entry in a project's history (see stead/project/history.py).
+
+    - `parent` is the hash of the previous entry.
+    - `command` made the change, or is empty if the state was found on the hosts. `by` ran it.
+    - `deployment` identifies the release and its commit.
+    - `variables` is the application's configuration, with references in place of secrets.
+    - `settings` holds the values from the project file, and `settings_source` is the commit and the
+      user from which they came.
+    """
+
+    number: int = 0
+    parent: str = ""
+    command: str = ""
+    by: str = ""
+    at: float = 0.0
+    generation: int = 0
+    deployment: Deployment
+    variables: Mapping[str, Any] = {}
+    settings: Mapping[str, str] = {}
+    settings_source: Deployment = Deployment(release="")
+    hosts: tuple[str, ...] = ()
+
+
 class Record(Struct, frozen=True, kw_only=True):
     """The state of a project as stored on each of its hosts.
 
@@ -85,6 +109,8 @@ class Record(Struct, frozen=True, kw_only=True):
       operation that began the generation, if it was a restore.
     - `rolled_back_restore` is the last restore if it failed, until the next deployment or restore.
     - `deployments` is ordered from oldest to newest.
+    - `states` is the history of the project's changes, ordered from oldest to newest.
+    - `default_jobs` is the value of the setting `jobs` if the project file has none.
     - `deployers` maps signing keys to users.
     - `options` (for `svc load`), `certificates`, `database` and `backup_at` are the most recently
       applied settings.
@@ -105,6 +131,8 @@ class Record(Struct, frozen=True, kw_only=True):
     restore: Restore | None = None
     rolled_back_restore: Restore | None = None
     deployments: tuple[Deployment, ...] = ()
+    states: tuple[State, ...] = ()
+    default_jobs: str = ""
     deployers: Mapping[str, str] = {}
     options: tuple[str, ...] = ()
     certificates: str = ""

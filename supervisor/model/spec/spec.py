@@ -57,6 +57,13 @@ class BindingMode(StrEnum):
     RELAXED = "relaxed"  # Start without waiting for the binds.
 
 
+class JobMode(StrEnum):
+    """How often each run of a scheduled job takes place in a group without a leader."""
+
+    EACH_HOST = "each-host"
+    ONCE = "once"
+
+
 class DesiredState(StrEnum):
     UP = "up"
     DOWN = "down"
@@ -176,6 +183,9 @@ class ServiceSpec:
     new_privileges: bool | None = None  # None uses the package's setting.
     # Overrides for the instance counts of the package's additional processes.
     instances: Mapping[str, int] = field(default_factory=dict)
+    # The names or member IDs of the only hosts that run an additional process, by process.
+    placement: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    jobs: JobMode = JobMode.EACH_HOST
     # How long a new instance must be ready before it receives requests. None means WARM_UP_S if
     # the service has domains.
     warm_up_s: float | None = None
@@ -251,6 +261,11 @@ class ServiceSpec:
             limits=parse_limits(table.get("limits", {}), subject=thing),
             new_privileges=reader.flag("new_privileges", None),
             instances=parse_instances(table.get("instances", {}), subject=thing),
+            placement={
+                name: tuple(reader.subtable("run_on").texts(name, []))
+                for name in reader.subtable("run_on").table
+            },
+            jobs=reader.choice("jobs", JobMode, JobMode.EACH_HOST),
             warm_up_s=reader.seconds("warm_up", None),
             wait_for_memory=reader.flag("wait_for_memory", False),
             share_data=reader.flag("share_data", False),
@@ -296,6 +311,8 @@ class ServiceSpec:
             "limits": dict(self.limits) or None,
             "new_privileges": self.new_privileges,
             "instances": dict(self.instances) or None,
+            "run_on": {name: list(hosts) for name, hosts in self.placement.items()} or None,
+            "jobs": str(self.jobs) if self.jobs is JobMode.ONCE else None,
             "warm_up": self.warm_up_s,
             "wait_for_memory": self.wait_for_memory or None,
             "share_data": self.share_data or None,
@@ -319,6 +336,8 @@ NO_RESTART_FIELDS = frozenset(
         "restart_after",
         "hook_timeouts",
         "instances",
+        "placement",
+        "jobs",
         "after",
         "requires_ready",
         "bundle",

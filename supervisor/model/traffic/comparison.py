@@ -33,17 +33,18 @@ class Step(NamedTuple):
     requests: int
 
 
-# An error rate of 20% goes unnoticed in these 50 requests with a probability of 0.001%.
-STEPS: Final = (Step(0.1, 0.2, 5), Step(0.25, 0.45, 20), Step(0.5, 0.35, 25))
-# The evidence above which a comparison is extended. Two errors on the candidate alone are enough in
-# the last step, and one is enough in the others.
+# An error rate of 20% goes unnoticed in these 40 requests with a probability of 0.01%. A larger
+# share would need more failed requests for the same evidence.
+STEPS: Final = (Step(0.1, 0.25, 5), Step(0.25, 0.75, 35))
+# The evidence above which a comparison is extended. A single error on the candidate is enough.
 SUSPICIOUS_EVIDENCE: Final = 1.7
 EXTENSION_MAX_S: Final = 60.0
 # The evidence that fails an update once the extension has run out, which happens only with little
 # traffic.
 FINAL_EVIDENCE: Final = 1_000.0
-# How long errors must persist if there is no control. This is longer than a brief disturbance, and
-# long enough to detect that the host of a database is lost.
+# Without a control, errors are counted again in this period after they were first found. It begins
+# after a brief disturbance has ended, and ends after the loss of a database's host is detected.
+CONFIRMATION_FROM_S: Final = 3.0
 CONFIRMATION_S: Final = 8.0
 CONTROL_NAME: Final = "on the other instances"
 BASELINE_NAME: Final = "before the update"
@@ -133,6 +134,7 @@ class BaselineComparison:
     round: int = 0
     share: float = 1.0
     _suspected_at: float | None = None
+    _is_pausing: bool = False  # Whether the current round is ignored.
 
     def update(self, responses: SplitResponses, now: float) -> TrafficVerdict:
         """Evaluate the responses of the current round, and begin the next round if it is due."""
@@ -140,6 +142,9 @@ class BaselineComparison:
         weight = evidence.measure_regression(candidate, self.baseline)
         elapsed_s = now - self.started_at
         if self._suspected_at is not None and now - self._suspected_at < CONFIRMATION_S:
+            if self._is_pausing and now - self._suspected_at >= CONFIRMATION_FROM_S:
+                self._is_pausing = False
+                self.round += 1
             return UNDECIDED
         if weight >= CLEAR_EVIDENCE and self._suspected_at is not None:
             return fail(evidence.describe_errors(candidate, self.baseline, BASELINE_NAME))
@@ -157,5 +162,5 @@ class BaselineComparison:
         return UNDECIDED
 
     def _begin_round(self, suspected_at: float | None) -> None:
-        self._suspected_at = suspected_at
+        self._suspected_at, self._is_pausing = suspected_at, suspected_at is not None
         self.round += 1

@@ -38,7 +38,7 @@ class ErrorCounter:
             raise FormatError(
                 f"{subject} {text!r}",
                 "is not in the format NAME@PORT[/PATH]",
-                next='use a value such as jobs_failed_total@9102 or requests{code="500"}@80/metrics',
+                next='use a value such as failures_total@9102 or requests{code="500"}@80/metrics',
             )
         path = match["path"] or "/metrics"
         return cls(match["name"], match["label"] or "", int(match["port"]), path)

@@ -1,4 +1,4 @@
-"""Periodically check certificates, projects, first starts and waits, and publish the symptoms.
+"""Periodically check services, certificates, projects and waits, and publish the symptoms.
 
 A `Symptom` is a currently observed failure. The published record has the stored name `findings`.
 """
@@ -25,6 +25,7 @@ from supervisor.monitoring.incidents.core import findings
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.failed_joins import check_joins
 from supervisor.monitoring.incidents.project_checks import check_projects
+from supervisor.monitoring.incidents.service_watch import ServiceWatch
 from supervisor.monitoring.incidents.unapplied_changes import check_unapplied_changes
 
 if TYPE_CHECKING:
@@ -47,6 +48,7 @@ class SymptomWatch(HostPart):
     ) -> None:
         self._host, self._other_checks = host, other_checks
         self._symptoms: dict[str, Symptom] = {}
+        self.service_watch = ServiceWatch(host)
 
     def facts(self) -> dict[str, bytes]:
         """Return the records that this host publishes, by name."""
@@ -75,6 +77,7 @@ class SymptomWatch(HostPart):
                 for symptom in check()
                 if reported.isdisjoint({(symptom.group, ""), (symptom.group, symptom.topic)})
             ]
+            symptoms += await self.service_watch.check()
             before = self._symptoms
             self._symptoms = {symptom.key: self._keep_start_time(symptom) for symptom in symptoms}
             if before != self._symptoms:

@@ -1,9 +1,10 @@
 """Start the runs of a scheduled job when they become due.
 
 lifecycle/job_runs.py decides which run is due and what to do about it. Each decision is saved in
-the job's run history before it is executed. In the leader topology, a run is also claimed in the
-ring before it starts, so that the next leader neither repeats nor misses a run (see
-lifecycle/job_claim.py).
+the job's run history before it is executed. If only one member runs the job, a run is also claimed
+in the ring before it starts, so that the next member neither repeats nor misses a run (see
+lifecycle/job_claim.py). That member is the group's leader or, with `--jobs once`, the first
+reachable host that has the job. The latter needs no majority, so each side of a partition has one.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ from steadlib.errors import ConflictError, FormatError, SteadError
 from steadlib.schedules.schedule import Schedule, due_after
 from supervisor.base import clock
 from supervisor.base.condition import wait_for_event
+from supervisor.model.groups.census import REACHABLE
+from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.lifecycle import job_claim, job_runs
 from supervisor.model.lifecycle.events import Event, ServiceEvent
 from supervisor.model.lifecycle.job_claim import JobClaim
@@ -29,7 +32,7 @@ from supervisor.model.lifecycle.job_runs import (
     JobVerdict,
     Run,
 )
-from supervisor.model.spec.spec import Topology
+from supervisor.model.spec.spec import JobMode, Topology
 
 if TYPE_CHECKING:
     from supervisor.service.interfaces import ServicePort
@@ -195,29 +198,35 @@ class Scheduler:
             self._host.journal.write("job", self._service.name, reason or "scheduling has resumed")
             self._host.changed.notify_all()
 
-    # --- Leader topology
+    # --- Jobs that only one member runs
 
     def _read_leadership(self) -> JobLeadership | None:
-        """Return the job's leadership and claim state, or None in other topologies."""
-        host, group = self._host, self._service.spec.service_group
-        if self._service.spec.topology is not Topology.LEADER:
+        """Return the job's leadership and claim state, or None if every member runs the job."""
+        host, spec = self._host, self._service.spec
+        group, own_id = spec.service_group, host.sys.member_id
+        if spec.topology is Topology.LEADER:
+            leader, _ = host.leases.leader(group) or ("", 0)
+            is_leader = host.leases.token(group) is not None and host.leases.has_quorum(group)
+            no_leader_reason = (
+                "the other voting members are unreachable"
+                if leader
+                else host.leases.explain_no_leader(group)
+            )
+        elif spec.jobs is JobMode.ONCE and not host.ring.departure_reason:
+            leader = self._choose_runner() if host.sync.is_initial_sync_complete else ""
+            is_leader = leader == own_id
+            no_leader_reason = "this host has not received the state of the other hosts yet"
+        else:
             return None
-        own_id = host.sys.member_id
-        leader, _ = host.leases.leader(group) or ("", 0)
         if leader != self._leader:
             self._leader = leader
             self._leader_since = clock.now()
         claim = job_claim.read(host.records.get(self._claim_key))
-        is_leader = host.leases.token(group) is not None and host.leases.has_quorum(group)
         claimed_elsewhere_due = claim.due_at if claim.member_id != own_id else 0.0
         other_leader_name = ""
         if leader and leader != own_id:
             other_leader_name = host.leases.get_member_name(bytes.fromhex(leader))
         leader_s = clock.now() - self._leader_since
-        if leader:
-            no_leader_reason = "the other voting members are unreachable"
-        else:
-            no_leader_reason = host.leases.explain_no_leader(group)
         return JobLeadership(
             is_leader=is_leader,
             claimed_due_at=claimed_elsewhere_due,
@@ -226,6 +235,18 @@ class Scheduler:
             leader_tenure_s=leader_s,
             no_leader_reason=no_leader_reason,
         )
+
+    def _choose_runner(self) -> str:
+        """Return the member ID of the host that runs the job for a group without a leader."""
+        host, group = self._host, self._service.spec.service_group
+        process = get_process_name(self._service.name)
+        candidates = {host.sys.member_id} | {
+            member.id.hex()
+            for member, job in all_jobs(host.records, host.ring.members)
+            if (job.group, job.process) == (group, process) and member.health in REACHABLE
+        }
+        serving = {member.sys.member_id for member in host.census.serving_members(group)}
+        return min(candidates & serving or candidates)
 
     @property
     def _claim_key(self) -> str:

@@ -15,6 +15,7 @@ from supervisor.model.lifecycle.processes import (
     ProcessSettings,
     decide_process_step,
     iter_instance_names,
+    select_local_processes,
 )
 from supervisor.model.storage.record import remove_record
 from supervisor.service.instance import Service
@@ -36,6 +37,8 @@ def sync_processes(service: Service, run_process: RunProcess) -> None:
     if service.run.unadopted_process is not None or (prepared is None and should_run):
         return
     definitions = prepared.processes if prepared is not None and not service.is_unloading else {}
+    own_names = (service.host.sys.hostname, service.host.sys.member_id)
+    definitions = select_local_processes(definitions, service.spec.placement, own_names)
     names = list(iter_instance_names(definitions, service.spec.instances))
     if service.machine.state in UP_STATES:
         for name in names:

@@ -238,11 +238,7 @@ class Overlap(ServicePart):
         Waiting allows the next instance to start alongside the current one. A restart that rolls
         back to the old instance is not postponed.
         """
-        if (
-            self._old_run is None
-            or not self._may_overlap
-            or self.serving_old_run is not None
-        ):
+        if self._old_run is None or not self._may_overlap or self.serving_old_run is not None:
             return False
         if self._is_rollback_to_old:
             self._postponed_restart = None

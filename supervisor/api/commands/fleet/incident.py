@@ -27,15 +27,20 @@ from supervisor.base.text import one_line
 from supervisor.model.messages.monitoring import (
     AddSilence,
     GetIncidentRules,
+    GetProjectProblems,
     IncidentList,
     IncidentRow,
     ListIncidents,
     NotificationRules,
+    Problem,
     RemoveSilence,
     SetIncidentRules,
     SilenceRow,
 )
+from supervisor.monitoring.incidents.core import verdict
 from supervisor.monitoring.incidents.core.incidents import Symptom
+from supervisor.monitoring.incidents.core.service_problems import CRASHES_TOPIC, RESPONSES_TOPIC
+from supervisor.monitoring.incidents.finding_watch import SymptomWatch
 from supervisor.monitoring.incidents.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.monitoring.notifications.core import incident_rules
 from supervisor.monitoring.notifications.core.alerts import build_alert_detail, find_earliest
@@ -96,12 +101,36 @@ async def show_incidents(host: Host, request: ListIncidents, _: ProgressCallback
     return list_incidents(host)
 
 
-def list_incidents(host: Host) -> IncidentList:
-    rules = read_current_rules(host)
+@handler()
+async def list_project_problems(
+    host: Host, request: GetProjectProblems, _: ProgressCallback
+) -> list[Problem]:
+    # The published responses and crashes may predate a fix, so each host checks its own again.
+    symptoms = [
+        symptom
+        for symptom in list_symptoms(host)
+        if symptom.topic not in (CRASHES_TOPIC, RESPONSES_TOPIC)
+    ]
+    symptoms += await host.parts[SymptomWatch].service_watch.check()
+    hostnames = {
+        member.announcement.name
+        for member in host.ring.members
+        if member.id.hex() in request.members
+    }
+    return verdict.list_problems(symptoms, request.service, {host.sys.hostname, *hostnames})
+
+
+def list_symptoms(host: Host) -> list[Symptom]:
     rollout_states = {
         name: situation.state for name, situation in get_rollout_statuses(host.rollouts).items()
     }
     symptoms, _ = collect_all_symptoms(host, host.rollouts, rollout_states)
+    return symptoms
+
+
+def list_incidents(host: Host) -> IncidentList:
+    rules = read_current_rules(host)
+    symptoms = list_symptoms(host)
     # Symptoms form one incident if they share their kind, service group and silence.
     grouped: dict[tuple[str, str, str], list[Symptom]] = {}
     for symptom in symptoms:

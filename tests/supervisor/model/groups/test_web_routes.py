@@ -198,3 +198,11 @@ def test_certificates_are_for_all_domains_with_a_name() -> None:
         ]
     )
     assert list_certifiable_domains(census) == ["*.b.org", "a.org", "b.org"]
+
+
+def test_requests_wait_instead_of_going_to_a_member_that_is_being_stopped() -> None:
+    stopping = replace(member(ME, web=SHOP, serving=False), state="stopping")
+    assert served(stopping) == [("shop.example.org", "/", [])]
+    assert served(replace(stopping, state="draining")) == [("shop.example.org", "/", [])]
+    draining = replace(stopping, state="draining", drain_s=10.0)
+    assert served(draining) == [("shop.example.org", "/", ["127.0.0.1:8080"])]

@@ -1,0 +1,62 @@
+"""The agent operation that lists the owners of this host's ports and its ring's domains.
+
+Ownership is read from what is stored: the groups' configurations, the services' specs and the
+projects' records. A service therefore keeps its ports and domains while it is stopped or crashing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from hart.ident import Ident
+from hart.installed.tree import InstalledTree
+from hart.toml import loads
+from stead.project.agent.projects import ROOT, load_record
+from stead.project.agent_protocol.operations import ListClaims
+from stead.project.agent_protocol.protocol import PROJECTS_DIR
+from stead.project.agent_protocol.replies import Claim
+from steadlib.errors import SteadError
+from supervisor.cli.host_file import fetch_host_state
+from supervisor.model.groups.web_table import WEB_KEY, has_domains, read_web_table
+from supervisor.model.projects.services import list_project_groups
+
+
+def list_claims(_: ListClaims) -> list[Claim]:
+    state = fetch_host_state(root=None)
+    configs = {str(group): config.table or {} for group, config in state.config.items()}
+    # The package of each group that belongs on this host, or None if only its configuration counts.
+    packages: dict[str, Ident | None] = {}
+    for path in Path(PROJECTS_DIR).glob("*/record.json"):
+        application, *databases = list_project_groups(path.parent.name)
+        packages |= dict.fromkeys([application, *databases])
+        for deployment in load_record(path.parent.name).deployments[-1:]:
+            packages[application] = Ident.parse(deployment.release)
+    for spec in state.services.values():
+        group = str(spec.service_group)
+        packages[group] = packages.get(group) or spec.ident
+    claims = []
+    for group in sorted({*configs, *packages}):
+        config = configs.get(group, {})
+        port = {**read_defaults(packages[group]), **config}.get("port") if group in packages else 0
+        ports = [port] if type(port) is int and port else []
+        claims.append(Claim(group=group, ports=ports, domains=list_whole_domains(config)))
+    return [claim for claim in claims if claim.ports or claim.domains]
+
+
+def read_defaults(ident: Ident | None) -> Mapping[str, object]:
+    package = InstalledTree(ROOT).find(ident) if ident is not None else None
+    return loads(package.metadata.default_config, thing=str(ident)) if package else {}
+
+
+def list_whole_domains(config: Mapping[str, object]) -> list[str]:
+    """Return the domains whose root path a configuration routes to its group."""
+    with suppress(SteadError):
+        if has_domains(config) and isinstance(web := config[WEB_KEY], Mapping):
+            table = read_web_table(web, WEB_KEY)
+            return list(table.domains) if "/" in table.paths else []
+    return []
+
+
+OPERATIONS = (list_claims,)

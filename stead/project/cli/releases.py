@@ -1,0 +1,237 @@
+"""The `stead releases` and `stead rollback` commands, which show and revert a project's changes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+from msgspec import Struct
+
+from stead.project import history
+from stead.project.agent_protocol.operations import GetInventory
+from stead.project.cli.operate import connect_hosts, list_database_url_warnings
+from stead.project.cli.options import env_option, show_equivalent_command
+from stead.project.configuration import variables
+from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.steps import application, claims, settings, states
+from steadlib.cli import declare
+from steadlib.cli.console import show_outcome, show_rows, warn
+from steadlib.cli.options import json_option
+from steadlib.errors import ConflictError
+from supervisor.base import clock
+from supervisor.cli.rollout_progress import show_progress
+from supervisor.model.messages.deploy import (
+    GetRollout,
+    RollBack,
+    RolloutState,
+    RolloutStatus,
+    StartRollout,
+)
+from supervisor.model.projects.record import State
+
+
+class ReleaseRow(Struct, kw_only=True):
+    number: int
+    at: str
+    by: str
+    command: str
+    commit: str
+    release: str
+    changed: str
+
+
+@declare.command(
+    "releases", "List the deployments and changes of this project", section=declare.Section.DEPLOY
+)
+@env_option
+@json_option
+def releases(environment: str, *, as_json: bool) -> None:
+    """List the project's last 20 states, starting with the current one.
+
+    Each deployment and each change of the variables or hosts adds a state. Pass its number to
+    `stead rollback` to return to it.
+
+    Example:  stead releases
+    """
+    with connect_hosts(environment, "stead rollout history GROUP") as hosts:
+        if fork := hosts.describe_fork():
+            warn(fork)
+        entries = hosts.project_record.states
+        rows = [
+            ReleaseRow(
+                number=state.number,
+                at=clock.format_timestamp(state.at),
+                by=state.by,
+                command=state.command or "found on the hosts",
+                commit=state.deployment.commit[:7] + ("+" if state.deployment.dirty else ""),
+                release=application.format_short_release(state.deployment.release),
+                changed=history.describe_change(state, previous),
+            )
+            for previous, state in zip((None, *entries), entries, strict=False)
+        ]
+        show_rows(
+            rows[::-1],
+            ReleaseRow.__struct_fields__,
+            as_json=as_json,
+            empty_message=f"the history begins with the next {hosts.project.format_command('up')}",
+        )
+
+
+@declare.command(
+    "rollback",
+    "Roll back this project's last deployment or configuration change",
+    section=declare.Section.DEPLOY,
+    affects_others=True,
+)
+@click.argument("number", type=click.IntRange(min=1), required=False)
+@env_option
+@json_option
+def rollback(number: int | None, environment: str, *, as_json: bool) -> None:
+    """Return to the code and variables that `stead releases` lists as NUMBER.
+
+    Without NUMBER, roll back the last deployment or `stead set`, even if it is still rolling out.
+    The hosts and the data are not changed.
+
+    \b
+    Examples:
+      stead rollback
+      stead rollback 12
+    """
+    with connect_hosts(environment, "stead rollout rollback GROUP") as hosts:
+        host = hosts.choose_running_host()
+        application.require_adopted_release(hosts)
+        request = lock_and_choose_request(hosts, host, number)
+        action = "rollback" if isinstance(request, RollBack) else "start"
+        show_equivalent_command(["rollout", action, hosts.project.group], host.label)
+        old_config = settings.read_applied_config(host, hosts.project.group)
+        if request is not None:
+            with (
+                application.explain_failure(hosts),
+                application.report_interrupt(hosts.project, is_rollback=True),
+                show_progress(indent="  ") as on_progress,
+            ):
+                host.send(request, told=on_progress)
+        if hosts.is_locked:
+            states.record_state(hosts, "rollback")
+        show_rollback_result(hosts, host, old_config, as_json=as_json)
+
+
+def lock_and_choose_request(
+    hosts: Hosts, host: Host, number: int | None
+) -> RollBack | StartRollout | None:
+    """Return the request that performs the rollback, or None if there is nothing to change.
+
+    A rollout in progress is reverted without the lock. The command that started it holds the lock
+    and will notice the rollback.
+    """
+    project = hosts.project
+    rollout = host.send(GetRollout(group=project.group))
+    if rollout.is_unfinished and number is None:
+        return build_rollout_rollback(hosts)
+    hosts.lock("rollback")
+    application.await_rollout(hosts)
+    latest = host.send(GetRollout(group=project.group))
+    if latest.rollout_id != rollout.rollout_id and number is None:
+        cause = f"was changed by {latest.by} in the meantime; nothing was rolled back"
+        raise ConflictError(project.service, cause, next=project.format_command("status"))
+    states.record_state(hosts, command="")
+    entries = hosts.project_record.states
+    if number is None:
+        reject_failed_rollout(hosts, rollout)
+    if number is None and not any(state.command for state in entries):
+        # An older version of Stead has made all changes, so only the last rollout is known.
+        if rollout.from_release:
+            application.require_same_binds(hosts, host, rollout.from_release)
+        return build_rollout_rollback(hosts)
+    return build_return_request(
+        hosts, host, history.choose_rollback_target(project, entries, number)
+    )
+
+
+def reject_failed_rollout(hosts: Hosts, rollout: RolloutStatus) -> None:
+    """Raise ConflictError if the last change was a rollout that never took effect."""
+    project = hosts.project
+    changed_at = max(
+        (state.at for state in hosts.project_record.states if state.command), default=0
+    )
+    if (rollout.at or "") < clock.format_timestamp(changed_at):
+        return
+    if rollout.result in (RolloutState.ROLLED_BACK, RolloutState.ABORTED):
+        raise ConflictError(
+            project.service,
+            "the last rollout has already been rolled back",
+            next=f"to go back further, pass a number from {project.format_command('releases')}",
+        )
+    if rollout.result == RolloutState.FAILED:
+        next_step = f"{project.format_command('logs')} --failed"
+        raise ConflictError(
+            project.service, "has no previous healthy state to roll back to", next=next_step
+        )
+
+
+def build_rollout_rollback(hosts: Hosts) -> RollBack:
+    return RollBack(
+        group=hosts.project.group,
+        policy=application.choose_rollback_policy(hosts),
+        by=hosts.user_name,
+        wait_s=settings.ROLLOUT_TIMEOUT_S,
+    )
+
+
+def build_return_request(hosts: Hosts, host: Host, target: State) -> StartRollout | None:
+    """Return the rollout to an earlier state, or None if the hosts already run it."""
+    project, release = hosts.project, target.deployment.release
+    row = host.services[project.service]
+    config = settings.read_applied_config(host, project.group)
+    current = history.extract_variables(project, config)
+    if row.release == release and current == target.variables:
+        return None
+    inventories = map_concurrently(hosts.running, lambda other: other.call(GetInventory()))
+    if any(release not in inventory.installed for inventory in inventories):
+        raise ConflictError(
+            f"release {target.number}",
+            "is no longer installed on all hosts",
+            next=history.suggest_redeployment(project, target),
+        )
+    application.require_same_binds(hosts, host, release)
+    all_claims = claims.read_claims(hosts)
+    domains = target.variables.get("web", {}).get("domains", ())
+    claims.reject_foreign_domains(hosts, all_claims, domains)
+    claims.reject_foreign_port(hosts, all_claims, target.variables.get("port"))
+    changes_config = current != target.variables
+    table = history.replace_variables(project, config, target.variables)
+    return StartRollout(
+        group=project.group,
+        release=release,
+        body=settings.encode_config(project.group, table) if changes_config else None,
+        replace=changes_config,
+        config=None if changes_config else row.config or None,
+        policy=application.choose_rollback_policy(hosts),
+        despite=True,
+        now=True,
+        why=f"rollback to release {target.number} by {hosts.user_name}",
+        by=hosts.user_name,
+        wait_s=settings.ROLLOUT_TIMEOUT_S,
+    )
+
+
+def show_rollback_result(
+    hosts: Hosts, host: Host, old_config: dict[str, Any], *, as_json: bool
+) -> None:
+    """Show the release that now runs, and the settings that the rollback has reverted."""
+    host.refresh_services()
+    release = host.services[hosts.project.service].release
+    deployment = hosts.project_record.find_deployment(release)
+    source = f" ({deployment.source})" if deployment is not None and deployment.commit else ""
+    reverted_keys = variables.list_changed_keys(
+        old_config, settings.read_applied_config(host, hosts.project.group)
+    )
+    text = (
+        f"{hosts.project.service} is running "
+        f"{application.format_short_release(release or '')}{source}"
+    )
+    if reverted_keys:
+        text += f"; reverted: {', '.join(reverted_keys)}"
+    show_outcome({"release": release, "changed": reverted_keys}, text, as_json=as_json)
+    for problem in list_database_url_warnings(hosts, host):
+        warn(problem)

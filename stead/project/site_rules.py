@@ -1,0 +1,61 @@
+"""Decide the reverse proxy's rules for a project's domains, and judge the proxy's response.
+
+The rules are stored in the proxy's configuration, in the table `[sites.SERVICE]`. This module
+performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from stead.project.agent_protocol.replies import SiteResponse
+from stead.project.configuration.project_file import Project
+
+PASSWORD_KEY: Final = "password-sha256"  # noqa: S105  This is the name of a key.
+MAINTENANCE_KEY: Final = "maintenance"
+# No password has this hash. It keeps a site closed until the user has generated a password.
+NO_PASSWORD_YET: Final = "0" * 64
+GATEWAY_ERRORS: Final = (502, 503, 504)
+
+
+def build_rule_changes(project: Project, current: Mapping[str, object]) -> dict[str, object]:
+    """Return the rules that must change for the site to match stead.toml."""
+    password = (current.get(PASSWORD_KEY) or NO_PASSWORD_YET) if project.requires_password else ""
+    desired = {
+        "canonical-domain": project.canonical_domain,
+        "allow-from": list(project.allowed_networks),
+        PASSWORD_KEY: password,
+    }
+    return {
+        key: value
+        for key, value in desired.items()
+        if (value or None) != (current.get(key) or None)
+    }
+
+
+def describe_routing_error(project: Project, response: SiteResponse) -> str:
+    """Describe why the project's application did not get the request, or return "" if it did."""
+    if response.error:
+        return f"is not responding: {response.error}"
+    if response.group == "none":
+        return "is not routed to any service"
+    if response.group not in ("", project.group):
+        return f"is routed to {response.group.removesuffix('.default')}"
+    if response.status in GATEWAY_ERRORS:
+        return f"is not responding: HTTP {response.status}"
+    if not response.group and (project.requires_password or project.allowed_networks):
+        return "is open to everyone, because the reverse proxy is too old for the access rules"
+    return ""
+
+
+def describe_page_error(project: Project, response: SiteResponse) -> str:
+    """Describe the application's response if it is a failure, or else return "".
+
+    401, 403 and 404 are normal for a home page. Frameworks such as Django return 400 for a domain
+    that they do not know.
+    """
+    if not project.checks_home_page or not (response.status == 400 or response.status >= 500):
+        return ""
+    hint = ", so the application may not accept this domain" if response.status == 400 else ""
+    return f"returns HTTP {response.status} for /{hint}"

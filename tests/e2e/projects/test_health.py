@@ -1,0 +1,178 @@
+"""A project's rollouts and status reflect what its users get."""
+
+import subprocess
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from tests.e2e.projects.test_up import DOMAIN, pages
+from tests.stead.project.laptop import naming
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+PLAIN = 'healthy-for = "3s"\nbackup-at = "never"\n'
+READ_REQUEST = "while (my $line = <$client>)"
+FAILS = r"""my $request = <$client> // "";
+    if (CONDITION) {
+        while (<$client>) { last if $_ eq "\r\n" }
+        print $client "HTTP/1.1 STATUS No\r\nConnection: close\r\n\r\nbroken";
+        close $client;
+        next;
+    }
+    """
+
+
+def deploy(ann, count, more=PLAIN):
+    """Deploy the greeter with a health check that does not use the home page."""
+    hosts = ann.lab.boot(count)
+    ann.lab.point(DOMAIN, *hosts)
+    ann.create("greeter", more).commit("habitat/plan.toml", '}}/"', '}}/healthz"')
+    ann.stead("up", *naming(hosts), f"--domain={DOMAIN}")
+    ann.commit()
+    return hosts
+
+
+def break_server(ann, condition, status=500):
+    code = FAILS.replace("STATUS", str(status)).replace("CONDITION", condition)
+    ann.commit("server.pl", READ_REQUEST, code + READ_REQUEST)
+
+
+@contextmanager
+def load(lab, hosts, rate):
+    """Request /cart from each host `rate` times per second, and collect the status codes."""
+    codes, clients = [], []
+    for host in hosts:
+        command = [
+            *("curl", "-s", "--noproxy", "*", "--cacert", lab.folder / "root.pem"),
+            *("--resolve", f"{DOMAIN}:443:{lab.address(host)}", f"--rate={rate}/s"),
+            *("-w", "%{stderr}%{http_code}\n", f"https://{DOMAIN}/cart?[1-{rate * 400}]"),
+        ]
+        log = (lab.folder / f"{host}.codes").open("w+")
+        client = subprocess.Popen([*lab.inside, *command], stdout=subprocess.DEVNULL, stderr=log)
+        clients.append((client, log))
+    try:
+        yield codes
+    finally:
+        for client, log in clients:
+            client.terminate()
+            client.wait()
+            with log:
+                log.seek(0)
+                codes += log.read().split()
+
+
+def await_first_problem(ann):
+    """Return the first line of the first failing status, which must come within 30 s."""
+    deadline = time.monotonic() + 30
+    while True:
+        has_time = time.monotonic() < deadline
+        process = ann.start("status")
+        output, _ = process.communicate()
+        if process.returncode:
+            assert process.returncode == 12, output
+            return output.splitlines()[0]
+        assert has_time, output
+
+
+def test_a_release_that_fails_requests_is_rolled_back(ann, hosts):
+    servers = deploy(ann, 3)
+    for condition in ("$request =~ /cart/", "$request =~ /cart/ && ++$::count % 5 == 0"):
+        break_server(ann, condition)
+        with load(hosts, servers, 17) as codes:
+            ann.stead("up", code=11)
+        print(f"{condition}: {len(codes) - codes.count('200')} of {len(codes)} requests failed")
+        assert 0 < len(codes) - codes.count("200") <= 25
+        ann.git("revert", "--no-edit", "HEAD")
+
+    break_server(ann, r"$request =~ m{^GET / }")
+    ann.stead("up", code=11)
+    ann.git("revert", "--no-edit", "HEAD")
+    assert pages(hosts, servers) == {"one fine"}
+
+    ann.commit("server.pl", '"one"', '"two"')
+    with load(hosts, servers, 17) as codes:
+        ann.stead("up")
+    assert set(codes) == {"200"}
+    assert pages(hosts, servers) == {"two fine"}
+    assert ann.json("status")["health"] == "healthy"
+
+
+def test_status_names_the_cause_of_an_outage(ann, hosts):
+    first, second = deploy(ann, 2)
+    break_server(ann, '$request !~ /healthz/ && -e "/tmp/refuse"', status=400)
+    ann.stead("up")
+    hosts.run(first, "touch /tmp/refuse")
+    assert "HTTP 400" in await_first_problem(ann)
+    ann.stead("up", code=11)
+    hosts.run(first, "rm /tmp/refuse")
+    ann.stead("status")
+
+    for _ in range(2):
+        hosts.run(first, "stead svc status greeter --wait 60; kill -9 $(cat /hab/svc/greeter/PID)")
+        time.sleep(5)
+    assert "crashed 2 times" in await_first_problem(ann)
+    ann.stead("set", "MOOD=fixed")
+    ann.stead("status")
+
+    hosts.lose(second)
+    assert "is unreachable" in await_first_problem(ann)
+
+
+def test_a_rollback_follows_the_history_of_two_laptops(ann, hosts):
+    (host,) = deploy(ann, 1, 'healthy-for = "1s"\nbackup-at = "never"\n')
+    bob = ann.clone("bob")
+    ann.commit("server.pl", '"one"', '"two"')
+    ann.stead("up")
+    ann.stead("down", "--yes")
+    bob.stead("set", "MOOD=bad")
+    ann.stead("up")
+    bob.stead("rollback")
+    assert pages(hosts, [host]) == {"two fine"}
+    bob.stead("rollback", "1")
+    assert pages(hosts, [host]) == {"one fine"}
+    ann.stead("rollback", "3")
+    assert pages(hosts, [host]) == {"two bad"}
+    ann.stead("rollback", "99", code=5)
+    assert [(row["by"], row["changed"]) for row in bob.json("releases")] == [
+        ("ann", "code, MOOD"),
+        ("bob", "code"),
+        ("bob", "MOOD"),
+        ("ann", "MOOD"),
+        ("ann", "code"),
+        ("ann", ""),
+    ]
+
+    ann.commit("stead.toml", "", 'memory = "512M"\n')
+    ann.stead("up")
+    (second,) = hosts.boot(1)
+    assert "memory" in bob.stead("host", "add", second, code=6)
+
+
+def test_staging_takes_nothing_from_production_and_can_be_protected(ann, hosts):
+    (host,) = deploy(ann, 1, 'healthy-for = "1s"\nbackup-at = "never"\n')
+    staging = f"staging.{DOMAIN}"
+    hosts.point(staging, host)
+    ann.stead("down", "--yes")
+    ann.commit("stead.toml", "", f'[environments.staging]\nhosts = ["{host}"]\npassword = true\n')
+    assert "belongs to greeter" in ann.stead("up", "--env=staging", f"--domain={DOMAIN}", code=6)
+    ann.stead("up", "--env=staging", f"--domain={staging}")
+    ann.stead("up")
+    assert hosts.get(host, DOMAIN) == "one fine"
+    assert "password" in hosts.get(host, staging)
+
+    password = ann.json("password", "--env=staging")["password"]
+    request = f"curl -sk -u any:{password} --resolve {staging}:443:{hosts.address(host)}"
+    response = subprocess.run(
+        [*hosts.inside, *request.split(), "--noproxy", "*", f"https://{staging}/"],
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert response.stdout == "one fine"
+    ann.stead("status", "--env=staging")
+
+    ann.stead("maintenance", "on", "--message=Back <soon>")
+    assert "Back &lt;soon&gt;" in hosts.get(host, DOMAIN)
+    assert "maintenance" in ann.json("status")
+    ann.stead("maintenance", "off")
+    assert hosts.get(host, DOMAIN) == "one fine"

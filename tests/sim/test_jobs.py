@@ -1,0 +1,71 @@
+"""With `--jobs once`, a group runs each scheduled job on one host, without needing a majority."""
+
+from collections import Counter
+
+import pytest
+
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_service import PACKAGE
+
+pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
+PERIOD_S = 120
+FILES = {
+    "service.toml": f"{PACKAGE['service.toml']}[process.digest]\ncron = '*/2 * * * *'\n",
+    "hooks/process-digest": "#!/bin/sh\ntrue\n",
+}
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        yield fleet
+
+
+def start_group(fleet, **options):
+    fleet.publish("t/web/1", FILES)
+    fleet.load("t/web", **options)
+    hosts = fleet.add_hosts(2)
+    fleet.until_serving()
+    fleet.until("the job has run", lambda: count_runs(fleet).total())
+    fleet.wait(10)
+    return hosts
+
+
+def count_runs(fleet):
+    return Counter({host.name: len(host.started("web.digest")) for host in fleet.hosts})
+
+
+def watch(fleet, periods):
+    """Return the hosts that run the job in the next periods."""
+    before = count_runs(fleet)
+    fleet.wait(periods * PERIOD_S)
+    return sorted((count_runs(fleet) - before).elements())
+
+
+@pytest.mark.parametrize(("mode", "runs"), [("once", 2), ("each-host", 4)])
+def test_the_mode_decides_how_often_a_job_runs(fleet, mode, runs):
+    start_group(fleet, jobs=mode)
+    assert len(watch(fleet, 2)) == runs
+
+
+def test_the_other_host_takes_over_and_the_first_does_not_repeat_its_runs(fleet):
+    hosts = start_group(fleet, jobs="once")
+    other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
+    runner.power_off()
+    assert watch(fleet, 2) == [other.name] * 2
+    runner.power_on()
+    assert len(watch(fleet, 2)) == 2
+
+
+def test_each_side_of_a_partition_runs_the_job(fleet):
+    first, second = start_group(fleet, jobs="once")
+    fleet.partition([first], [second])
+    assert watch(fleet, 1) == ["h1", "h2"]
+    fleet.heal()
+    assert len(watch(fleet, 1)) == 1
+
+
+@pytest.mark.parametrize("name", ["h1", "h2"])
+def test_a_placed_job_runs_only_on_its_host(fleet, name):
+    start_group(fleet, jobs="once", run_on=[f"digest={name}"])
+    assert watch(fleet, 1) == [name]

@@ -1,0 +1,31 @@
+"""Without overlap, a host compares its new instance with the hosts that are not updating."""
+
+import pytest
+
+from supervisor.cluster.rollout import traffic_gate
+from tests.sim.fleet import simulated_fleet
+
+pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
+
+
+def test_every_host_has_the_other_hosts_as_its_control(tmp_path, monkeypatch):
+    controls = []
+
+    async def find_page_error(*_):
+        return ""
+
+    async def shift_traffic(gate, _):
+        controls.append(len(gate._list_control()))
+        return ""
+
+    monkeypatch.setattr(traffic_gate, "find_page_error", find_page_error)
+    monkeypatch.setattr(traffic_gate.TrafficGate, "_shift_traffic", shift_traffic)
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/web/1")
+        fleet.load("t/web", strategy="rolling", policy={"traffic_check": "errors"})
+        hosts = fleet.add_hosts(3)
+        fleet.until_serving()
+        for word in ("second", "third"):
+            body = f'word = "{word}"\nweb.domains = "shop.test"'.encode()
+            hosts[0].ask("config apply", group="web.default", body=body, wait_s=300)
+    assert controls[-3:] == [2, 2, 2]

@@ -1,0 +1,128 @@
+"""Responses are parsed, and compared with a control or a baseline."""
+
+import pytest
+
+from steadlib.errors import FormatError
+from supervisor.model.traffic import evidence
+from supervisor.model.traffic.comparison import BaselineComparison, SplitComparison
+from supervisor.model.traffic.error_counter import (
+    ErrorCounter,
+    Increase,
+    describe_counter_regression,
+)
+from supervisor.model.traffic.responses import (
+    ZEROS,
+    Responses,
+    SplitResponses,
+    parse_group_counters,
+)
+
+
+def from_one_client(requests, errors=0, *, bucket=0, latency_bucket=3):
+    def place(count, index):
+        return (*ZEROS[:index], count, *ZEROS[index + 1 :])
+
+    return Responses(
+        place(requests, bucket), place(errors, bucket), place(requests, latency_bucket)
+    )
+
+
+def finish(comparison, responses):
+    verdicts = ((now, comparison.update(responses, now)) for now in range(1, 1000))
+    return next((now, verdict) for now, verdict in verdicts if verdict.is_final)
+
+
+def test_the_counters_of_an_older_proxy_are_those_of_one_client():
+    counters = parse_group_counters({"requests": 7, "errors": 2, "waited_us": 5})
+    assert (counters.total.requests, counters.total.errors, counters.split_id) == (7, 2, "")
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        None,
+        {},
+        {"requests": -1, "errors": 0},
+        {"requests": True, "errors": 0},
+        {"requests": 1, "errors": 0, "latencies": [1]},
+        {"requests": 1, "errors": 0, "client_errors": ["1"] * 16},
+    ],
+)
+def test_invalid_counters_are_ignored(entry):
+    assert parse_group_counters(entry) is None
+
+
+def test_the_share_grows_in_steps_over_the_period():
+    comparison = SplitComparison(started_at=0, min_duration_s=100, patience_s=9)
+    responses = SplitResponses(from_one_client(50), from_one_client(50))
+    shares = [(comparison.update(responses, now), comparison.share)[1] for now in range(0, 90, 10)]
+    assert shares == [0.1] * 3 + [0.25] * 6
+
+
+def test_a_comparison_ends_if_the_traffic_stops_after_an_error():
+    comparison = SplitComparison(started_at=0, min_duration_s=3, patience_s=9)
+    assert not comparison.update(SplitResponses(from_one_client(1, 1)), 60).is_final
+    verdicts = [comparison.update(SplitResponses(), now) for now in range(70, 90)]
+    assert any(verdict.is_final for verdict in verdicts)
+    assert not any(verdict.failure for verdict in verdicts)
+
+
+def test_a_tiny_increase_of_the_error_rate_is_accepted():
+    responses = SplitResponses(from_one_client(100_000, 50), from_one_client(900_000))
+    _, verdict = finish(SplitComparison(started_at=0, min_duration_s=3, patience_s=9), responses)
+    assert not verdict.failure
+
+
+@pytest.mark.parametrize(
+    ("checks_latency", "new_bucket", "old_bucket", "fails"),
+    [(True, 10, 5, True), (False, 10, 5, False), (True, 10, 9, False), (True, 6, 1, False)],
+)
+def test_latency_counts_only_on_request_and_if_users_notice_it(
+    checks_latency, new_bucket, old_bucket, fails
+):
+    new, old = (from_one_client(50, latency_bucket=bucket) for bucket in (new_bucket, old_bucket))
+    options = {"started_at": 0, "checks_latency": checks_latency}
+    for comparison in (
+        SplitComparison(min_duration_s=3, patience_s=9, **options),
+        BaselineComparison(duration_s=10, baseline=old, **options),
+    ):
+        assert bool(finish(comparison, SplitResponses(new, old))[1].failure) is fails
+
+
+def test_errors_of_a_lone_client_count_only_if_it_was_served_before():
+    before = from_one_client(500, bucket=1)
+    for bucket, is_regression in ((1, True), (2, False)):
+        weight = evidence.measure_regression(from_one_client(30, 30, bucket=bucket), before)
+        assert (weight >= evidence.CLEAR_EVIDENCE) is is_regression
+
+
+METRICS = """\
+# TYPE requests_total counter
+requests_total{method="GET",code="500"} 3 1700000000
+requests_total{code="500",path="/a b}"} 4e0
+requests_total{xcode="500"} 100
+requests_total{code="200"} NaN
+requests_total_created 1000
+"""
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [('requests_total{code="500"}@80', 7), ("requests_total@80/m", 107), ("other@80", 0)],
+)
+def test_a_counter_is_the_sum_of_its_matching_samples(text, value):
+    assert ErrorCounter.parse(text, "counter").read(METRICS) == value
+
+
+@pytest.mark.parametrize("text", ["name", "name@0", "name@99999", "name@example.org:80", 5])
+def test_a_counter_must_name_a_local_port(text):
+    with pytest.raises(FormatError):
+        ErrorCounter.parse(text, "counter")
+
+
+@pytest.mark.parametrize(
+    ("after", "before", "fails"), [(40, 0, True), (3, 0, False), (50, 40, False)]
+)
+def test_a_counter_must_grow_clearly_faster(after, before, fails):
+    reason = describe_counter_regression("errors", Increase(after, 10), Increase(before, 10))
+    assert bool(reason) is fails
