@@ -86,9 +86,9 @@ class Route:
 
 # Lists of query parameters that several routes share.
 PAGED = ("range", "distinct")  # For listings. `range` is the offset of the first row.
-SHOWN = ("target",)  # For routes that concern a release for one target.
+TARGET_PARAMS = ("target",)  # For routes that concern a release for one target.
 # For routes that describe or send a file. `checksum` selects one specific file of a release.
-FILE = (*SHOWN, "format", "checksum")
+FILE_PARAMS = (*TARGET_PARAMS, "format", "checksum")
 # Clients send this if they can also read Stead's package format (see
 # docs/internals/package-format.md).
 READS_STEAD: Final = {"format": "HART-2"}
@@ -96,7 +96,7 @@ READS_STEAD: Final = {"format": "HART-2"}
 REDIRECT: Final = {"redirect": "true"}
 # For routes that support long polling. `known` is the ident that the client already has. The depot
 # holds the request for up to `wait` seconds, until the newest release differs from `known`.
-WAITING = (*FILE, "wait", "known")
+LONG_POLL_PARAMS = (*FILE_PARAMS, "wait", "known")
 
 STATUS = Route("GET", "/status")
 OPENAPI = Route("GET", "/openapi.json")
@@ -108,7 +108,7 @@ TOKEN_DELETE = Route("DELETE", "/profile/access-tokens/{token}")
 LICENSE_SHOW = Route("GET", "/profile/license")
 LICENSE_CHANGE = Route("PUT", "/profile/license")
 # Unlike TOKEN_LIST, this listing includes each token's scopes and time of last use.
-TOKENS_TOLD = Route("GET", "/profile/tokens")
+TOKEN_DETAILS = Route("GET", "/profile/tokens")
 SIGN_IN = Route("POST", "/sign-in")
 ROLE_SIGN_IN = Route("POST", "/sign-in/aws")
 LOGIN_START = Route("POST", "/login")
@@ -159,23 +159,27 @@ SEARCH = Route("GET", "/depot/pkgs/search/{query}", PAGED)
 LIST_ORIGIN = Route("GET", "/depot/pkgs/{origin}", PAGED)
 LIST_NAME = Route("GET", "/depot/pkgs/{origin}/{name}", PAGED)
 VERSIONS = Route("GET", "/depot/pkgs/{origin}/{name}/versions")
-LATEST = Route("GET", "/depot/pkgs/{origin}/{name}/latest", FILE)
+LATEST = Route("GET", "/depot/pkgs/{origin}/{name}/latest", FILE_PARAMS)
 LIST_VERSION = Route("GET", "/depot/pkgs/{origin}/{name}/{version}", PAGED)
-LATEST_OF_VERSION = Route("GET", "/depot/pkgs/{origin}/{name}/{version}/latest", FILE)
-PACKAGE = Route("GET", "/depot/pkgs/{origin}/{name}/{version}/{release}", FILE)
+LATEST_OF_VERSION = Route("GET", "/depot/pkgs/{origin}/{name}/{version}/latest", FILE_PARAMS)
+PACKAGE = Route("GET", "/depot/pkgs/{origin}/{name}/{version}/{release}", FILE_PARAMS)
 UPLOAD = Route(
     "POST", "/depot/pkgs/{origin}/{name}/{version}/{release}", ("checksum", "target", "forced")
 )
 DOWNLOAD = Route(
-    "GET", "/depot/pkgs/{origin}/{name}/{version}/{release}/download", (*FILE, *REDIRECT)
+    "GET", "/depot/pkgs/{origin}/{name}/{version}/{release}/download", (*FILE_PARAMS, *REDIRECT)
 )
 # Download a delta from the release `since`, given as VERSION/RELEASE.
-UPDATE = Route("GET", "/depot/pkgs/{origin}/{name}/{version}/{release}/update", (*SHOWN, "since"))
+UPDATE = Route(
+    "GET", "/depot/pkgs/{origin}/{name}/{version}/{release}/update", (*TARGET_PARAMS, "since")
+)
 VISIBILITY = Route("PATCH", "/depot/pkgs/{origin}/{name}/{version}/{release}/{visibility}")
 PACKAGE_DELETE = Route(
-    "DELETE", "/depot/pkgs/{origin}/{name}/{version}/{release}", (*SHOWN, "exact", "running")
+    "DELETE",
+    "/depot/pkgs/{origin}/{name}/{version}/{release}",
+    (*TARGET_PARAMS, "exact", "running"),
 )
-RDEPS = Route("GET", "/rdeps/{origin}/{name}", SHOWN)
+RDEPS = Route("GET", "/rdeps/{origin}/{name}", TARGET_PARAMS)
 SETTINGS_LIST = Route("GET", "/depot/{origin}/pkgs", ("range",))
 SETTINGS_SHOW = Route("GET", "/settings/{origin}/{name}")
 SETTINGS_CREATE = Route("POST", "/settings/{origin}/{name}")
@@ -197,9 +201,13 @@ CHANNEL_REVERT = Route("PUT", "/depot/channels/{origin}/{channel}/revert", ("to"
 EVENTS = Route("GET", "/depot/events", ("range", "from_date", "to_date", "channel", "query"))
 PUBLIC_BUILDER_EVENTS = Route("GET", "/depot/events/saas")
 # Download or upload a release's attestations, such as its SBOM and provenance.
-EVIDENCE = Route("GET", "/depot/pkgs/{origin}/{name}/{version}/{release}/evidence", SHOWN)
-EVIDENCE_UPLOAD = Route("POST", "/depot/pkgs/{origin}/{name}/{version}/{release}/evidence", SHOWN)
-PACKAGE_CHANNELS = Route("GET", "/depot/pkgs/{origin}/{name}/{version}/{release}/channels", SHOWN)
+EVIDENCE = Route("GET", "/depot/pkgs/{origin}/{name}/{version}/{release}/evidence", TARGET_PARAMS)
+EVIDENCE_UPLOAD = Route(
+    "POST", "/depot/pkgs/{origin}/{name}/{version}/{release}/evidence", TARGET_PARAMS
+)
+PACKAGE_CHANNELS = Route(
+    "GET", "/depot/pkgs/{origin}/{name}/{version}/{release}/channels", TARGET_PARAMS
+)
 
 # Show how far the newest releases have been promoted.
 PIPELINE = Route("GET", "/depot/pipelines/{origin}/{name}", ("count",))
@@ -216,36 +224,38 @@ CHANNEL_STATE = Route("GET", "/depot/channels/{origin}/{channel}/state")
 CHANNEL_SIGN = Route("PUT", "/depot/channels/{origin}/{channel}/state")
 CHANNEL_PKGS = Route("GET", "/depot/channels/{origin}/{channel}/pkgs", PAGED)
 # List the newest release of each package in the channel.
-CHANNEL_HEADS = Route("GET", "/depot/channels/{origin}/{channel}/pkgs/_latest", SHOWN)
+CHANNEL_HEADS = Route("GET", "/depot/channels/{origin}/{channel}/pkgs/_latest", TARGET_PARAMS)
 CHANNEL_LIST_NAME = Route("GET", "/depot/channels/{origin}/{channel}/pkgs/{name}", PAGED)
-CHANNEL_LATEST = Route("GET", "/depot/channels/{origin}/{channel}/pkgs/{name}/latest", WAITING)
+CHANNEL_LATEST = Route(
+    "GET", "/depot/channels/{origin}/{channel}/pkgs/{name}/latest", LONG_POLL_PARAMS
+)
 CHANNEL_LIST_VERSION = Route(
     "GET", "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}", PAGED
 )
 CHANNEL_LATEST_OF_VERSION = Route(
-    "GET", "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/latest", WAITING
+    "GET", "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/latest", LONG_POLL_PARAMS
 )
 CHANNEL_PACKAGE = Route(
-    "GET", "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/{release}", FILE
+    "GET", "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/{release}", FILE_PARAMS
 )
 PROMOTE_ALL = Route("PUT", "/depot/channels/{origin}/{channel}/pkgs/promote", ("channel",))
 DEMOTE_ALL = Route("PUT", "/depot/channels/{origin}/{channel}/pkgs/demote", ("channel",))
 PROMOTE = Route(
     "PUT",
     "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/{release}/promote",
-    (*SHOWN, "all_targets"),
+    (*TARGET_PARAMS, "all_targets"),
 )
 DEMOTE = Route(
     "PUT",
     "/depot/channels/{origin}/{channel}/pkgs/{name}/{version}/{release}/demote",
-    (*SHOWN, "all_targets"),
+    (*TARGET_PARAMS, "all_targets"),
 )
 
 # The server matches routes in this order, so routes with literal segments must precede those with
 # variable ones.
 ROUTES: Final = (
     STATUS, OPENAPI, PROFILE, USER_ORIGINS, USER_INVITATIONS, PROFILE_CHANGE, TOKEN_LIST,
-    TOKEN_CREATE, TOKEN_DELETE, TOKENS_TOLD, SIGN_IN, ROLE_SIGN_IN, LOGIN_START, LOGIN_COLLECT,
+    TOKEN_CREATE, TOKEN_DELETE, TOKEN_DETAILS, SIGN_IN, ROLE_SIGN_IN, LOGIN_START, LOGIN_COLLECT,
     AUTHENTICATE, LICENSE_SHOW, LICENSE_CHANGE, ORIGIN_CHANGE, ORIGIN_DELETE, ORIGIN_TRANSFER,
     ORIGIN_DEPART, MEMBERS, USERS, USER_REMOVE, ROLE_SHOW, ROLE_CHANGE, GROUP_ROLE, GROUP_REMOVE,
     INVITE, INVITATIONS, INVITATION_ACCEPT, INVITATION_IGNORE, INVITATION_RESCIND, ORIGIN_CREATE,
@@ -322,7 +332,7 @@ def token_command(account: str, scope: str) -> str:
 
 
 # The advice for an authentication error if the depot does not say which token is needed.
-EMPTY_NEXT: Final = (
+TOKEN_ADVICE: Final = (
     f"{token_command('NAME', 'publish:ORIGIN')}; then set STEAD_TOKEN to the new token"
 )
 _STATUS_BY_ERROR_CLASS: tuple[tuple[type[SteadError], int], ...] = (
@@ -353,10 +363,10 @@ def status_of(error: SteadError) -> int:
     )
 
 
-_DENIED = (DeniedError, "the token does not permit this operation", EMPTY_NEXT)
+_DENIED = (DeniedError, "the token does not permit this operation", TOKEN_ADVICE)
 # Maps an HTTP status to the error class, the default cause and the advice.
 _ERROR_BY_STATUS: Final[dict[int, tuple[type[SteadError], str, str]]] = {
-    401: (DeniedError, "the depot requires a valid token", EMPTY_NEXT),
+    401: (DeniedError, "the depot requires a valid token", TOKEN_ADVICE),
     403: _DENIED,
     404: (NotFoundError, "not found in the depot", ""),
     407: _DENIED,

@@ -1,8 +1,8 @@
 """Find the files and directories that a build may read, without running its steps.
 
 These are the plan's own directories, the targets of their symlinks, and the paths that the steps
-mention, either directly or in the scripts that they can reach. A program that runs in the project
-may read everything that the sandbox shows.
+mention, either directly or in the scripts that they can reach. If a step runs a program with its
+working directory in the project, that program may read any path that is mounted in the sandbox.
 """
 
 from __future__ import annotations
@@ -47,9 +47,12 @@ HOST_DIRS: Final = (*SYSTEM_DIRS, "/dev", "/proc", "/sys")
 class Scope:
     """The paths that a build may read. They need not exist.
 
-    Everything in `own` and `named` is an input. In `filtered`, ignored files are not. If
-    `reads_project` is true, the steps may read any file in `project`. `working_dirs` holds the
-    directories of the project in which the steps may run, and therefore write.
+    - `own` is the plan's directory, and `named` holds the paths that the steps mention. Every file
+      in them is an input.
+    - `filtered` holds the source directories. Their files are inputs unless they are ignored.
+    - `reads_project` is true if the steps may read any file in `project`.
+    - `working_dirs` holds the project's directories in which the steps may run, and thus write.
+    - `unknown` is the reason why the inputs cannot be determined, or "" if they can.
     """
 
     project: Path
@@ -156,19 +159,24 @@ class _Search:
             if path.is_symlink():
                 self.add(path)
         self.search_folder_sources()
-        commands = list(self.commands)
+        direct_commands = list(self.commands)  # The search below adds those of other scripts.
         while self.pending:
             top = self.pending.pop()
             for path in sorted(walk_tree(top, scope.outputs)):
                 self.search_file(path, is_named=path == top)
-        if any(script.runs_script for script in commands):  # Otherwise, scripts are only copied.
-            commands = self.commands
+        # The other scripts matter only if a step runs a script, rather than merely copying it.
+        runs_scripts = any(script.runs_script for script in direct_commands)
+        commands = self.commands if runs_scripts else direct_commands
         is_in_project = starts_in_project or any(script.enters_project for script in commands)
         if is_in_project and any(script.runs_program for script in commands):
             self.add_visible_files()
 
     def search_folder_sources(self) -> None:
-        """Search files that run as copies, from which only variables lead to the project."""
+        """Search the scripts in the folder sources for references to the project.
+
+        These scripts run from a copy in the build directory, so they can reach the project only
+        through the variables `plan_dir` and `context_dir`.
+        """
         scope = self.scope
         for source in self.plan.folders:
             for path in walk_filtered(resolve(self.place.application / source.path), scope.outputs):
@@ -194,9 +202,10 @@ class _Search:
         if path in self.seen and not is_named:
             return
         self.seen.add(path)
+        is_dependency = "node_modules" in path.parts or "site-packages" in path.parts
         if os.path.islink(path):  # noqa: PTH114  pathlib raises for a name that is too long
             self.add(path)
-        elif not {"node_modules", "site-packages"}.isdisjoint(path.parts) and not is_named:
+        elif is_dependency and not is_named:
             return
         elif path.name.endswith(CODE_ENDINGS) and not path.name.endswith(SCRIPT_ENDINGS):
             code = _read_script(path)
@@ -211,7 +220,8 @@ class _Search:
     def search_script(self, script: str, directory: Path | None, *, is_named: bool = True) -> None:
         """Add the paths in a script. `directory` is None if it runs outside the project.
 
-        Files of the host count only if the plan names the script, which may otherwise be unused.
+        Absolute paths outside the project are added only if `is_named` is true, which means that
+        the plan mentions the script. Any other script may never run.
         """
         scope = self.scope
         references = find_references(script)
@@ -245,7 +255,10 @@ class _Search:
             scope.reads_project |= references.computes_parent
 
     def add(self, path: Path, *, is_guess: bool = False) -> None:
-        """Add a path to the scope. A guess may be relative to another directory in reality."""
+        """Add a path to the scope.
+
+        `is_guess` is true if the path was relative, and its base directory had to be guessed.
+        """
         scope = self.scope
         target = resolve(path)
         is_in_project = target.is_relative_to(scope.project) or target.is_relative_to(scope.own)

@@ -1,10 +1,13 @@
 """Convert command-line values to the types of a package's defaults.
 
-A command line has only words, and a template treats every non-empty string as true, so `False` must
-not be stored as a string. A type in the package's schema takes precedence (see declared_types.py).
+The command-line parser has already turned `true`, `false` and integers into typed values, and has
+left everything else as a string. That is not enough: a template treats every non-empty string as
+true, so `False` or `no` must also become a boolean if the default is one. A type in the package's
+schema takes precedence (see declared_types.py).
 
-- A word that is not a number stays a string, as in `workers=auto`.
-- `false` and `0` never become strings, because they may be meant for `{{#if}}`.
+- A string that is not a number stays a string even if the default is a number (`workers=auto`).
+- `false` and `0` keep their types even if the default is a string or a list, because they may be
+  meant to disable an `{{#if}}` block.
 - Errors do not quote the value, which may be confidential.
 
 This module performs no I/O.
@@ -36,9 +39,11 @@ def convert_to_default_types(
     """
 
     def convert(value: Any, default: Any, nodes: list[Node], path: tuple[str, ...]) -> Any:
+        # `nodes` are the subschemas for this value. `in_place` adds those that they refer to.
         applicable = schema.document.in_place(nodes) if schema else []
         if isinstance(value, Mapping) and isinstance(default, Mapping):
             nodes_by_key = schema.document.properties(applicable) if schema else {}
+            # These apply to the keys that the schema does not list.
             other_nodes = schema.document.others(applicable) if schema else []
             return {
                 key: convert(
@@ -55,6 +60,7 @@ def convert_to_default_types(
 
 def _convert_word(value: str | int, default: object, key: str) -> object:
     word = str(value).lower() if isinstance(value, bool) else str(value)
+    is_disabling = value is False or value == 0
     match default:
         case bool():
             if word.lower() not in BOOLEAN_WORDS:
@@ -62,10 +68,10 @@ def _convert_word(value: str | int, default: object, key: str) -> object:
             return BOOLEAN_WORDS[word.lower()]
         case int() | float():
             return float(word) if DECIMAL.fullmatch(word) else parse_word(word)
-        case str() if value and not isinstance(value, bool):
-            return word
-        case list() if value is False or (value == 0 and not _lists_numbers(default)):
-            return value
+        case str():
+            return value if is_disabling or value is True else word
+        case list() if is_disabling and (value is False or not _lists_numbers(default)):
+            return value  # In a list of numbers, 0 is an item like any other.
         case list() if not word.lstrip().startswith("["):
             item_default = default[0] if default else None
             items = filter(None, map(str.strip, word.split(",")))

@@ -145,8 +145,8 @@ async def handle_callback(context: RequestContext) -> web.Response:
     if linking_token is not None and linking_token.public_id != linking_session_id:
         raise DeniedError(
             "sign-in",
-            "belongs to another session of this browser",
-            next=f"{get_page_base(context)}/sign-in/password",
+            "was started in another session, so the accounts were not linked",
+            next=f"sign in again at {get_page_base(context)}/sign-in/password",
             status=403,
         )
 

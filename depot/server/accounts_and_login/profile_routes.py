@@ -227,5 +227,5 @@ HANDLERS: Final = {
     routes.TOKEN_LIST: list_tokens,
     routes.TOKEN_CREATE: create_token,
     routes.TOKEN_DELETE: delete_token,
-    routes.TOKENS_TOLD: list_token_details,  # GET /profile/tokens.
+    routes.TOKEN_DETAILS: list_token_details,  # GET /profile/tokens.
 }

@@ -1,7 +1,8 @@
 """Copy the upstream's signed channel states, unmodified, so that hosts can verify them.
 
-Hosts insist on the newest release that a state lists. A state that only adds releases is therefore
-stored after the mirror has downloaded them. One that withdraws a release or a key is stored first.
+A host accepts only the newest release that a state lists. A state that only adds releases is
+therefore stored after the mirror has downloaded them. A state that withdraws a release or a key is
+stored immediately.
 """
 
 from __future__ import annotations
@@ -48,7 +49,10 @@ class StateCopier:
     async def sync_withdrawals(
         self, origin: str, channel: str
     ) -> tuple[ChannelState, bytes] | None:
-        """Copy a channel's state if it must not wait. Return it if it may need downloads."""
+        """Fetch a channel's state, and store it now unless it only adds releases.
+
+        Return the state and its document, or None if there is nothing new to download.
+        """
         data = None if channel == UNSTABLE else await self.client.channel_state(origin, channel)
         if data is None or data == self._finished.get((origin, channel)):
             return None
@@ -68,7 +72,7 @@ class StateCopier:
                 await self.fetch_with_dependencies(query)
             except SteadError as error:
                 log("upstream.failed", thing=error.thing, cause=error.cause)
-                # An outage keeps the previous state, but one broken release must not.
+                # Keep the previous state if the upstream is down, but skip a single broken release.
                 if not await self._is_reachable(state.origin):
                     return False
         await self.write(lambda writer: store_unless_older(writer, state, data))
@@ -97,9 +101,10 @@ def store_unless_older(writer: SqliteWriter, state: ChannelState, data: bytes) -
 
 
 def list_needed_releases(reader: SqliteReader, state: ChannelState) -> list[UpstreamQuery]:
-    """Return the state's replacements for the releases in the mirror's copy of the channel.
+    """Return a query for each release in the state that supersedes one that the mirror has.
 
-    A host may follow a package or one version of it, and may read only Habitat's format.
+    Some hosts follow a single version of a package, so the newest release of each version is needed
+    as well. Some hosts cannot read Stead's format, so the format of the superseded release is kept.
     """
     newest = {
         (target, ident.name, version): ident
@@ -117,15 +122,15 @@ def list_needed_releases(reader: SqliteReader, state: ChannelState) -> list[Upst
     for row in reader.fetch_all(sql, state.origin, state.channel):
         ident, target = Ident.parse(row["ident"]), Target(row["target"])
         package = reader.get_package(ident, target)
-        queries += [
-            UpstreamQuery(
-                origin=state.origin,
-                ident=replacement,
-                channel=state.channel,
-                target=target,
-                accepts_stead_format=package is None or package.get_file(FORMAT) is None,
-            )
-            for version in (None, ident.version)
-            if (replacement := newest.get((target, ident.name, version), ident)) != ident
-        ]
+        for version in (None, ident.version):
+            successor = newest.get((target, ident.name, version))
+            if successor is not None and successor != ident:
+                query = UpstreamQuery(
+                    origin=state.origin,
+                    ident=successor,
+                    channel=state.channel,
+                    target=target,
+                    accepts_stead_format=package is None or package.get_file(FORMAT) is None,
+                )
+                queries.append(query)
     return list(dict.fromkeys(queries))

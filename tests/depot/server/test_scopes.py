@@ -39,7 +39,7 @@ async def test_a_token_reads_no_more_than_its_scopes(tmp_path: Path) -> None:
         alice, _ = await company.found()
         await depot.member(alice, "maxine", "maintainer")
         await depot.ask(routes.INVITE, token=alice, origin="acme", user="carl")
-        spare = (await depot.ask(routes.TOKENS_TOLD, token=alice)).json["tokens"][0]["id"]
+        spare = (await depot.ask(routes.TOKEN_DETAILS, token=alice)).json["tokens"][0]["id"]
         named = {
             "promote:tools/stable": ("billing", PRIVATE_VERSION, "maxine", spare),
             "publish:acme": ("maxine", spare),

@@ -42,7 +42,7 @@ async def test_an_account_makes_and_deletes_its_tokens(tmp_path: Path) -> None:
         assert len(listed) == 2
         assert second not in str(listed)
         assert made.json["id"] in [each["id"] for each in listed]
-        told = (await depot.ask(routes.TOKENS_TOLD, token=second)).json["tokens"]
+        told = (await depot.ask(routes.TOKEN_DETAILS, token=second)).json["tokens"]
         assert {"number", "scopes", "expires_at", "last_used_at"} <= set(told[0])
         assert all(each["last_used_at"] for each in told)
         path = f"/profile/access-tokens/{made.json['id']}"
@@ -66,7 +66,7 @@ async def test_a_token_gives_only_what_it_is_asked_for(tmp_path: Path) -> None:
         robot = made.json["token"]
         (told,) = [
             each
-            for each in (await depot.ask(routes.TOKENS_TOLD, token=robot)).json["tokens"]
+            for each in (await depot.ask(routes.TOKEN_DETAILS, token=robot)).json["tokens"]
             if each["number"] == made.json["id"]
         ]
         assert told["scopes"] == ["publish:acme"]
