@@ -312,6 +312,8 @@ async def admit(
     await refuse_shared_data(host, spec, package)
     if document is not None:
         merge_and_validate_config(host, spec, prepared, document)
+    elif config_version and config_version not in host.group_configs.versions(spec.service_group):
+        say(f"configuration {config_version} has not arrived yet, and is validated at the start")
     elif rejection := configure_newest(
         host, spec, prepared, host.group_configs, pinned_version=config_version
     ).rejection_reason:

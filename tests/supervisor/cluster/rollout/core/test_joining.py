@@ -196,3 +196,16 @@ def test_sup_run_checks_new_options_of_a_service_that_has_run(host: Simulated) -
     host.load("t/web", strategy="rolling")
     with host.without_supervisor(), pytest.raises(InputError, match="typo"):
         preload_service(host.settings, "t/web", LoadOptions(instances=["typo=2"]), {})
+
+
+def test_a_service_is_loaded_although_the_groups_configuration_has_not_arrived(host: Simulated):
+    """The ring's records arrive in any order."""
+    stored = host.inside.rollouts.get_rollout(GROUP)
+    rollout = replace(stored, base=RolloutTarget(GOOD, 3))
+    host.soon(
+        lambda: host.inside.tasks.create_task(host.inside.proposer.write(rollout, over=stored))
+    )
+    host.wait(1)
+    host.load("t/web", strategy="rolling", wait_s=0)
+    host.wait(10)
+    assert (host.row("web")["state"], host.started("web")) == ("waiting", [])
