@@ -196,7 +196,7 @@ class ChannelPoller(HostPart):
     async def _query_depot(self, service: Service, followed: FollowedChannel) -> RequestResult:
         """Ask the depot for the channel's head, and act on the response."""
         spec = service.spec
-        request = followed.request
+        request, poll_key = followed.request, build_poll_key(service)
         try:
             head = await self.host.depots.poll_latest(
                 spec.url,
@@ -219,6 +219,9 @@ class ChannelPoller(HostPart):
                 succeeded=False,
                 retry_after_s=retry_after_s if isinstance(retry_after_s, float) else 0.0,
             )
+        if build_poll_key(service) != poll_key:
+            # The service now follows another depot or channel, so the response is outdated.
+            return RequestResult(succeeded=True)
         changed = head != followed.head
         followed.head = head
         return RequestResult(
@@ -245,7 +248,7 @@ class ChannelPoller(HostPart):
                 has_moved=has_moved,
                 is_rolling_back=self._observed.get_if_rolling_back(group) is not None,
             )
-            has_spec_changed = spec is not service.spec  # The service was reloaded meanwhile.
+            has_spec_changed = spec is not service.spec  # It was reloaded during a failed attempt.
             if verdict.target is None or has_spec_changed:
                 self._report_poll(service, verdict.reason, is_held_back=verdict.is_held_back)
                 if rollout is not None and not rollout.open:

@@ -50,3 +50,28 @@ def test_only_a_depot_that_is_in_use_is_reported_as_unreachable(
         host.wait(100)
         for output in (host.log(), host.stead("deploy", "status", "web.default").stdout):
             assert ("connection refused" in output) == (depot != "none")
+
+
+def test_a_response_about_the_previous_channel_starts_no_rollout(tmp_path, monkeypatch):
+    newer = "t/web/2.0/20260102000000"
+
+    async def poll_latest(*_, channel, **__):
+        if channel == "stable":
+            return Ident.parse(WEB)
+        while host.inside.services["web"].spec.channel == channel:
+            await host.inside.changed.wait_for_change_since(host.inside.changed.count, 1)
+        return Ident.parse(newer)
+
+    async def check_channel(*_):
+        return ""
+
+    monkeypatch.setattr(Depots, "poll_latest", poll_latest)
+    monkeypatch.setattr(Depots, "check_channel", check_channel)
+    lay_package(root := Root(tmp_path), WEB)
+    parts = [lambda host: ChannelPoller(host, host.rollouts, host.proposer)]
+    with simulated(root, in_ring=True, parts=parts) as host:
+        host.load("t/web", strategy="rolling", channel="unstable")
+        host.wait(30)
+        host.load("t/web", force=True, channel="stable")
+        host.wait(30)
+        assert newer not in host.log()
