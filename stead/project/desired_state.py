@@ -33,6 +33,7 @@ START_ALLOWANCE_S: Final = 120.0
 ALL_INTERFACES = "0.0.0.0"  # noqa: S104  The proxies of other hosts must be able to connect.
 LOOPBACK = "127.0.0.1"
 NO_RECORD: Final = Record()
+NEWER_OPTIONS: Final = ("--traffic-check=", "--jobs=", "--run-on=")
 
 
 def build_load_options(project: Project, record: Record = NO_RECORD) -> tuple[str, ...]:
@@ -57,6 +58,11 @@ def build_load_options(project: Project, record: Record = NO_RECORD) -> tuple[st
         *(f"--instances={name}={count}" for name, count in sorted(project.instances.items())),
         *(f"--run-on={name}={hosts}" for name, hosts in sorted(placement.items())),
     )
+
+
+def omit_newer_options(options: Sequence[str]) -> tuple[str, ...]:
+    """Return the load options without those that hosts with an older version of Stead reject."""
+    return tuple(option for option in options if not option.startswith(NEWER_OPTIONS))
 
 
 def format_warm_up_option(project: Project) -> str:

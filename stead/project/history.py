@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 import msgspec
@@ -17,13 +18,20 @@ from msgspec.structs import replace
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.configuration import variables
 from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.desired_state import ALLOWED_HOSTS_VARIABLES
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.model.projects.record import Deployment, Relation, State, replaces_newer_commit
 
 STATES_KEPT: Final = 20
-# The keys that describe where the application and its databases run. A rollback keeps them.
-HOST_KEYS: Final = ("host", *BACKING_SERVICES)
-DATABASE_VARIABLES: Final = ("DATABASE_URL", "PGSSLMODE")
+# The configuration keys that Stead derives from the hosts and the project file, as (table, key).
+MANAGED_KEYS: Final = (
+    ("", "host"),
+    ("", "port"),
+    ("web", "domains"),
+    *(("env", name) for name in ("DATABASE_URL", "PGSSLMODE", *ALLOWED_HOSTS_VARIABLES)),
+    *((kind, "password") for kind in BACKING_SERVICES),
+)
+USER_COMMANDS: Final = ("set", "rollback")  # These change a managed key only at a user's request.
 
 
 def hash_state(state: State) -> str:
@@ -34,7 +42,7 @@ def hash_state(state: State) -> str:
 
 def has_same_application(first: State, second: State) -> bool:
     same_release = first.deployment.release == second.deployment.release
-    return same_release and first.variables == second.variables
+    return same_release and first.config == second.config
 
 
 def append_state(states: Sequence[State], new: State) -> tuple[State, ...]:
@@ -57,28 +65,52 @@ def is_fork(states: Sequence[State], other: Sequence[State]) -> bool:
     return any(hashes.get(state.number) not in (None, hash_state(state)) for state in other)
 
 
-def extract_variables(project: Project, config: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a configuration without the values that depend on the hosts."""
-    table = {key: value for key, value in config.items() if key not in HOST_KEYS}
-    env = {
-        name: value
-        for name, value in table.pop("env", {}).items()
-        if not (project.database and name in DATABASE_VARIABLES)
-    }
-    return {**table, "env": env} if env else table
+def _get_value(config: Mapping[str, Any], table: str, key: str) -> object:
+    values = config.get(table, {}) if table else config
+    return values.get(key) if isinstance(values, Mapping) else None
 
 
-def replace_variables(
-    project: Project, config: Mapping[str, Any], new_variables: Mapping[str, Any]
-) -> dict[str, Any]:
-    """Return a configuration with other variables, keeping the values that depend on the hosts."""
-    table = {**new_variables, **{key: config[key] for key in HOST_KEYS if key in config}}
-    database = {
-        name: value
-        for name, value in config.get("env", {}).items()
-        if project.database and name in DATABASE_VARIABLES
-    }
-    return {**table, "env": {**table.get("env", {}), **database}} if database else table
+def _with_value(config: Mapping[str, Any], table: str, key: str, value: object) -> dict[str, Any]:
+    """Return a configuration in which a key has a new value, or is removed if that is None."""
+    if table:
+        return _with_value(
+            config, "", table, _with_value(config.get(table, {}), "", key, value) or None
+        )
+    return {name: item for name, item in {**config, key: value}.items() if item is not None}
+
+
+def build_rollback_config(states: Sequence[State], target: State) -> dict[str, Any]:
+    """Return the target's configuration, with the managed keys that Stead has changed since.
+
+    A rollback therefore keeps the current domains, addresses and database connections.
+    """
+    config = dict(target.config)
+    for previous, state in pairwise(states[states.index(target) :]):
+        for table, key in MANAGED_KEYS:
+            value = _get_value(state.config, table, key)
+            is_changed = value != _get_value(previous.config, table, key)
+            if is_changed and state.command not in USER_COMMANDS:
+                config = _with_value(config, table, key, value)
+    return config
+
+
+def _has_effect(states: Sequence[State], target: State) -> bool:
+    """Return whether a rollback to the target would change the application."""
+    same_release = target.deployment.release == states[-1].deployment.release
+    return not same_release or build_rollback_config(states, target) != states[-1].config
+
+
+def find_last_change(states: Sequence[State]) -> int | None:
+    """Return the index of the newest state that has changed more than the hosts, if any."""
+    for index in range(len(states) - 1, 0, -1):
+        previous, state = states[index - 1], states[index]
+        if (
+            _has_effect([previous, state], previous)
+            or list_changed_settings(previous.settings, state.settings)
+            or previous.generation != state.generation
+        ):
+            return index
+    return None
 
 
 def choose_rollback_target(project: Project, states: Sequence[State], number: int | None) -> State:
@@ -86,36 +118,29 @@ def choose_rollback_target(project: Project, states: Sequence[State], number: in
 
     Raise NotFoundError or ConflictError if the project cannot return to it.
     """
-    head = states[-1] if states else State(deployment=Deployment(release=""))
     listing = project.format_command("releases")
-    if number is None:
-        # Adding or removing a host is not a change that a rollback undoes.
-        candidates = [
-            state
-            for state in states
-            if not has_same_application(state, head)
-            or (state.settings and state.settings != head.settings)
-            or state.generation != head.generation
-        ]
-    else:
-        candidates = [state for state in states if state.number == number]
-    if not candidates and number is not None:
-        raise NotFoundError(f"release {number}", "is not in the project's history", next=listing)
-    if not candidates:
+    choose_number = f"choose a number from {listing}"
+    if number is not None:
+        target = next((state for state in states if state.number == number), None)
+        if target is None:
+            raise NotFoundError(f"release {number}", "is not in the history", next=listing)
+    elif (index := find_last_change(states)) is None:
         raise ConflictError(project.service, "has no earlier state to roll back to", next=listing)
-    target = candidates[-1]
-    if target.generation != head.generation:
+    elif states[index].command == "rollback":
+        raise ConflictError(project.service, "has already been rolled back", next=choose_number)
+    else:
+        target = states[index - 1]
+    if target.generation != states[-1].generation:
         raise ConflictError(
             f"release {target.number}",
             "is from before the data was last restored or moved, and may not fit the current data",
             next=suggest_redeployment(project, target),
         )
-    if has_same_application(target, head) and number is None:
+    if number is None and not _has_effect(states, target):
         raise ConflictError(
             project.service,
             f"was last changed in {PROJECT_FILE}, which a rollback does not revert",
-            next=f"revert the file and run {project.format_command('up')}; or choose a release "
-            f"from {listing}",
+            next=f"revert the file and run {project.format_command('up')}; or {choose_number}",
         )
     return target
 
@@ -153,6 +178,6 @@ def describe_change(state: State, previous: State | None) -> str:
     if state.hosts != previous.hosts:
         changes.append("hosts")
     changes += list_changed_settings(previous.settings, state.settings)
-    changed_variables = variables.list_changed_keys(previous.variables, state.variables)
+    changed_variables = variables.list_changed_keys(previous.config, state.config)
     changes += [name for name in changed_variables if name != "web.domains"]
     return ", ".join(changes)

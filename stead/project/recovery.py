@@ -141,7 +141,7 @@ def run_cutover(
         "load",
         deployment.release,
         f"--name={project.service}",
-        *desired_state.build_load_options(project, hosts.project_record),
+        *application.get_load_options(hosts),
         *(f"--bind={bind}" for bind in binds or [""]),  # An empty value means no binds.
     ]
     operation = Restore(

@@ -34,6 +34,14 @@ def build_rule_changes(project: Project, current: Mapping[str, object]) -> dict[
     }
 
 
+def describe_lost_protection(changes: Mapping[str, object]) -> list[str]:
+    """Return a line for the user to confirm for each access rule that the changes remove."""
+    names = {PASSWORD_KEY: "password", "allow-from": "address list"}
+    return [
+        f"remove the site's {name}" for key, name in names.items() if not changes.get(key, True)
+    ]
+
+
 def describe_routing_error(project: Project, response: SiteResponse) -> str:
     """Describe why the project's application did not get the request, or return "" if it did."""
     if response.error:

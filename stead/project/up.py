@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from stead.project import commit, data_rules, desired_state
 from stead.project.agent_protocol.operations import DescribePackage
-from stead.project.agent_protocol.replies import Claim, Package
+from stead.project.agent_protocol.replies import Package
 from stead.project.backups import lineage
 from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.configuration.project_file import PROJECT_FILE, Login
@@ -90,7 +90,7 @@ class RunContext:
     request: Request
     builder: Builder | None
     used_ports: set[int]
-    claims: Sequence[Claim] = ()
+    port_owners: claims.Claims = field(default_factory=dict)
 
 
 class Result(Struct, kw_only=True):
@@ -113,7 +113,7 @@ def up(checkout: ProjectDirectory, request: Request) -> Result:
         finish_deployment(hosts, checkout, request)
         mark_restore_finished(hosts)
         states.record_state(hosts, request.command_name, working_tree)
-        warn_about_repeated_jobs(hosts)
+        warn_about_unplaced_processes(hosts)
         return build_result(hosts, deployment, web.await_addresses(hosts))
 
 
@@ -141,16 +141,17 @@ def build_and_lock(
         ):
             # Two users built in the same second and got the same release number.
             release = builder.build_application(force=True)
+        application.require_supported_settings(hosts)
         claims.reject_foreign_data(hosts)
         all_claims = claims.read_claims(hosts)
-        claims.reject_foreign_domains(hosts, all_claims, hosts.project.domains)
+        claims.reject_foreign_domains(hosts, all_claims)
         context = RunContext(
             hosts=hosts,
             checkout=checkout,
             request=request,
             builder=builder,
             used_ports=ports | claims.list_foreign_ports(hosts, all_claims),
-            claims=all_claims,
+            port_owners=all_claims,
         )
         yield context, replace(working_tree, release=release, at=clock.wall())
 
@@ -161,9 +162,14 @@ def mark_restore_finished(hosts: Hosts) -> None:
         hosts.update_record(unfinished_restore="", restored_backup="", rolled_back_restore=None)
 
 
-def warn_about_repeated_jobs(hosts: Hosts) -> None:
-    """Ask a project whose jobs still run on each host to confirm or change that."""
+def warn_about_unplaced_processes(hosts: Hosts) -> None:
+    """Warn about processes that run on each host although the user may not expect that."""
     project = hosts.project
+    for name in (name for name, logins in project.placement.items() if not logins):
+        warn(
+            f"run-on.{name} lists none of the project's hosts, so {name} runs on all of them; "
+            f"next: correct {PROJECT_FILE}"
+        )
     has_jobs = any(
         process.schedule
         for host in hosts.running
@@ -277,7 +283,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     if is_growing:
         check_can_add_hosts(hosts, request)
     if not request.force:
-        states.reject_outdated_settings(hosts, deployment)
+        states.reject_outdated_settings(hosts, deployment, request.command_name)
     start_generation_if_outdated(context)
     confirm_and_save_changes(context)
     abandoned_hosts.reset_listed(hosts)
@@ -465,7 +471,7 @@ def start_release(context: RunContext, deployment: Deployment, package: Package)
     if hosts.running:
         applied = settings.read_applied_config(hosts.data_host, project.group)
         claims.reject_foreign_port(
-            hosts, context.claims, {**package.defaults, **applied}.get("port")
+            hosts, context.port_owners, {**package.defaults, **applied}.get("port")
         )
     reason = (
         desired_state.find_restart_reason(current_binds, binds, config_changes)

@@ -202,3 +202,14 @@ def as_os_error(error: aiohttp.ClientError, proxy: Proxy | str | None) -> OSErro
             return ConnectionResetError("the connection was closed")
         case _:
             return OSError(f"invalid response: {type(error).__name__}")
+
+
+def new_direct_session(
+    *, timeout_s: float, socket_factory: aiohttp.SocketFactoryType | None = None
+) -> aiohttp.ClientSession:
+    """Return a session for plain HTTP requests to Stead's own services, which use no proxy."""
+    return aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(socket_factory=socket_factory),
+        timeout=aiohttp.ClientTimeout(total=timeout_s),
+        headers={"User-Agent": "stead"},
+    )

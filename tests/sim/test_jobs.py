@@ -6,6 +6,7 @@ import pytest
 
 from tests.sim.fleet import simulated_fleet
 from tests.sim.fleet_service import PACKAGE
+from tests.supervisor.simulated_programs import fails
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
 PERIOD_S = 120
@@ -69,3 +70,16 @@ def test_each_side_of_a_partition_runs_the_job(fleet):
 def test_a_placed_job_runs_only_on_its_host(fleet, name):
     start_group(fleet, jobs="once", run_on=[f"digest={name}"])
     assert watch(fleet, 1) == [name]
+
+
+def test_a_failure_is_resolved_once_another_host_has_run_the_job(fleet):
+    hosts = start_group(fleet, jobs="once")
+    other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
+    other.does("web.digest", "run", fails(1))
+    runner.power_off()
+    watch(fleet, 1)
+    runner.power_on()
+    fleet.wait(20)
+    assert [row["event"] for row in other.ask("incident list")["incidents"]] == ["job failed"]
+    watch(fleet, 1)
+    assert other.ask("incident list")["incidents"] == []

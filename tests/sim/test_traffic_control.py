@@ -1,4 +1,4 @@
-"""Without overlap, a host compares its new instance with the hosts that are not updating."""
+"""Without overlap, a host compares its new instance with the hosts that run the old state."""
 
 import pytest
 
@@ -8,10 +8,10 @@ from tests.sim.fleet import simulated_fleet
 pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
 
 
-def test_every_host_has_the_other_hosts_as_its_control(tmp_path, monkeypatch):
+def test_only_hosts_that_have_not_been_updated_are_the_control(tmp_path, monkeypatch):
     controls = []
 
-    async def find_page_error(*_):
+    async def find_page_error(*_, **__):
         return ""
 
     async def shift_traffic(gate, _):
@@ -28,4 +28,4 @@ def test_every_host_has_the_other_hosts_as_its_control(tmp_path, monkeypatch):
         for word in ("second", "third"):
             body = f'word = "{word}"\nweb.domains = "shop.test"'.encode()
             hosts[0].ask("config apply", group="web.default", body=body, wait_s=300)
-    assert controls[-3:] == [2, 2, 2]
+    assert controls[-3:] == [2, 1, 0]

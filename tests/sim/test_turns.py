@@ -7,7 +7,7 @@ import pytest
 from tests.sim.fleet import BALANCER, simulated_fleet
 from tests.sim.fleet_service import CONFIG
 
-pytestmark = [pytest.mark.simulation]
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
 BIND = {"binds": ["db:db.default"]}
 
 

@@ -19,7 +19,7 @@ from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.agent_protocol.replies import Claim
 from steadlib.errors import SteadError
 from supervisor.cli.host_file import fetch_host_state
-from supervisor.model.groups.web_table import WEB_KEY, has_domains, read_web_table
+from supervisor.model.groups.web_table import WEB_KEY, WebTable, has_domains, read_web_table
 from supervisor.model.projects.services import list_project_groups
 
 
@@ -41,8 +41,12 @@ def list_claims(_: ListClaims) -> list[Claim]:
         config = configs.get(group, {})
         port = {**read_defaults(packages[group]), **config}.get("port") if group in packages else 0
         ports = [port] if type(port) is int and port else []
-        claims.append(Claim(group=group, ports=ports, domains=list_whole_domains(config)))
-    return [claim for claim in claims if claim.ports or claim.domains]
+        claim = Claim(group=group, ports=ports)
+        if (routes := read_routes(config)) is not None:
+            claim.has_only_paths = "/" not in routes.paths
+            claim.domains = [] if claim.has_only_paths else list(routes.domains)
+        claims.append(claim)
+    return claims
 
 
 def read_defaults(ident: Ident | None) -> Mapping[str, object]:
@@ -50,13 +54,11 @@ def read_defaults(ident: Ident | None) -> Mapping[str, object]:
     return loads(package.metadata.default_config, thing=str(ident)) if package else {}
 
 
-def list_whole_domains(config: Mapping[str, object]) -> list[str]:
-    """Return the domains whose root path a configuration routes to its group."""
+def read_routes(config: Mapping[str, object]) -> WebTable | None:
     with suppress(SteadError):
         if has_domains(config) and isinstance(web := config[WEB_KEY], Mapping):
-            table = read_web_table(web, WEB_KEY)
-            return list(table.domains) if "/" in table.paths else []
-    return []
+            return read_web_table(web, WEB_KEY)
+    return None
 
 
 OPERATIONS = (list_claims,)

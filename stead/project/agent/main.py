@@ -20,7 +20,12 @@ from stead.project.agent import (
 from stead.project.agent.backup_and_restore import backups, cutover, staging
 from stead.project.agent.channel import Channel
 from stead.project.agent.dispatch import index_handlers, respond
-from stead.project.agent_protocol.protocol import PROTOCOL_VERSION, TYPED_COMMANDS, Hello
+from stead.project.agent_protocol.protocol import (
+    PROJECT_HEALTH,
+    PROTOCOL_VERSION,
+    TYPED_COMMANDS,
+    Hello,
+)
 
 MODULES = (
     backups,
@@ -44,6 +49,8 @@ HANDLERS = index_handlers(function for module in MODULES for function in module.
 
 
 def serve(channel: Channel, host_id: str) -> None:
-    channel.send(Hello(protocol=PROTOCOL_VERSION, id=host_id, abilities=[TYPED_COMMANDS]))
+    channel.send(
+        Hello(protocol=PROTOCOL_VERSION, id=host_id, abilities=[TYPED_COMMANDS, PROJECT_HEALTH])
+    )
     while True:
         channel.send(respond(channel.receive(), HANDLERS, channel))

@@ -10,7 +10,6 @@ import hashlib
 import http.client
 import socket
 import ssl
-from contextlib import closing
 from typing import Final
 
 from stead.project.agent.control import send
@@ -60,13 +59,15 @@ def probe_site(request: ProbeSite) -> SiteResponse:
         with (
             socket.create_connection(("127.0.0.1", 443 if secure else 80), timeout_s) as plain,
             start_tls(plain, domain) if secure else plain as stream,
-            closing(http.client.HTTPConnection(domain)) as connection,
+            stream.makefile("rb") as reader,
         ):
-            connection.sock = stream
-            connection.request("GET", "/", headers={"User-Agent": "stead", "Stead-Probe": "1"})
-            with connection.getresponse() as response:
-                group = response.getheader("Stead-Group", "")
-                return SiteResponse(status=response.status, group=group)
+            headers = f"Host: {domain}\r\nUser-Agent: stead\r\nStead-Probe: 1\r\nConnection: close"
+            stream.sendall(f"GET / HTTP/1.1\r\n{headers}\r\n\r\n".encode())
+            status = reader.readline(200).partition(b" ")[2][:3]  # From "HTTP/1.1 200 OK".
+            if not status.isdigit():
+                return SiteResponse(error="no response")
+            group = http.client.parse_headers(reader).get("Stead-Group", "")
+            return SiteResponse(status=int(status), group=group)
     except (OSError, http.client.HTTPException) as error:
         return SiteResponse(error=str(error) or "no response")
 

@@ -30,6 +30,8 @@ PROTOCOL_VERSION: Final = (
 GREETING: Final = b"stead-agent\n"
 # An agent with this capability relays progress and does not need RunCommand.
 TYPED_COMMANDS: Final = "typed-commands"
+# A host with this capability checks traffic, places processes, and knows claims and site rules.
+PROJECT_HEALTH: Final = "project-health"
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0
 # The chunk size in bytes. A chunk arrives within `IDLE_TIMEOUT_S` even at 70 kbit/s.

@@ -42,6 +42,7 @@ class Claim(Struct, kw_only=True):
     group: str
     ports: list[int] = []
     domains: list[str] = []
+    has_only_paths: bool = False  # Whether the group shares its domains, serving paths like /api.
 
 
 class SiteResponse(Struct, kw_only=True):

@@ -138,24 +138,25 @@ def lock_and_choose_request(
     entries = hosts.project_record.states
     if number is None:
         reject_failed_rollout(hosts, rollout)
-    if number is None and not any(state.command for state in entries):
-        # An older version of Stead has made all changes, so only the last rollout is known.
+    was_adopted = not entries or not entries[0].command
+    if number is None and was_adopted and history.find_last_change(entries) is None:
+        # An older version of Stead made the last change, so only its rollout is known.
         if rollout.from_release:
             application.require_same_binds(hosts, host, rollout.from_release)
         return build_rollout_rollback(hosts)
-    return build_return_request(
-        hosts, host, history.choose_rollback_target(project, entries, number)
-    )
+    target = history.choose_rollback_target(project, entries, number)
+    return build_return_request(hosts, host, target, is_rollout_open=latest.is_unfinished)
 
 
 def reject_failed_rollout(hosts: Hosts, rollout: RolloutStatus) -> None:
     """Raise ConflictError if the last change was a rollout that never took effect."""
     project = hosts.project
-    changed_at = max(
-        (state.at for state in hosts.project_record.states if state.command), default=0
-    )
-    if (rollout.at or "") < clock.format_timestamp(changed_at):
-        return
+    if any(
+        state.command in ("up", "set", "rollback", "restore")
+        and state.rollout_id == rollout.rollout_id
+        for state in hosts.project_record.states
+    ):
+        return  # A later change needed no rollout.
     if rollout.result in (RolloutState.ROLLED_BACK, RolloutState.ABORTED):
         raise ConflictError(
             project.service,
@@ -178,14 +179,24 @@ def build_rollout_rollback(hosts: Hosts) -> RollBack:
     )
 
 
-def build_return_request(hosts: Hosts, host: Host, target: State) -> StartRollout | None:
+def build_return_request(
+    hosts: Hosts, host: Host, target: State, *, is_rollout_open: bool
+) -> StartRollout | None:
     """Return the rollout to an earlier state, or None if the hosts already run it."""
     project, release = hosts.project, target.deployment.release
-    row = host.services[project.service]
-    config = settings.read_applied_config(host, project.group)
-    current = history.extract_variables(project, config)
-    if row.release == release and current == target.variables:
+    table = history.build_rollback_config(hosts.project_record.states, target)
+    changes_config = table != settings.read_applied_config(host, project.group)
+    releases = {other.services[project.service].release for other in hosts.running}
+    if releases == {release} and not changes_config and not is_rollout_open:
         return None
+    stored_secrets = host.list_secrets(project.group)
+    for key, name in variables.map_keys_to_secret_names(table).items():
+        if name not in stored_secrets and key.partition(".")[0] == "env":
+            raise ConflictError(
+                f"release {target.number}",
+                f"needs a value of {key.removeprefix('env.')} that is no longer stored",
+                next=history.suggest_redeployment(project, target),
+            )
     inventories = map_concurrently(hosts.running, lambda other: other.call(GetInventory()))
     if any(release not in inventory.installed for inventory in inventories):
         raise ConflictError(
@@ -194,18 +205,13 @@ def build_return_request(hosts: Hosts, host: Host, target: State) -> StartRollou
             next=history.suggest_redeployment(project, target),
         )
     application.require_same_binds(hosts, host, release)
-    all_claims = claims.read_claims(hosts)
-    domains = target.variables.get("web", {}).get("domains", ())
-    claims.reject_foreign_domains(hosts, all_claims, domains)
-    claims.reject_foreign_port(hosts, all_claims, target.variables.get("port"))
-    changes_config = current != target.variables
-    table = history.replace_variables(project, config, target.variables)
+    claims.reject_foreign_port(hosts, claims.read_claims(hosts), table.get("port"))
     return StartRollout(
         group=project.group,
         release=release,
         body=settings.encode_config(project.group, table) if changes_config else None,
         replace=changes_config,
-        config=None if changes_config else row.config or None,
+        config=None if changes_config else host.services[project.service].config or None,
         policy=application.choose_rollback_policy(hosts),
         despite=True,
         now=True,

@@ -100,14 +100,22 @@ def up(
     )
 
 
+force_settings_option = click.option(
+    "--force", is_flag=True, help="Apply stead.toml even if it reverts newer settings."
+)
+
+
 @declare.command(
     "host add", "Set up additional hosts and deploy this project to them", affects_others=True
 )
 @click.argument("hosts", nargs=-1, required=True, metavar="USER@HOST...")
+@force_settings_option
 @env_option
 @yes_option
 @json_option
-def add_host(hosts: tuple[str, ...], environment: str, *, yes: bool, as_json: bool) -> None:
+def add_host(
+    hosts: tuple[str, ...], environment: str, *, force: bool, yes: bool, as_json: bool
+) -> None:
     """Set up additional hosts and deploy the current release to them, without a new build.
 
     Example:  stead host add deploy@web3.example.org
@@ -118,7 +126,10 @@ def add_host(hosts: tuple[str, ...], environment: str, *, yes: bool, as_json: bo
     )
     checkout = project_directory.find_project(environment, {"hosts": list(map(str, logins))})
     show_result(
-        bring_up(checkout, Request(command_name="host add", should_build=False, assume_yes=yes)),
+        bring_up(
+            checkout,
+            Request(command_name="host add", should_build=False, force=force, assume_yes=yes),
+        ),
         as_json=as_json,
     )
 
@@ -142,6 +153,7 @@ def add_host(hosts: tuple[str, ...], environment: str, *, yes: bool, as_json: bo
     is_flag=True,
     help="Also delete the project's files on the host, and Stead itself if nothing else uses it.",
 )
+@force_settings_option
 @env_option
 @yes_option
 @json_option
@@ -152,6 +164,7 @@ def remove_host(
     forget: bool,
     leave_data: bool,
     purge: bool,
+    force: bool,
     yes: bool,
     as_json: bool,
 ) -> None:
@@ -180,6 +193,7 @@ def remove_host(
     request = Request(
         command_name="host remove",
         should_build=False,
+        force=force,
         assume_yes=yes,
         may_abandon_data=leave_data,
         hosts_to_purge=labels if purge else (),

@@ -313,12 +313,6 @@ def parse_placement(table: Fields, hosts: Sequence[Login]) -> dict[str, tuple[Lo
     for process in table.table:
         labels = {Login.parse(text).label for text in table.texts(process, [])}
         placement[process] = tuple(login for login in hosts if login.label in labels)
-        if hosts and not placement[process]:
-            raise FormatError(
-                f"{PROJECT_FILE}: run-on.{process}",
-                "lists none of the project's hosts, so the process would not run",
-                next=f"list at least one of {', '.join(login.label for login in hosts)}",
-            )
     return placement
 
 

@@ -18,6 +18,7 @@ from stead.project.agent_protocol.protocol import (
     CHUNK_SIZE,
     GREETING,
     HEARTBEAT_INTERVAL_S,
+    PROJECT_HEALTH,
     PROTOCOL_VERSION,
     TYPED_COMMANDS,
     Call,
@@ -79,6 +80,7 @@ class Agent:
             )
         self.id = hello.id
         self._lacks_typed_commands = TYPED_COMMANDS not in hello.abilities
+        self.supports_project_health = PROJECT_HEALTH in hello.abilities
 
     def say(self, text: str) -> None:
         say(f"{self.label}: {text}")

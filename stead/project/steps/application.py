@@ -41,6 +41,7 @@ from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.messages.deploy import GetRollout, ListRollouts, RolloutState, StartRollout
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
+from supervisor.model.spec.spec import JobMode
 
 START_TIMEOUT_S: Final = 300
 
@@ -50,6 +51,33 @@ MISSING_VARIABLE: Final = re.compile(
     r"""(?:KeyError: '|key not found: ")(?P<name>[A-Z][A-Z0-9_]+)['"]"""
 )
 LOG_LINES: Final = 15
+
+
+def get_load_options(hosts: Hosts) -> tuple[str, ...]:
+    """Return the load options for the project's settings, as far as all hosts support them."""
+    options = desired_state.build_load_options(hosts.project, hosts.project_record)
+    is_supported = all(host.supports_project_health for host in hosts.connected)
+    return options if is_supported else desired_state.omit_newer_options(options)
+
+
+def require_supported_settings(hosts: Hosts) -> None:
+    """Raise ConflictError if a host would ignore a setting that the user relies on."""
+    project = hosts.project
+    newer_settings = {
+        "password": project.requires_password,
+        "allow-from": project.allowed_networks,
+        "canonical-domain": project.canonical_domain,
+        "jobs": project.jobs == JobMode.ONCE,
+        "run-on": project.placement,
+    }
+    used = [key for key, value in newer_settings.items() if value]
+    for host in hosts.configured:
+        if used and not host.supports_project_health:
+            raise ConflictError(
+                f"Stead on {host.label}",
+                f"is too old for the setting {used[0]}",
+                next="install a newer release of Stead on this machine, and run the command again",
+            )
 
 
 def await_rollout(hosts: Hosts) -> None:
@@ -78,7 +106,7 @@ def deploy(
 ) -> None:
     """Deploy a release to all hosts, together with the configuration in `config_changes`."""
     project = hosts.project
-    options = desired_state.build_load_options(project, hosts.project_record)
+    options = get_load_options(hosts)
     with explain_failure(hosts):
         if not hosts.running:
             start_on_first_host(hosts, release, config_changes, binds)
@@ -124,7 +152,7 @@ def start_on_first_host(
     """Apply the configuration, which needs no rollout yet, and start on the data host."""
     if config_changes:
         settings.apply_config(hosts, hosts.data_host, hosts.project.group, config_changes)
-    options = desired_state.build_load_options(hosts.project, hosts.project_record)
+    options = get_load_options(hosts)
     hosts.update_record(options=options, changing=False)
     load_and_start(hosts, hosts.data_host, release, binds)
 
@@ -138,7 +166,7 @@ def start_on_other_hosts(hosts: Hosts, release: str, binds: Sequence[str]) -> No
 
 def load_and_start(hosts: Hosts, host: Host, release: str, binds: Sequence[str]) -> None:
     ident = choose_ident(hosts, host, release)
-    options = desired_state.build_load_options(hosts.project, hosts.project_record)
+    options = get_load_options(hosts)
     start_on_host(hosts, host, build_load_request(hosts, ident, binds, options), release)
 
 

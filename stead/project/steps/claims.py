@@ -6,55 +6,58 @@ makes a claim by storing the port or the domain in its configuration, before the
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from itertools import chain
 
 from hart.ident import Ident
 from stead.project.agent_protocol.operations import ListClaims
 from stead.project.agent_protocol.replies import Claim
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts, map_concurrently
-from steadlib.errors import ConflictError, ErrorCode, UnavailableError
+from steadlib.errors import ConflictError, UnavailableError
 from supervisor.model.projects.services import list_project_groups
 
+Claims = Mapping[Host, Collection[Claim]]
 
-def read_claims(hosts: Hosts) -> list[Claim]:
+
+def read_claims(hosts: Hosts) -> Claims:
     def read(host: Host) -> list[Claim]:
         try:
-            return host.call(ListClaims())
+            return host.call(ListClaims()) if host.supports_project_health else []
         except UnavailableError:  # A new host has no supervisor yet.
             return []
-        except ConflictError as error:
-            if error.error_code != ErrorCode.UNKNOWN_COMMAND:
-                raise
-            return []  # The host has not been upgraded.
 
-    return [claim for claims in map_concurrently(hosts.configured, read) for claim in claims]
+    return dict(zip(hosts.configured, map_concurrently(hosts.configured, read), strict=True))
 
 
-def list_foreign_ports(hosts: Hosts, claims: Collection[Claim]) -> set[int]:
+def list_foreign_ports(hosts: Hosts, claims: Claims) -> set[int]:
     own_groups = list_project_groups(hosts.project.service)
-    return {port for claim in claims if claim.group not in own_groups for port in claim.ports}
+    foreign = (claim for claim in chain(*claims.values()) if claim.group not in own_groups)
+    return {port for claim in foreign for port in claim.ports}
 
 
-def reject_foreign_port(hosts: Hosts, claims: Collection[Claim], port: object) -> None:
-    """Raise ConflictError if the application would move to a port of another service."""
+def reject_foreign_port(hosts: Hosts, claims: Claims, port: object) -> None:
+    """Raise ConflictError if the application would take a port of another service on any host."""
     project = hosts.project
-    owners = sorted({claim.group for claim in claims if port in claim.ports})
-    if owners and project.group not in owners:
-        raise ConflictError(
-            f"port {port}",
-            f"belongs to {owners[0].removesuffix('.default')}",
-            next=f"choose another port: {project.format_command('set')} port=NUMBER",
-        )
+    for host, host_claims in claims.items():
+        owners = sorted(claim.group for claim in host_claims if port in claim.ports)
+        is_kept = project.group in owners and project.service in host.services
+        if not is_kept and (others := [owner for owner in owners if owner != project.group]):
+            raise ConflictError(
+                f"port {port} on {host.label}",
+                f"belongs to {others[0].removesuffix('.default')}",
+                next=f"choose another port: {project.format_command('set')} port=NUMBER",
+            )
 
 
-def reject_foreign_domains(
-    hosts: Hosts, claims: Collection[Claim], domains: Collection[str]
-) -> None:
+def reject_foreign_domains(hosts: Hosts, claims: Claims) -> None:
     """Raise ConflictError if the project would add a domain that another group has."""
-    for domain in domains:
-        owners = sorted({claim.group for claim in claims if domain in claim.domains})
-        if owners and hosts.project.group not in owners:
+    project, all_claims = hosts.project, list(chain(*claims.values()))
+    if any(claim.group == project.group and claim.has_only_paths for claim in all_claims):
+        return
+    for domain in project.domains:
+        owners = sorted({claim.group for claim in all_claims if domain in claim.domains})
+        if owners and project.group not in owners:
             raise ConflictError(
                 domain,
                 f"belongs to {owners[0].removesuffix('.default')}",

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 from stead.project import site_rules
 from stead.project.agent_protocol.operations import ProbeSite
 from stead.project.hosts import Host, Hosts, map_concurrently
-from steadlib.errors import ErrorCode, SteadError
+from stead.project.steps import web
 from supervisor.model.messages.monitoring import GetProjectProblems
 from supervisor.monitoring.incidents.core.verdict import merge_problems
 
@@ -32,6 +32,9 @@ def list_site_problems(hosts: Hosts, secure_domains: Collection[str]) -> list[st
     project = hosts.project
     if not any(host.services[project.service].ready for host in hosts.running):
         return []  # The requests would only wait, and the cause is reported already.
+
+    if not web.serves_home_page(hosts):
+        return []
 
     def probe(host: Host, domain: str) -> str:
         error = ""
@@ -61,14 +64,6 @@ def list_outdated_proxies(hosts: Hosts) -> list[str]:
 
 
 def _ask_upgraded_hosts(hosts: Hosts, ask: Callable[[Host], list[T]]) -> list[T]:
-    """Return the responses of all hosts, skipping those that do not know the request."""
-
-    def try_host(host: Host) -> list[T]:
-        try:
-            return ask(host)
-        except SteadError as error:
-            if error.error_code != ErrorCode.UNKNOWN_COMMAND:
-                raise
-            return []
-
-    return [item for items in map_concurrently(hosts.configured, try_host) for item in items]
+    """Return the responses of all hosts, skipping those that are too old for the request."""
+    upgraded = [host for host in hosts.configured if host.supports_project_health]
+    return [item for items in map_concurrently(upgraded, ask) for item in items]

@@ -11,6 +11,7 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import settings
 from steadlib.errors import ConflictError
 from supervisor.base import clock
+from supervisor.model.messages.deploy import GetRollout
 from supervisor.model.projects.record import Deployment, State
 
 
@@ -25,14 +26,16 @@ def record_state(hosts: Hosts, command: str, checkout: Deployment | None = None)
     rows = {host: host.services[project.service] for host in hosts.running}
     # A first deployment that has never worked is not a state to return to.
     candidates = [host for host, row in rows.items() if row.release and row.has_served is not False]
-    if not candidates:
+    if candidates:
+        host = max(candidates, key=lambda host: bool(rows[host].ready))
+        release = rows[host].release or ""
+        deployment = record.find_deployment(release) or Deployment(release=release)
+        rollout_id = host.send(GetRollout(group=project.group)).rollout_id
+    elif command and not rows and record.states:  # The variables change while the project is down.
+        host = hosts.configured[0]
+        deployment, rollout_id = record.states[-1].deployment, record.states[-1].rollout_id
+    else:
         return
-    host = max(candidates, key=lambda host: bool(rows[host].ready))
-    release = rows[host].release or ""
-    deployment = record.find_deployment(release) or Deployment(release=release)
-    variables = history.extract_variables(
-        project, settings.read_applied_config(host, project.group)
-    )
     head = record.states[-1] if record.states else State(deployment=deployment)
     state = State(
         command=command,
@@ -40,7 +43,8 @@ def record_state(hosts: Hosts, command: str, checkout: Deployment | None = None)
         at=clock.wall(),
         generation=record.generation,
         deployment=deployment,
-        variables=variables,
+        config=settings.read_applied_config(host, project.group),
+        rollout_id=rollout_id,
         settings=project.describe_settings() if checkout else head.settings,
         settings_source=checkout or head.settings_source,
         hosts=tuple(sorted(entry.login for entry in record.hosts.values() if not entry.departed)),
@@ -49,7 +53,7 @@ def record_state(hosts: Hosts, command: str, checkout: Deployment | None = None)
         hosts.update_record(states=states)
 
 
-def reject_outdated_settings(hosts: Hosts, checkout: Deployment) -> None:
+def reject_outdated_settings(hosts: Hosts, checkout: Deployment, command: str) -> None:
     """Raise ConflictError if the project file would undo a newer change of the settings."""
     if not hosts.project_record.states:
         return
@@ -64,5 +68,5 @@ def reject_outdated_settings(hosts: Hosts, checkout: Deployment) -> None:
             PROJECT_FILE,
             f"would revert {', '.join(changed)}, because your checkout does not include the "
             f"settings that {source.by} deployed from {source.source}",
-            next=f"git pull; or, to apply your file anyway: {project.format_command('up')} --force",
+            next=f"git pull; or, to apply your file anyway, add --force to stead {command}",
         )

@@ -10,13 +10,21 @@ from typing import Final
 from msgspec import UNSET
 
 from stead.project import site_rules
-from stead.project.agent_protocol.operations import GetInventory, ProbeCertificate, ProbeSite
+from stead.project.agent_protocol.operations import (
+    GetInventory,
+    ProbeCertificate,
+    ProbeDomain,
+    ProbeSite,
+)
+from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import PROJECT_FILE
+from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import authority, settings
 from steadlib import legacy_text
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, ServiceError, UnavailableError
+from supervisor.model.groups.web_table import read_string_list
 from supervisor.model.messages.certificate import (
     CertificateRow,
     ListCertificates,
@@ -55,7 +63,9 @@ def set_up_proxy(hosts: Hosts) -> None:
     authority.share_certificates(hosts)
     if hosts.project.domains:
         authority.apply_setting(hosts)
-        change_rules(hosts, site_rules.build_rule_changes(hosts.project, read_rules(hosts)))
+        changes = site_rules.build_rule_changes(hosts.project, read_rules(hosts))
+        confirm_plan(site_rules.describe_lost_protection(changes), yes=hosts.assume_yes)
+        change_rules(hosts, changes)
         if read_rules(hosts).get(site_rules.PASSWORD_KEY) == site_rules.NO_PASSWORD_YET:
             warn(f"the site has no password yet; next: {hosts.project.format_command('password')}")
 
@@ -87,7 +97,7 @@ def await_addresses(hosts: Hosts) -> list[str]:
             await_served_certificate(hosts, domain)
         # The lambda is called within this iteration, so it can refer to the loop variables.
         map_concurrently(
-            hosts.configured,
+            hosts.configured if serves_home_page(hosts) else [],
             lambda host: await_response(hosts, host, domain, uses_tls=uses_tls),  # noqa: B023
         )
         scheme = "https" if uses_tls else "http"
@@ -163,13 +173,26 @@ def await_served_certificate(hosts: Hosts, domain: str) -> None:
         time.sleep(0.3)
 
 
+def serves_home_page(hosts: Hosts) -> bool:
+    """Return whether the application gets the path /, rather than only paths such as /api."""
+    config = settings.read_applied_config(hosts.configured[0], hosts.project.group)
+    return "/" in (read_string_list(config.get("web", {}), "paths", "web") or ["/"])
+
+
+def request_home_page(host: Host, domain: str, *, uses_tls: bool) -> SiteResponse:
+    if host.supports_project_health:
+        return host.call(ProbeSite(domain, uses_tls, PROBE_TIMEOUT_S))
+    text = host.call(ProbeDomain(domain=domain, secure=uses_tls))
+    return SiteResponse(status=int(text)) if text.isdecimal() else SiteResponse(error=text)
+
+
 def await_response(hosts: Hosts, host: Host, domain: str, *, uses_tls: bool) -> None:
     """Wait until the application itself responds through a host's proxy, or raise ServiceError."""
     project = hosts.project
     deadline = time.monotonic() + RESPONSE_TIMEOUT_S
     page_errors = 0
     while True:
-        response = host.call(ProbeSite(domain, uses_tls, PROBE_TIMEOUT_S))
+        response = request_home_page(host, domain, uses_tls=uses_tls)
         error = site_rules.describe_routing_error(project, response)
         next_step = f"{project.format_command('logs')} --web-server"
         if not error:

@@ -118,7 +118,7 @@ class AlarmReader(HostPart):
         capable_members = []
         for member in host.census.reachable_members(rollout.group):
             version = self._observed.get_supervisor_version(bytes.fromhex(member.sys.member_id))
-            if version is None or not version.describe_ignored_options(rollout.policy):
+            if version is None or "alarms" in version.supported_features:
                 capable_members.append(member)
         reader_id = self._observed.polling_member(capable_members)
         if not reader_id and capable_members:

@@ -24,13 +24,17 @@ from supervisor.cluster.rollout.core.alarms import find_alarm_blocker
 from supervisor.cluster.rollout.core.decide import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.proposal import explain_opt_out, explain_spec_mismatch
-from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS, LocalState, RolloutStep
+from supervisor.cluster.rollout.core.steps import (
+    ACTIVE_STEPS,
+    LocalState,
+    RolloutStep,
+    RunningState,
+)
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.core.transitions import differs_only_in_reason
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.preparation import RolloutPreparation
-from supervisor.cluster.rollout.traffic_gate import TrafficGate
 from supervisor.gossip.messages import MemberId
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.lifecycle.health_counter import PASSING_RESULTS
@@ -40,6 +44,7 @@ from supervisor.model.spec.update_policy import TrafficCheck
 from supervisor.model.spec.windows import explain_closed_windows
 
 if TYPE_CHECKING:
+    from supervisor.cluster.rollout.traffic_gate import TrafficGate
     from supervisor.service.host import HostResources
     from supervisor.service.host_interfaces import Sync
     from supervisor.service.instance import Service
@@ -49,6 +54,7 @@ if TYPE_CHECKING:
 REASON_DEBOUNCE_S: Final = 0.5
 MIGRATION_HOOKS = ("hooks/init", "hooks/release")
 FAILURE_REASON_MAX: Final = 1000
+HANDOVER_S: Final = 3.0  # The time for the handover and the health checks after a traffic check.
 
 
 class LocalMember:
@@ -133,8 +139,6 @@ class LocalMember:
         The service must also pass a new health check.
         """
         stalled_s = measure_stall(now - self._observed_at)
-        if self._gate is not None and self._gate.is_working:
-            self._postponed_s += now - self._observed_at  # The checks have their own time limits.
         self._observed_at = now
         if not stalled_s:
             return
@@ -171,18 +175,34 @@ class LocalMember:
         policy = self.local_state.policy
         is_checked = policy.traffic_check is not TrafficCheck.OFF or policy.error_counter
         if is_checked and self._gate is None and not self._restarts_base:
+            # Imported lazily because it loads aiohttp.
+            from supervisor.cluster.rollout.traffic_gate import TrafficGate
+
             self._gate = TrafficGate(
                 self.host,
                 service,
                 policy,
                 is_update_running=self._is_update_running,
                 get_remaining_period_s=lambda: self._measure_remaining_period(clock.now()),
-                list_updating_members=self._list_updating_members,
+                list_base_members=self._list_base_members,
             )
 
-    def _list_updating_members(self) -> list[str]:
-        reports = self._observed.view(self.group).reports
-        return [member.hex() for member, report in reports.items() if report.step in ACTIVE_STEPS]
+    def _list_base_members(self) -> list[str]:
+        return [
+            member.hex()
+            for member, report in self._observed.view(self.group).reports.items()
+            if report.running_state is RunningState.BASE and report.step not in ACTIVE_STEPS
+        ]
+
+    def _limit_gate(self, gate: TrafficGate, now: float) -> None:
+        """End the traffic checks in time for the rest of the turn to meet its deadline."""
+        policy = self.local_state.policy
+        needed_s = HANDOVER_S
+        if not gate.is_checking:  # The new instance has yet to start, or to pass its period.
+            needed_s += self._measure_remaining_period(now)
+        is_late = self._measure_step(now) + needed_s >= policy.deadline_s
+        if gate.wait_reason and is_late:
+            gate.give_up()
 
     def _is_update_running(self) -> bool:
         """Return whether an instance of the target is able to serve requests."""
@@ -313,6 +333,8 @@ class LocalMember:
         is_switching = self.local_state.report.step is RolloutStep.SWITCHING
         if service is not None and is_switching:
             self._open_gate(service)
+        if self._gate is not None:
+            self._limit_gate(self._gate, now)
         if service is not None:
             self._inform_service(service, now)
         self._update_serving_timer(service, now, is_serving_now=is_serving)
@@ -338,6 +360,7 @@ class LocalMember:
             warmed_s=warmed_s,
             held_s=gate.held_s if gate is not None else 0.0,
             lacks_baseline=gate is not None and not gate.has_baseline,
+            is_checking_traffic=gate is not None and gate.is_checking,
             traffic_wait=gate.wait_reason if gate is not None else "",
             has_served=has_served,
             serving_peers=frozenset() if has_served else self._find_serving_peers(),

@@ -206,9 +206,8 @@ class ObservedRollouts:
         service = self.host.services.get(rollout.group.service)
         if service is None or service.spec.service_group != rollout.group:
             return ()
-        local_policy = service.spec.policy
-        if author_version is not None and author_version.describe_ignored_options(local_policy):
-            return local_policy.alarms
+        if author_version is not None and "alarms" not in author_version.supported_features:
+            return service.spec.policy.alarms
         return ()
 
     def get_supervisor_version(self, member: MemberId) -> HostVersion | None:

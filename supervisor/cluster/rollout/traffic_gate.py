@@ -7,13 +7,14 @@ measures the old instance before the update, and then puts the new one through t
 2. The local reverse proxy shifts requests to the new instance, and their responses are compared.
 3. The growth of the service's Prometheus counter is compared.
 
-The decisions are made in model/traffic/. A check does not fail while a service that this one
-depends on is down, because the errors then say nothing about the update.
+The decisions are made in model/traffic/. If no instance of the old release is left to compare with,
+a check does not fail while a service that this one depends on has gone down.
 """
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from supervisor.base import clock
@@ -30,8 +31,7 @@ from supervisor.model.traffic.error_counter import (
     describe_counter_regression,
 )
 from supervisor.model.traffic.evidence import MIN_REQUESTS
-from supervisor.model.traffic.responses import NO_RESPONSES
-from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
+from supervisor.model.traffic.responses import NO_RESPONSES, NO_SPLIT_RESPONSES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from supervisor.service.instance import Service
 
 POLL_S: Final = 0.1
+IDLE_POLL_S: Final = 1.0
 BASELINE_S: Final = 300.0  # The period before the update with which the responses are compared.
 # Traffic is shifted only if the service had MIN_REQUESTS in this period.
 RECENT_TRAFFIC_S: Final = 20.0
@@ -51,12 +52,18 @@ CONTROL_MAX: Final = 8  # The number of other hosts that serve as the control.
 COUNTER_PERIOD_RANGE_S: Final = (5.0, 60.0)
 
 
+class InstanceChangedError(Exception):
+    """The instance that is being checked, or its control, has stopped serving."""
+
+
 class TrafficGate:
     """The traffic checks of one member's turn.
 
-    `is_update_running` returns whether the new instance is able to serve. The update must not begin
-    until `has_baseline` is true, and is not done until `wait_reason` is empty. `failure` is set if
-    a check has failed.
+    `is_update_running` returns whether the new instance is able to serve, and `list_base_members`
+    returns the IDs of the members that have not been updated.
+
+    The update must not begin until `has_baseline` is true, and is not done until `wait_reason` is
+    empty. `is_checking` is true while the new instance is checked. `failure` is set if it fails.
     """
 
     def __init__(
@@ -67,17 +74,18 @@ class TrafficGate:
         *,
         is_update_running: Callable[[], bool],
         get_remaining_period_s: Callable[[], float],
-        list_updating_members: Callable[[], Collection[str]],
+        list_base_members: Callable[[], Collection[str]],
     ) -> None:
         self._host, self._service, self._policy = host, service, policy
         self._is_update_running = is_update_running
         self._get_remaining_period_s = get_remaining_period_s
-        self._list_updating_members = list_updating_members
+        self._list_base_members = list_base_members
         self._group = str(service.spec.service_group)
         self._baseline = NO_RESPONSES
         self._working_pages: list[str] = []
         self._counter_before: Increase | None = None
-        self.has_baseline = False
+        self._dependencies: list[str] = []  # The groups that were serving before the update.
+        self.has_baseline = self.is_checking = False
         self.wait_reason = "measuring the responses before the update"
         self.failure = ""
         self.held_s = 0.0  # How long the checks have delayed the handover to the new instance.
@@ -85,37 +93,54 @@ class TrafficGate:
             service.overlap.hold_handover()
         self._task = service.error_boundary.spawn(self._run, "traffic check")
 
-    @property
-    def is_working(self) -> bool:
-        """Whether the gate is measuring, as opposed to waiting for the new instance."""
-        return bool(self.wait_reason) and (not self.has_baseline or self._is_update_running())
-
     def close(self, *, is_approved: bool) -> None:
         """Stop checking. A new instance that is not approved never replaces the old one."""
         self._task.cancel()
         self._service.published.set_split(None)
         self._service.overlap.release_handover(is_approved=is_approved)
 
+    def give_up(self) -> None:
+        """End the checks without a verdict, because the deadline of the turn is near."""
+        self._warn("ending the traffic check early, because --deadline leaves no time for it")
+        self._task.cancel()
+        self._finish()
+
     async def _run(self) -> None:
         # An unexpected error is reported, and leaves the decision to the health checks.
         with self._service.error_boundary.guard("traffic check"):
             await self._measure_baseline()
             self.has_baseline = True
-            self._set_wait_reason("checking the responses")
-            await self._wait_until(self._is_update_running)
-            self.failure = await self._check_responses()
+            self.failure = await self._check_responses_until_decided()
             if not self.failure:
                 self._service.overlap.release_handover(is_approved=True)
                 self.failure = await self._check_counter()
-        self.has_baseline = True
+        self._finish()
+
+    def _finish(self) -> None:
+        self.has_baseline, self.is_checking = True, False
         self._service.published.set_split(None)
         if not self.failure:
             self._service.overlap.release_handover(is_approved=True)
         self._set_wait_reason("")
 
+    def _warn(self, message: str) -> None:
+        self._host.journal.write("change", self._service.name, message, level="warning")
+
+    async def _check_responses_until_decided(self) -> str:
+        """Check the new instance, and begin again whenever it stops serving or is replaced."""
+        while True:
+            self._set_wait_reason("checking the responses")
+            await self._wait_until(self._is_update_running)
+            self.is_checking, start_id = True, self._service.run.process.start_id
+            with suppress(InstanceChangedError):
+                failure = await self._check_responses()
+                if self._is_update_running() and self._service.run.process.start_id == start_id:
+                    return failure
+            self._service.published.set_split(None)
+
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
         while not condition():
-            await self._host.changed.wait_for_change_since(self._host.changed.count, POLL_S)
+            await self._host.changed.wait_for_change_since(self._host.changed.count, IDLE_POLL_S)
 
     def _set_wait_reason(self, reason: str) -> None:
         if reason != self.wait_reason:
@@ -126,6 +151,7 @@ class TrafficGate:
         member = self._service.published.last_member
         if member is None or not member.serving:
             return  # Any new instance is an improvement.
+        self._dependencies = self._list_serving_dependencies()
         if member.web is not None and self._policy.traffic_check is not TrafficCheck.OFF:
             await self._host.refresh_request_counters()
             self._baseline = self._host.request_counters.get_recent(self._group, BASELINE_S)
@@ -154,10 +180,12 @@ class TrafficGate:
     async def _check_pages(self, web: WebTable) -> str:
         for path in (path for path in self._working_pages if path in web.paths):
             error = await self._request_new_page(web, path)
-            if error and not self._list_control() and self._list_dependencies():
+            if error and self._dependencies and not self._list_control():
                 await asyncio.sleep(CONFIRMATION_S)
-                error = await self._request_new_page(web, path)
-            if error and not self._is_dependency_down():
+                error = (
+                    "" if self._is_dependency_down() else await self._request_new_page(web, path)
+                )
+            if error:
                 return f"the page {path} worked before the update, but now {error}"
         return ""
 
@@ -165,9 +193,8 @@ class TrafficGate:
         """Return a page's error if it fails consistently, and only on the new instance."""
         error = ""
         for _ in range(PAGE_ATTEMPTS):
-            has_old_instance = self._service.overlap.serving_old_run is not None
-            source = PROBE_SOURCE_ADDRESS if has_old_instance else ""
-            error = await find_page_error(f"{LOCALHOST}:{web.port}", web, path, source)
+            is_marked = self._has_old_instance
+            error = await find_page_error(f"{LOCALHOST}:{web.port}", web, path, is_marked=is_marked)
             control = self._list_control()
             if not error or (control and await find_page_error(control[0], web, path)):
                 return ""
@@ -175,76 +202,98 @@ class TrafficGate:
         return error
 
     async def _shift_traffic(self, web: WebTable) -> str:
-        host, published = self._host, self._service.published
-        await host.refresh_request_counters()
-        if host.request_counters.get_recent(self._group, RECENT_TRAFFIC_S).requests < MIN_REQUESTS:
+        """Compare the responses, and return the failure if there is one.
+
+        Without an old instance on this host, other hosts are the control only to confirm errors.
+        Many applications treat requests from another host's proxy differently.
+        """
+        await self._host.refresh_request_counters()
+        recent = self._host.request_counters.get_recent(self._group, RECENT_TRAFFIC_S)
+        if recent.requests < MIN_REQUESTS:
             return ""
-        comparison = self._start_comparison()
+        remaining_s = self._get_remaining_period_s()
+        checks_latency = self._policy.traffic_check is TrafficCheck.LATENCY
+        if not self._has_old_instance:
+            alone = BaselineComparison(
+                started_at=clock.now(),
+                duration_s=remaining_s,
+                baseline=self._baseline,
+                checks_latency=checks_latency,
+            )
+            if (failure := await self._compare(web, alone)) is not None:
+                return failure
+            remaining_s = 0.0
+        split = SplitComparison(
+            started_at=clock.now(),
+            min_duration_s=remaining_s,
+            patience_s=min(PATIENCE_MAX_S, self._policy.min_healthy_s),
+            checks_latency=checks_latency,
+        )
+        if (failure := await self._compare(web, split)) is None:
+            raise InstanceChangedError
+        return failure
+
+    async def _compare(
+        self, web: WebTable, comparison: SplitComparison | BaselineComparison
+    ) -> str | None:
+        """Run a comparison and return its failure or "", or None if the other kind is needed."""
+        host = self._host
         nonce = f"{host.random_source.getrandbits(32):08x}"
-        while True:
-            control = self._list_control() if isinstance(comparison, SplitComparison) else ()
-            if isinstance(comparison, SplitComparison) and not control:
-                comparison, nonce = self._start_comparison(), f"{nonce}b"
+        is_alone = isinstance(comparison, BaselineComparison)
+        while self._is_update_running():
+            control = self._list_control()
+            can_confirm = isinstance(comparison, BaselineComparison) and comparison.is_confirming
+            if (can_confirm and control) or (not is_alone and not control):
+                return None
+            if is_alone and self._is_dependency_down():
+                return ""
             split = TrafficSplit(
                 id=f"{nonce}-{comparison.round}",
                 share=comparison.share,
                 candidate=f"{LOCALHOST}:{web.port}",
-                control=control,
+                control=() if is_alone else control,
             )
-            published.set_split(split)
+            self._service.published.set_split(split)
             self._set_wait_reason(f"checking the responses with {split.share:.0%} of the requests")
             await asyncio.sleep(POLL_S)
             await host.refresh_request_counters()
             responses = host.request_counters.get_split(self._group, split.id)
-            if not control and self._is_dependency_down():
-                return ""
             if (verdict := comparison.update(responses, clock.now())).is_final:
-                published.set_split(None)
+                self._service.published.set_split(None)
+                if responses == NO_SPLIT_RESPONSES:
+                    self._warn("the reverse proxy reported no requests to compare; it may be old")
                 return verdict.failure and f"the new instance is worse: {verdict.failure}"
+        raise InstanceChangedError
 
-    def _start_comparison(self) -> SplitComparison | BaselineComparison:
-        remaining_s = self._get_remaining_period_s()
-        checks_latency = self._policy.traffic_check is TrafficCheck.LATENCY
-        if self._list_control():
-            return SplitComparison(
-                started_at=clock.now(),
-                min_duration_s=remaining_s,
-                patience_s=min(PATIENCE_MAX_S, self._policy.min_healthy_s),
-                checks_latency=checks_latency,
-            )
-        return BaselineComparison(
-            started_at=clock.now(),
-            duration_s=remaining_s,
-            baseline=self._baseline,
-            checks_latency=checks_latency,
-        )
+    @property
+    def _has_old_instance(self) -> bool:
+        return self._service.overlap.serving_old_run is not None
 
     def _list_control(self) -> tuple[str, ...]:
-        """Return the address of the old instance, or else those of hosts that are not updating."""
+        """Return the address of the old instance, or else those of the hosts that run the base."""
         own = self._service.published.last_member
         if own is None or own.web is None:
             return ()
-        if self._service.overlap.serving_old_run is not None:
+        if self._has_old_instance:
             return (format_member_address(LOCALHOST, own),)
-        updating = {own.sys.member_id, *self._list_updating_members()}
+        base_members = set(self._list_base_members()) - {own.sys.member_id}
         peers = [
             format_member_address(peer.sys.ip, peer)
             for peer in self._service.host.census.serving_members(own.group)
-            if peer.sys.member_id not in updating
+            if peer.sys.member_id in base_members
             and peer.web is not None
             and (peer.web.domains, peer.web.paths) == (own.web.domains, own.web.paths)
         ]
         return tuple(peers[:CONTROL_MAX])
 
-    def _list_dependencies(self) -> list[str]:
-        """Return the bound groups, and those of the databases that belong to the service."""
+    def _list_serving_dependencies(self) -> list[str]:
+        """Return the bound groups and the service's own databases, if they are serving."""
         census, spec = self._service.host.census, self._service.spec
         groups = {*(bind.group for bind in spec.binds), *list_project_groups(spec.name)}
-        return [group for group in groups - {self._group} if census.members(group)]
+        return [group for group in groups - {self._group} if census.serving_members(group)]
 
     def _is_dependency_down(self) -> bool:
-        census = self._service.host.census
-        return any(not census.serving_members(group) for group in self._list_dependencies())
+        return not set(self._dependencies) <= set(self._list_serving_dependencies())
 
     async def _measure_counter(self) -> Increase | None:
         if not self._policy.error_counter:
@@ -260,11 +309,10 @@ class TrafficGate:
         if not name:
             return ""
         if self._counter_before is None:
-            message = f"not checking {name}, because it could not be read before the update"
-            self._host.journal.write("change", self._service.name, message, level="warning")
+            self._warn(f"not checking {name}, because it could not be read before the update")
             return ""
         self._set_wait_reason(f"watching {name}")
-        await self._wait_until(lambda: self._service.overlap.serving_old_run is None)
+        await self._wait_until(lambda: not self._has_old_instance)
         if (after := await self._measure_counter()) is None:
             return f"{name} could be read before the update, but not after it"
         if self._is_dependency_down():

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from typing import Final
 from urllib.parse import urljoin, urlsplit
 
 import aiohttp
 
+from steadlib.http.session import new_direct_session
 from steadlib.limits import MIB
 from supervisor.base import clock
 from supervisor.model.groups.web_table import WebTable
 from supervisor.model.traffic.error_counter import ErrorCounter, Increase
+from supervisor.service.run.reuseport_filter import CANDIDATE_TTL
 
 TIMEOUT_S: Final = 10.0
 REDIRECTS_MAX: Final = 3
@@ -21,26 +24,31 @@ SERVER_ERROR: Final = 500
 BAD_REQUEST: Final = 400  # Frameworks such as Django return this for a domain that they reject.
 
 
-def _open_session(source: str = "") -> aiohttp.ClientSession:
-    return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(local_addr=(source, 0) if source else None),
-        timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
-        headers={"User-Agent": "stead"},
-    )
+def _open_marked_socket(address_info: aiohttp.AddrInfoType) -> socket.socket:
+    """Open a socket whose connection reaches the new instance (see reuseport_filter.py)."""
+    family, kind, protocol, _, _ = address_info
+    marked = socket.socket(family, kind, protocol)
+    marked.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, CANDIDATE_TTL)
+    return marked
 
 
-async def find_page_error(address: str, web: WebTable, path: str, source: str = "") -> str:
+async def find_page_error(
+    address: str, web: WebTable, path: str, *, is_marked: bool = False
+) -> str:
     """Request a page as the reverse proxy would, and describe its failure or return "".
 
     Redirects within the domain are followed, because many home pages lead to a sign-in page.
-    `source` is the local address to connect from.
+    If two instances share the port, a request with `is_marked` set goes to the new one.
     """
     domain = next((name for name in web.domains if "*" not in name), "")
     if not domain:
         return ""
     headers = {"Host": domain, "X-Forwarded-Proto": "https"}
+    socket_factory = _open_marked_socket if is_marked else None
     try:
-        async with _open_session(source) as session:
+        async with new_direct_session(
+            timeout_s=TIMEOUT_S, socket_factory=socket_factory
+        ) as session:
             for _ in range(REDIRECTS_MAX + 1):
                 url = f"http://{address}{path}"
                 async with session.get(url, headers=headers, allow_redirects=False) as response:
@@ -63,7 +71,10 @@ async def scrape(counter: ErrorCounter) -> float | None:
     url = f"http://127.0.0.1:{counter.port}{counter.path}"
     for _ in range(SCRAPE_ATTEMPTS):
         try:
-            async with _open_session() as session, session.get(url, allow_redirects=False) as reply:
+            async with (
+                new_direct_session(timeout_s=TIMEOUT_S) as session,
+                session.get(url, allow_redirects=False) as reply,
+            ):
                 body = bytearray()
                 while len(body) < METRICS_SIZE_MAX and (chunk := await reply.content.read(MIB)):
                     body += chunk

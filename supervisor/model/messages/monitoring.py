@@ -23,6 +23,7 @@ class IncidentRow(Struct, kw_only=True, omit_defaults=True):
     hostname: str = ""
     host_count: str = ""
     topic: str = ""  # The subject within the group, such as the domain of a certificate.
+    process: str = ""  # The name of a failed job that is an additional process of its service.
     topics: str = ""
     topic_count: str = ""
     because: str

@@ -81,7 +81,8 @@ class State(Struct, frozen=True, kw_only=True):
     - `parent` is the hash of the previous entry.
     - `command` made the change, or is empty if the state was found on the hosts. `by` ran it.
     - `deployment` identifies the release and its commit.
-    - `variables` is the application's configuration, with references in place of secrets.
+    - `config` is the application's configuration, with references in place of secrets.
+    - `rollout_id` is the group's last rollout at the time.
     - `settings` holds the values from the project file, and `settings_source` is the commit and the
       user from which they came.
     """
@@ -93,7 +94,8 @@ class State(Struct, frozen=True, kw_only=True):
     at: float = 0.0
     generation: int = 0
     deployment: Deployment
-    variables: Mapping[str, Any] = {}
+    config: Mapping[str, Any] = {}
+    rollout_id: str = ""
     settings: Mapping[str, str] = {}
     settings_source: Deployment = Deployment(release="")
     hosts: tuple[str, ...] = ()

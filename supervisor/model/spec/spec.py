@@ -57,6 +57,10 @@ class BindingMode(StrEnum):
     RELAXED = "relaxed"  # Start without waiting for the binds.
 
 
+# Older versions reject these keys in the [update] table, but ignore them at the top level.
+TOP_LEVEL_POLICY_KEYS = ("traffic_check", "error_counter")
+
+
 class JobMode(StrEnum):
     """How often each run of a scheduled job takes place in a group without a leader."""
 
@@ -232,6 +236,8 @@ class ServiceSpec:
             )
         except FormatError as error:
             raise FormatError(thing, f"{error.thing} {error.cause}", next=error.next) from None
+        policy_table = {key: table[key] for key in TOP_LEVEL_POLICY_KEYS if key in table}
+        policy_table |= reader.subtable("update").table
         return cls(
             ident=ident,
             instance=name if name != ident.name else None,
@@ -241,7 +247,7 @@ class ServiceSpec:
             topology=reader.choice("topology", Topology, Topology.STANDALONE),
             strategy=reader.choice("update_strategy", Strategy, Strategy.NONE),
             condition=reader.choice("update_condition", Condition, Condition.LATEST),
-            policy=update_policy.read(reader.subtable("update").table, f"{thing}: update"),
+            policy=update_policy.read(policy_table, f"{thing}: update"),
             binds=binds,
             load_balancers=load_balancers,
             binding_mode=reader.choice("binding_mode", BindingMode, BindingMode.STRICT),
@@ -282,6 +288,7 @@ class ServiceSpec:
 
     def to_table(self) -> dict[str, object]:
         """Return the fields of the spec file, with None for those to omit."""
+        policy_table = self.policy.to_table()
         return {
             "ident": str(self.ident),
             "name": self.instance,
@@ -291,7 +298,8 @@ class ServiceSpec:
             "topology": str(self.topology),
             "update_strategy": str(self.strategy),
             "update_condition": str(self.condition),
-            "update": self.policy.to_table() or None,
+            **{key: policy_table.pop(key, None) for key in TOP_LEVEL_POLICY_KEYS},
+            "update": policy_table or None,
             "binds": [str(bind) for bind in self.binds],
             "binding_mode": str(self.binding_mode),
             "load_balancers": [str(balancer) for balancer in self.load_balancers] or None,

@@ -203,6 +203,14 @@ class Policy:
             if key in self.to_table() and key not in supported
         )
 
+    def format_options_to_clear_checks(self) -> str:
+        """Return the options that turn off the settings that older versions ignore."""
+        return " ".join(
+            f"{option} off" if key == "traffic_check" else f"{option} ''"
+            for key, option in NEWER_SETTINGS.items()
+            if key in self.to_table()
+        )
+
     def describe(self) -> str:
         """Return a one-line, human-readable summary."""
         period = format_duration(self.min_healthy_s)

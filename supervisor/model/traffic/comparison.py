@@ -3,10 +3,10 @@
 The reverse proxy gives the new instance, the *candidate*, a `share` of the requests and counts the
 responses. Its counters restart whenever `round` changes. There are two ways to compare them:
 
-- `SplitComparison` is used if other instances can serve the remaining requests at the same time.
+- `SplitComparison` has instances of the old release serve the remaining requests at the same time.
   They are the *control*. An outage or a malicious client affects both sides alike.
-- `BaselineComparison` is used if the candidate is the only instance. It is compared with the
-  responses before the update.
+- `BaselineComparison` gives the candidate all requests, and compares its responses with those
+  before the update.
 
 This module performs no I/O.
 """
@@ -38,6 +38,9 @@ class Step(NamedTuple):
 STEPS: Final = (Step(0.1, 0.25, 5), Step(0.25, 0.75, 35))
 # The evidence above which a comparison is extended. A single error on the candidate is enough.
 SUSPICIOUS_EVIDENCE: Final = 1.7
+# It is also extended while the candidate has clearly too many of the pending requests, until they
+# have succeeded or failed.
+HANGING_EVIDENCE: Final = 20.0
 EXTENSION_MAX_S: Final = 60.0
 # The evidence that fails an update once the extension has run out, which happens only with little
 # traffic.
@@ -102,7 +105,9 @@ class SplitComparison:
         may_extend = elapsed_s < max(self.min_duration_s, self.patience_s) + EXTENSION_MAX_S
         if weight >= (CLEAR_EVIDENCE if may_extend else FINAL_EVIDENCE):
             return fail(evidence.describe_errors(total.candidate, total.control, CONTROL_NAME))
-        is_suspicious = may_extend and weight >= SUSPICIOUS_EVIDENCE
+        pending = ErrorCounts(self.share, responses.candidate_pending, responses.control_pending)
+        is_hanging = evidence.measure_evidence([pending]) >= HANGING_EVIDENCE
+        is_suspicious = may_extend and (weight >= SUSPICIOUS_EVIDENCE or is_hanging)
         if is_suspicious or not self._is_round_over(responses, elapsed_s):
             return UNDECIDED
         if self.round < len(STEPS) - 1:
@@ -135,6 +140,11 @@ class BaselineComparison:
     share: float = 1.0
     _suspected_at: float | None = None
     _is_pausing: bool = False  # Whether the current round is ignored.
+
+    @property
+    def is_confirming(self) -> bool:
+        """Whether errors have been found and are being counted again."""
+        return self._suspected_at is not None
 
     def update(self, responses: SplitResponses, now: float) -> TrafficVerdict:
         """Evaluate the responses of the current round, and begin the next round if it is due."""

@@ -5,6 +5,7 @@ The proxy writes a JSON object with one entry for each service group:
     requests, errors                  The responses, and the 5xx responses among them.
     client_requests, client_errors    The same counts in 16 buckets, by a hash of the client's IP.
     latencies                         A histogram. Bucket n counts the responses below 2^n ms.
+    pending                           The requests of a split that have no response yet.
     split                             During an update: `id`, and the counters of the `candidate`
                                       and the `control` (see `TrafficSplit`).
 
@@ -82,9 +83,16 @@ class SplitResponses:
 
     candidate: Responses = NO_RESPONSES
     control: Responses = NO_RESPONSES
+    candidate_pending: int = 0
+    control_pending: int = 0
 
     def __add__(self, other: SplitResponses) -> SplitResponses:
-        return SplitResponses(self.candidate + other.candidate, self.control + other.control)
+        return SplitResponses(
+            self.candidate + other.candidate,
+            self.control + other.control,
+            self.candidate_pending + other.candidate_pending,
+            self.control_pending + other.control_pending,
+        )
 
 
 NO_SPLIT_RESPONSES: Final = SplitResponses()
@@ -106,8 +114,9 @@ def parse_group_counters(entry: object) -> GroupCounters | None:
     match entry.get("split"):
         case {"id": str(split_id), "candidate": dict(raw_candidate), "control": dict(raw_control)}:
             candidate, control = _parse_responses(raw_candidate), _parse_responses(raw_control)
-            if candidate is not None and control is not None:
-                return GroupCounters(total, split_id, SplitResponses(candidate, control))
+            pending = raw_candidate.get("pending", 0), raw_control.get("pending", 0)
+            if candidate is not None and control is not None and all(map(_is_count, pending)):
+                return GroupCounters(total, split_id, SplitResponses(candidate, control, *pending))
         case _:
             pass
     return GroupCounters(total)

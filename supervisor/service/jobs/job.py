@@ -194,6 +194,8 @@ class Job:
         last_run = self.history.last_finished_run
         was_oom_killed = last_run is not None and last_run.start_id == self._oom_start_id
         failure = service.failure_reporter.get_for_run(last_run, out_of_memory=was_oom_killed)
+        if last_run is not None and self._scheduler.has_run_elsewhere_since(last_run):
+            failure = None
         return JobReport(
             group=spec.service_group,
             process=get_process_name(service.name),

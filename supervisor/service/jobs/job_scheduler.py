@@ -180,6 +180,7 @@ class Scheduler:
             service.post(ServiceEvent(event=Event.RESTART, reason=verdict.reason))
         else:
             self._host.journal.write("job", service.name, f"{verdict.action}: {verdict.reason}")
+            self._host.sync.service_changed(immediately=False)  # A failure may be outdated now.
         return 0.0
 
     def _measure_clock_lag(self, now: float) -> float:
@@ -212,7 +213,11 @@ class Scheduler:
                 if leader
                 else host.leases.explain_no_leader(group)
             )
-        elif spec.jobs is JobMode.ONCE and not host.ring.departure_reason:
+        elif spec.jobs is JobMode.ONCE and host.ring.departure_reason:
+            if not host.ring.had_peers:
+                return None
+            leader, is_leader, no_leader_reason = "", False, "this host has left the ring"
+        elif spec.jobs is JobMode.ONCE:
             leader = self._choose_runner() if host.sync.is_initial_sync_complete else ""
             is_leader = leader == own_id
             no_leader_reason = "this host has not received the state of the other hosts yet"
@@ -235,6 +240,14 @@ class Scheduler:
             leader_tenure_s=leader_s,
             no_leader_reason=no_leader_reason,
         )
+
+    def has_run_elsewhere_since(self, run: Run) -> bool:
+        """Return whether another host has claimed a later run than this one."""
+        spec = self._service.spec
+        if spec.topology is not Topology.LEADER and spec.jobs is not JobMode.ONCE:
+            return False
+        claim = job_claim.read(self._host.records.get(self._claim_key))
+        return claim.member_id != self._host.sys.member_id and claim.due_at > run.asked_at
 
     def _choose_runner(self) -> str:
         """Return the member ID of the host that runs the job for a group without a leader."""

@@ -87,6 +87,8 @@ class Overlap(ServicePart):
         # False once a new instance has failed because the old one occupied its port.
         self._is_port_shareable = True
         self._new_is_listening = True  # Whether the new instance has opened its port.
+        # Whether the new instance was serving, and was then found to have opened its port.
+        self._new_can_take_over = False
         self._new_has_traffic = False  # Whether the new instance has been given traffic.
         # Whether the new instance has been assigned a name and is being started.
         self._is_starting = False
@@ -303,7 +305,7 @@ class Overlap(ServicePart):
         return (
             self.serving_old_run is not None
             and self._service.machine.serving
-            and self._new_is_listening
+            and self._new_can_take_over
             and not self._old_machine.is_new_instance_withdrawn
         )
 
@@ -313,11 +315,16 @@ class Overlap(ServicePart):
 
     def release_handover(self, *, is_approved: bool) -> None:
         """End the hold. A new instance that is not approved never takes over."""
-        if not is_approved and self.awaits_handover:
-            self._old_machine.switch_back(withdraw_new_instance=True)
-            self._new_has_traffic = True  # It must finish the requests of the split.
+        if not is_approved:
+            self._withdraw_held_instance()
         self._is_handover_held = False
         self._service.host.changed.notify_all()
+
+    def _withdraw_held_instance(self) -> None:
+        is_held = self._is_handover_held and self._old_machine.state is OldInstanceState.SERVING
+        if is_held and self.is_old_available and self._service.machine.serving:
+            self._old_machine.switch_back(withdraw_new_instance=True)
+            self._new_has_traffic = True  # It must finish the requests of a traffic split.
 
     def begin(self) -> None:
         """Begin an update by making the current process the old instance."""
@@ -354,7 +361,7 @@ class Overlap(ServicePart):
         self._old_record = self._service.records.current.run
         self._last_attempt = None
         self._must_stop_first = False
-        self._new_has_traffic = False
+        self._new_has_traffic = self._new_can_take_over = False
         self._failure_reason = ""
         self._service.host.tasks.create_task(
             self._drive_old_instance(run), name=f"{self._service.name} earlier copy"
@@ -363,6 +370,7 @@ class Overlap(ServicePart):
     async def route_back_to_old(self) -> None:
         """Route traffic back to the old instance and drain the new one before it stops."""
         service = self._service
+        self._withdraw_held_instance()
         async with self._lock:
             run = self._old_run
             if run is not None and (
@@ -632,10 +640,14 @@ class Overlap(ServicePart):
             step = HandoverStep.WAIT
             timeout_s = POLL_S
             with self._service.error_boundary.guard("managing the old instance"):
+                was_serving = self._service.machine.serving
                 self._new_is_listening = (
                     self._old_machine.state is not OldInstanceState.SERVING
                     or await self._has_new_opened_port(run)
                 )
+                if self._new_can_take_over != (was_serving and self._new_is_listening):
+                    self._new_can_take_over = not self._new_can_take_over
+                    host.changed.notify_all()
                 is_busy = (
                     self._old_machine.state is OldInstanceState.FINISHING
                     and await self._has_active_requests(run)

@@ -128,6 +128,7 @@ def test_a_rollback_follows_the_history_of_two_laptops(ann, hosts):
     ann.stead("up")
     bob.stead("rollback")
     assert pages(hosts, [host]) == {"two fine"}
+    ann.stead("rollback", code=6)
     bob.stead("rollback", "1")
     assert pages(hosts, [host]) == {"one fine"}
     ann.stead("rollback", "3")
@@ -137,7 +138,7 @@ def test_a_rollback_follows_the_history_of_two_laptops(ann, hosts):
         ("ann", "code, MOOD"),
         ("bob", "code"),
         ("bob", "MOOD"),
-        ("ann", "MOOD"),
+        ("bob", "MOOD"),
         ("ann", "code"),
         ("ann", ""),
     ]

@@ -58,7 +58,7 @@ class RecordingHost:
 
 
 def connect(host: RecordingHost) -> Hosts:
-    record = SimpleNamespace(options=(), changing=False, hosts={}, default_jobs="")
+    record = SimpleNamespace(options=(), changing=False)
     hosts = SimpleNamespace(
         project=PROJECT,
         running=[host],

@@ -185,9 +185,10 @@ def test_stored_options_become_those_of_a_request() -> None:
         "--bind=",
         "--name=s",
     ]
-    policy = {"min_healthy_time": "10s", "max_unavailable": "1"}
+    policy = {"min_healthy_time": "10s", "max_unavailable": "1", "traffic_check": "errors"}
     assert desired_state.read_load_options(stored) == LoadOptions(
         name="s",
+        jobs="once",
         strategy="rolling",
         policy=policy,
         warm_up_s=7,

@@ -17,7 +17,8 @@ FIRST = State(
 )
 CHANGES = {
     "code": lambda state, n: replace(state, deployment=Deployment(release=f"v{n}")),
-    "variable": lambda state, n: replace(state, variables={"env": {"MODE": str(n)}}),
+    "variable": lambda state, n: replace(state, config={"env": {"MODE": str(n)}}),
+    "rollback": lambda state, n: replace(state, command="rollback", config={}),
     "host": lambda state, n: replace(state, hosts=(*state.hosts, f"web{n}")),
     "setting": lambda state, n: replace(state, settings={"memory": str(n)}),
     "restore": lambda state, n: replace(state, generation=n),
@@ -39,7 +40,9 @@ def test_a_rollback_returns_to_the_state_before_the_last_change(changes, target)
     assert history.choose_rollback_target(PROJECT, build(*changes), None).number == target
 
 
-@pytest.mark.parametrize("changes", [[], ["host"], ["code", "restore"], ["code", "setting"]])
+@pytest.mark.parametrize(
+    "changes", [[], ["host"], ["code", "restore"], ["code", "setting"], ["variable", "rollback"]]
+)
 def test_a_rollback_refuses_rather_than_reverting_an_earlier_change(changes):
     with pytest.raises(ConflictError):
         history.choose_rollback_target(PROJECT, build(*changes), None)
@@ -56,7 +59,7 @@ def test_a_number_selects_a_state_of_the_current_data():
 
 def test_a_long_history_keeps_its_newest_states_linked():
     rng = Random(1)
-    states = build(*rng.choices(list(CHANGES), k=50))
+    states = build(*rng.choices(["code", "variable", "host"], k=50))
     assert [state.number for state in states] == list(range(32, 52))
     assert [state.parent for state in states[1:]] == [*map(history.hash_state, states[:-1])]
     assert history.append_state(states, replace(states[-1], by="bob", command="")) == states
@@ -69,15 +72,19 @@ def test_a_host_that_is_behind_is_not_a_fork():
     assert history.is_fork(states, build("variable", by="bob"))
 
 
-def test_a_rollback_keeps_what_depends_on_the_hosts():
-    old = {"host": "127.0.0.1", "env": {"MODE": "old", "DATABASE_URL": "a"}, "a.b": {"c": 1}}
-    new = {"host": "::", "env": {"NEW": "1", "DATABASE_URL": "b"}, "redis": {"password": "x"}}
-    assert history.replace_variables(PROJECT, new, history.extract_variables(PROJECT, old)) == {
-        "host": "::",
-        "env": {"MODE": "old", "DATABASE_URL": "b"},
-        "a.b": {"c": 1},
-        "redis": {"password": "x"},
-    }
+@pytest.mark.parametrize(("command", "url"), [("up", "new"), ("set", "old")])
+def test_a_rollback_keeps_the_managed_keys_unless_the_user_has_set_them(command, url):
+    old = {"host": "127.0.0.1", "env": {"MODE": "old", "DATABASE_URL": "old"}, "a.b": {"c": 1}}
+    moved = {**old, "host": "::", "web": {"domains": ["shop.test"]}}
+    changed = {**moved, "env": {"NEW": "1", "DATABASE_URL": "new"}}
+    states = [
+        replace(FIRST, number=1, config=old),
+        replace(FIRST, number=2, config=moved, command="host add"),
+        replace(FIRST, number=3, config=changed, command=command),
+    ]
+    expected = {**moved, "env": {"MODE": "old", "DATABASE_URL": url}}
+    assert history.build_rollback_config(states, states[0]) == expected
+    assert history.choose_rollback_target(PROJECT, states, None).number == 2
 
 
 def test_the_source_of_the_settings_changes_only_with_them():

@@ -40,7 +40,7 @@ def test_an_environment_does_not_inherit_hosts_or_domains_in_any_setting():
         'password = "hunter2"',
         'jobs = "twice"',
         'traffic-check = "yes"',
-        'run-on.worker = ["web3"]',
+        'run-on.worker = "web1"',
     ],
 )
 def test_an_invalid_setting_is_rejected(line):

@@ -132,7 +132,8 @@ def test_a_web_server_gets_the_routes_of_all_services_without_a_restart(tmp_path
         host.stead("svc", "restart", "web")
         host.until_state("web", "ready")
         host.wait(30)
-        assert (len(host.started("front")), len(host.started("front", "reconfigure"))) == (1, 1)
+        # The member leaves the route while it stops, so that requests wait for it.
+        assert (len(host.started("front")), len(host.started("front", "reconfigure"))) == (1, 3)
         host.stead("svc", "stop", "web")
         stopped = route | {"addresses": [], "local": False, "assets": []}
         host.until(

@@ -188,8 +188,8 @@ class MemberInputs:
       check.
     - `warmed_s` is the warm-up time that the current instance has completed since the step began.
     - `held_s` is how long the new instance has served a part of the requests in a traffic check.
-      `traffic_wait` describes that check until it has finished, and `lacks_baseline` means that it
-      is still measuring the old instance.
+      `traffic_wait` describes that check until it has finished. `lacks_baseline` means that it is
+      still measuring the old instance, and `is_checking_traffic` that it has reached the new one.
     - `active_s` is how long the step has been active in this process, excluding stalls.
     - `disk_error` describes a disk error.
     - `turn_blocked_reason` is the reason why no turn may begin (a deployment window, a freeze, an
@@ -211,6 +211,7 @@ class MemberInputs:
     held_s: float = 0.0
     traffic_wait: str = ""
     lacks_baseline: bool = False
+    is_checking_traffic: bool = False
     passed_checks: int | None = None
     active_s: float = 0.0
     failure_reason: str = ""
@@ -398,9 +399,9 @@ def _decide_active_step(rollout: Rollout | None, me: MemberInputs, view: View) -
         and RolloutProgress(rollout, me.id, me.local_state, view).has_no_healthy_base
     ):
         return RolloutDecision(RolloutAction.FAIL_AND_STAY, decision.reason)
-    is_checking_traffic = decision.action is RolloutAction.WAIT and me.traffic_wait
     if (
-        is_checking_traffic
+        me.is_checking_traffic
+        and decision.action is RolloutAction.WAIT
         and rollout is not None
         and rollout.open
         and rollout.is_same_attempt(me.local_state.report)

@@ -377,8 +377,8 @@ def refuse_older_members(
                 f"rollout of {group}",
                 f"{member.name} {ignored_options}",
                 next=(
-                    f"run stead sup upgrade on {member.name}, or roll out without alarms: "
-                    f"stead rollout start {group} --alarm ''"
+                    f"run stead sup upgrade on {member.name}, or roll out without the checks: "
+                    f"stead rollout start {group} {policy.format_options_to_clear_checks()}"
                 ),
             )
 

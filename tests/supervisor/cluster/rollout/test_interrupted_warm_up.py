@@ -18,6 +18,7 @@ from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, se
 from tests.supervisor.simulated_programs import RUNS, Program, fails
 from tests.supervisor.simulated_supervisor import Simulated, simulated
 
+pytestmark = pytest.mark.slow
 PROJECT = Project(name="web", domains=("shop.example.org",), health_check_period="100s")
 PLAN = {"service.toml": "overlap = true\n[health]\nexec = 'true'\ninterval_s = 300\n"}
 

@@ -14,7 +14,6 @@ from supervisor.model.traffic.responses import GroupCounters, SplitResponses
 from supervisor.monitoring.incidents.finding_watch import SymptomWatch
 from supervisor.service import request_counters
 from supervisor.service.host import HostResources
-from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
 from tests.sim.traffic import Counter
 from tests.supervisor.real_supervisor import DEFAULT, config, lay_package
 from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
@@ -66,8 +65,8 @@ class Proxy:
         split = SplitResponses(*(side.read() for side in self._sides))
         return {"1.json": {GROUP: GroupCounters(self._total.read(), self._split_id, split)}}
 
-    async def find_page_error(self, address, web, path, source=""):
-        names = self.identify(is_new=source == PROBE_SOURCE_ADDRESS)
+    async def find_page_error(self, address, web, path, *, is_marked=False):
+        names = self.identify(is_new=is_marked)
         return "returns HTTP 500" if names & self.broken_pages else ""
 
 
@@ -161,8 +160,8 @@ def test_without_traffic_the_home_page_decides(tmp_path, proxy, overlap, broken,
         assert proxy.shares == []
 
 
-def test_the_checks_do_not_count_toward_the_deadline(tmp_path, proxy):
-    with running(tmp_path, proxy, min_healthy_time="5s", deadline="13s") as host:
+def test_the_checks_end_before_a_short_deadline_fails_a_good_release(tmp_path, proxy):
+    with running(tmp_path, proxy, min_healthy_time="5s", deadline="17s") as host:
         assert deploy(host) == "done"
 
 
@@ -175,6 +174,15 @@ def test_an_aborted_rollout_ends_the_split(tmp_path, proxy):
         assert await_result(host) == "aborted"
         assert host.holder.running()["web"] == old_instance
         assert host.inside.services["web"].published.last_member.web.split is None
+
+
+def test_a_restart_during_the_check_is_checked_again(tmp_path, proxy):
+    with running(tmp_path, proxy) as host:
+        host.ask("deploy start", group=GROUP, release=WEB_2)
+        host.until("the split begins", lambda: proxy.shares)
+        host.ask("restart", name="web", wait_s=0)
+        assert await_result(host) == "done"
+        assert (serving(host), proxy.shares) == (WEB_2, [0.1, 0.1, 0.25])
 
 
 def test_a_new_supervisor_repeats_an_interrupted_check(tmp_path, proxy):

@@ -126,3 +126,12 @@ def test_a_counter_must_name_a_local_port(text):
 def test_a_counter_must_grow_clearly_faster(after, before, fails):
     reason = describe_counter_regression("errors", Increase(after, 10), Increase(before, 10))
     assert bool(reason) is fails
+
+
+@pytest.mark.parametrize(("control_pending", "is_extended"), [(0, True), (40, False)])
+def test_hanging_requests_extend_a_comparison_unless_both_sides_have_them(
+    control_pending, is_extended
+):
+    responses = SplitResponses(from_one_client(50), from_one_client(450), 5, control_pending)
+    ended_at, _ = finish(SplitComparison(started_at=0, min_duration_s=3, patience_s=9), responses)
+    assert (ended_at > 30) is is_extended

@@ -27,8 +27,12 @@ const connectionAge = time.Second
 // serving on the same port. It must match CANDIDATE_TTL in the supervisor's reuseport_filter.py.
 const candidateTTL = 83
 
-// hangDuration is the wait after which a request that its client abandons counts as an error.
-const hangDuration = 5 * time.Second
+// During a split, a request counts as an error if it is still waiting after hangDuration, or if its
+// client gives up after abandonDuration.
+const (
+	hangDuration    = 15 * time.Second
+	abandonDuration = 5 * time.Second
+)
 
 // Connections is the transport for upstream connections.
 type Connections struct {
@@ -66,11 +70,17 @@ func (c *Connections) newPool() *pool {
 
 func (c *Connections) dialCandidate(ctx context.Context, network, address string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: time.Duration(c.DialTimeout), Control: markForCandidate}
-	if connection, err := dialer.DialContext(ctx, network, address); err == nil {
+	connection, err := dialer.DialContext(ctx, network, address)
+	if err == nil {
 		return connection, nil
 	}
 	// Only Caddy's own dialer returns the kind of error that Caddy retries for every method.
-	return c.Transport.DialContext(ctx, network, address)
+	unmarked, caddyErr := c.Transport.DialContext(ctx, network, address)
+	if caddyErr != nil {
+		return nil, caddyErr
+	}
+	unmarked.Close() // it has reached the old instance
+	return nil, err
 }
 
 func markForCandidate(_, _ string, connection syscall.RawConn) error {
@@ -101,15 +111,31 @@ func (c *Connections) roundTripSplit(r *http.Request, chosen *choice) (*http.Res
 	if chosen.side == candidateSide {
 		transport = c.current.Load().candidate
 	}
+	if chosen.hasChangedSide {
+		return transport.RoundTrip(r)
+	}
 	counter := requestCounts.forSide(chosen.group, chosen.split.ID, chosen.side)
-	started := time.Now()
-	response, err := transport.RoundTrip(r)
-	waited := time.Since(started)
-	wasAbandoned := r.Context().Err() != nil && waited < hangDuration
-	if !wasAbandoned && !chosen.hasChangedSide {
-		isError := err != nil || response.StatusCode >= http.StatusInternalServerError
-		counter.add(clientAddress(r), waited, isError)
+	client, started := clientAddress(r), time.Now()
+	counter.pending.Add(1)
+	requestCounts.splitChanged.Store(true)
+	finish := func(isCounted, isError bool) {
+		if isCounted {
+			counter.add(client, time.Since(started), isError)
+		}
+		counter.pending.Add(-1)
 		requestCounts.splitChanged.Store(true)
+	}
+	// Without a control, a hanging request cannot be told from a long poll.
+	hasControl := len(chosen.split.Control) > 0
+	hang := time.AfterFunc(hangDuration, func() { finish(hasControl, true) })
+	response, err := transport.RoundTrip(r)
+	if !hang.Stop() {
+		return response, err
+	}
+	if r.Context().Err() != nil {
+		finish(hasControl && time.Since(started) >= abandonDuration, true)
+	} else {
+		finish(true, err != nil || response.StatusCode >= http.StatusInternalServerError)
 	}
 	return response, err
 }

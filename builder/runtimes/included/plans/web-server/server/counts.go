@@ -50,6 +50,7 @@ type splitCounts struct {
 // count holds a number of responses, their errors and their time to first byte.
 type count struct {
 	waitedUS  atomic.Int64
+	pending   atomic.Int64                                           // the requests of a split that have no response yet
 	clients   [clientBuckets]struct{ requests, errors atomic.Int64 } // by a hash of the address
 	latencies [latencyBuckets]atomic.Int64                           // bucket n: below 2^n ms
 }
@@ -77,7 +78,8 @@ func (c *count) encode() object {
 		latencies = append(latencies, c.latencies[i].Load())
 	}
 	return object{"requests": allRequests, "errors": allErrors, "waited_us": c.waitedUS.Load(),
-		"client_requests": requests, "client_errors": errors, "latencies": latencies}
+		"client_requests": requests, "client_errors": errors, "latencies": latencies,
+		"pending": c.pending.Load()}
 }
 
 var requestCounts counts

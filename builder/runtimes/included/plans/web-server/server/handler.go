@@ -134,9 +134,9 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 	if h.Settings.Cfg.Compression {
 		restoreIfMatch(r.Header)
 	}
-	chosen := h.startChoice(r, host)
+	chosen := h.startChoice(r, matched, host)
 	if matched.Split != nil {
-		chosen.group, chosen.split = matched.Group, matched.Split
+		chosen.split = matched.Split
 		chosen.side = matched.Split.chooseSide()
 		if len(matched.Split.Control) > 0 {
 			next = chosen.withAssetsOfBothSides(next)
@@ -149,8 +149,9 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 }
 
 // startChoice attaches the routing state to a request.
-func (h *Routes) startChoice(r *http.Request, host string) *choice {
-	chosen := &choice{routes: h.routes, host: host, path: r.URL.Path, first: h.turn.Add(1)}
+func (h *Routes) startChoice(r *http.Request, matched *route, host string) *choice {
+	chosen := &choice{routes: h.routes, host: host, path: r.URL.Path, first: h.turn.Add(1),
+		group: matched.Group}
 	caddyhttp.SetVar(r.Context(), choiceKey, chosen)
 	return chosen
 }
@@ -164,7 +165,7 @@ func (h *Routes) serveProbe(w http.ResponseWriter, r *http.Request, matched *rou
 	}
 	w.Header().Set(groupHeader, matched.Group)
 	r.Header = http.Header{"User-Agent": {"stead"}} // a probe has no cookies or credentials
-	h.startChoice(r, host)
+	h.startChoice(r, matched, host)
 	return h.Settings.explainError(r, next.ServeHTTP(&statusWriter{w, http.Header{}}, r))
 }
 

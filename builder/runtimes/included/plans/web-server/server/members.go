@@ -26,6 +26,7 @@ type choice struct {
 	tries  uint32
 
 	retried bool
+	isHeld  bool // whether the last attempt found no member, so that nothing was sent
 
 	group          string
 	split          *split // nil unless an update is being checked
@@ -53,6 +54,7 @@ func (*Members) GetUpstreams(r *http.Request) ([]*reverseproxy.Upstream, error) 
 		return nil, errors.New("a request without a route")
 	}
 	address := chosen.next()
+	chosen.isHeld = address == ""
 	if address == "" {
 		return []*reverseproxy.Upstream{}, nil
 	}
@@ -76,6 +78,9 @@ func (c *choice) next() string {
 	if matched == nil || len(matched.Addresses) == 0 {
 		return ""
 	}
+	if matched.site != nil && matched.Group != c.group {
+		return "" // the request has not passed the rules of this site
+	}
 	if !matched.Local {
 		try += c.first
 	}
@@ -94,6 +99,9 @@ func (*Once) CaddyModule() caddy.ModuleInfo {
 // MatchWithError reports whether the request can be retried.
 func (*Once) MatchWithError(r *http.Request) (bool, error) {
 	chosen, ok := caddyhttp.GetVar(r.Context(), choiceKey).(*choice)
+	if ok && chosen.isHeld {
+		return true, nil // Caddy asks again about the error of an earlier attempt
+	}
 	if !ok || (r.Method != http.MethodGet && r.Method != http.MethodHead) || chosen.retried {
 		return false, nil
 	}
