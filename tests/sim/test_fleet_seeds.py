@@ -18,7 +18,7 @@ def test_a_fleet_keeps_its_promises(seed: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [372, 390, 1947])
+@pytest.mark.parametrize("seed", [372, 390, 894, 1947])
 def test_a_release_and_a_configuration_at_the_same_time_both_get_their_turn(seed: int) -> None:
     outcome = run_seed(seed)
     assert outcome.error is None, outcome.describe()

@@ -445,7 +445,7 @@ class RolloutDriver(HostPart):
                 rollout.desired,
                 by="stead",
                 why=reason,
-                head=rollout.channel_head,
+                head=rollout.handled_head,
                 urgent=urgent,
             )
         else:
@@ -457,7 +457,7 @@ class RolloutDriver(HostPart):
                 why=proposal_reason,
                 despite=True,
                 settled=True,
-                head=rollout.channel_head,
+                head=rollout.handled_head,
             )
 
     def _catch_up(self, member: LocalMember, rollout: Rollout) -> bool:

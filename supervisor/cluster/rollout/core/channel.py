@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from hart.ident import Ident
 from hart.version import ident_key
-from supervisor.cluster.rollout.core.document import Mode, Result, Rollout
+from supervisor.cluster.rollout.core.document import Mode, Rollout
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.spec.spec import Condition, ServiceSpec, Strategy
 
@@ -136,7 +136,7 @@ def evaluate_channel_head(
             f"channel {channel} has {head}, which requires manual approval: {start_command}",
             is_held_back=True,
         )
-    if previous is not None and not has_moved and _has_handled_head(previous, head):
+    if previous is not None and not has_moved and head == previous.handled_head:
         advice = f"to follow the channel again: stead rollout start {spec.service_group}"
         return ChannelVerdict(
             None,
@@ -145,21 +145,6 @@ def evaluate_channel_head(
             is_held_back=True,
         )
     return ChannelVerdict(head, f"channel {channel} has {head}", is_rollback=is_rollback)
-
-
-def _has_handled_head(rollout: Rollout, head: Ident) -> bool:
-    """Return whether the group has had its rollout of this head, or has chosen another release.
-
-    A rollout that was aborted only because it had no members left does not count. Neither does
-    one that was rolled back without a quarantine, because of a change that it had taken over.
-    """
-    has_inherited_failure = rollout.result is Result.ROLLED_BACK and bool(rollout.replaced_ids)
-    was_not_tried = (
-        (rollout.result is Result.ABORTED or has_inherited_failure)
-        and rollout.mode is Mode.FORWARD
-        and rollout.target.release == head
-    )
-    return head == rollout.channel_head and not was_not_tried
 
 
 def _get_intended_release(rollout: Rollout | None) -> Ident | None:

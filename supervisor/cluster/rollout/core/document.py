@@ -208,6 +208,23 @@ class Rollout:
     def find_quarantine_entry(self, release: Ident | None) -> QuarantinedRelease | None:
         return next((entry for entry in self.quarantine if entry.release == release), None)
 
+    @property
+    def handled_head(self) -> Ident | None:
+        """The channel's head, if the group has had its rollout or has chosen another release.
+
+        A rollout that was aborted only because it had no members left does not count. Neither does
+        one that was rolled back without a quarantine, because of a change that it had taken over.
+        """
+        head = self.channel_head
+        has_inherited_failure = self.result is Result.ROLLED_BACK and bool(self.replaced_ids)
+        was_not_tried = (
+            (self.result is Result.ABORTED or has_inherited_failure)
+            and self.mode is Mode.FORWARD
+            and self.target.release == head
+            and self.find_quarantine_entry(head) is None
+        )
+        return None if was_not_tried else head
+
     def with_channel_head(self, head: Ident | None) -> Rollout:
         """Return this rollout with the channel's previous head removed from quarantine.
 

@@ -228,7 +228,7 @@ def propose(
     if before is not None and not roster and before.result is Result.ROLLED_BACK:
         # No member is left to report that the state to which the group returned was healthy.
         is_base_proven = True
-    previous_head = before.channel_head if before is not None else None
+    previous_head = before.handled_head if before is not None else None
     return Rollout(
         group=group,
         id=change_id,

@@ -17,6 +17,7 @@ from supervisor.cluster.rollout.core.handover import hand_over
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, propose
 from supervisor.cluster.rollout.core.steps import LocalState, RevisionId, RolloutStep
+from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.spec import ServiceSpec
 from tests.supervisor.api.snapshot.test_rules import ROLLBACK
@@ -122,6 +123,11 @@ def test_the_channel_repeats_a_release_that_only_inherited_a_failure(replaced_id
     )
     spec = ServiceSpec(ident=NEW.release.family)
     assert evaluate_channel_head(rollout, OLD.release, NEW.release, spec).target == target
+    options = {"policy": rollout.policy, "change_id": "next", "by": "ann@h1", "why": "", "at": 0}
+    config_change = propose(
+        rollout.group, RolloutTarget(config=9), before=rollout, candidates=[NEWCOMER], **options
+    )
+    assert evaluate_channel_head(config_change, OLD.release, NEW.release, spec).target == target
 
 
 @pytest.mark.parametrize("skipped", IDS[:2])
