@@ -114,6 +114,7 @@ nav:
       - Fleets:
           - reference/ring.md
           - reference/rollouts.md
+          - reference/traffic-checks.md
           - reference/remote-control.md
           - reference/restore.md
           - reference/ring-snapshots.md
