@@ -72,10 +72,12 @@ class RequestCounters:
         self._totals: Mapping[str, Responses] = {}  # By group, since this supervisor started.
         self._history: deque[tuple[float, Mapping[str, Responses]]] = deque()
         self._lock = asyncio.Lock()
+        self.has_proxy = False
 
     async def refresh(self, directories: Sequence[Path]) -> None:
         """Read the counter files in the directories of the proxies."""
         async with self._lock:
+            self.has_proxy = bool(directories)
             totals = dict(self._totals)
             for directory in directories:
                 earlier = self._files.get(directory)

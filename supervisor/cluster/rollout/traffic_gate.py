@@ -42,9 +42,10 @@ if TYPE_CHECKING:
 POLL_S: Final = 0.1
 IDLE_POLL_S: Final = 1.0
 BASELINE_S: Final = 300.0  # The period before the update with which the responses are compared.
-# Traffic is shifted only if the service had MIN_REQUESTS in this period.
+# A service has traffic if it had MIN_REQUESTS in this period.
 RECENT_TRAFFIC_S: Final = 20.0
-PATIENCE_MAX_S: Final = 9.0  # How long to wait for enough requests to compare.
+PATIENCE_MIN_S: Final = 1.0  # The proxy reports new traffic within this time once it has a split.
+PATIENCE_MAX_S: Final = 9.0
 PAGE_ATTEMPTS: Final = 5  # A page fails only if this many requests in a row fail.
 PAGE_RETRY_S: Final = 0.5
 PAGES_MAX: Final = 4
@@ -208,8 +209,7 @@ class TrafficGate:
         Many applications treat requests from another host's proxy differently.
         """
         await self._host.refresh_request_counters()
-        recent = self._host.request_counters.get_recent(self._group, RECENT_TRAFFIC_S)
-        if recent.requests < MIN_REQUESTS:
+        if not self._host.request_counters.has_proxy:
             return ""
         remaining_s = self._get_remaining_period_s()
         checks_latency = self._policy.traffic_check is TrafficCheck.LATENCY
@@ -226,7 +226,7 @@ class TrafficGate:
         split = SplitComparison(
             started_at=clock.now(),
             min_duration_s=remaining_s,
-            patience_s=min(PATIENCE_MAX_S, self._policy.min_healthy_s),
+            patience_s=self._choose_patience_s(),
             checks_latency=checks_latency,
         )
         if (failure := await self._compare(web, split)) is None:
@@ -258,12 +258,24 @@ class TrafficGate:
             await asyncio.sleep(POLL_S)
             await host.refresh_request_counters()
             responses = host.request_counters.get_split(self._group, split.id)
+            if isinstance(comparison, SplitComparison):
+                comparison.set_patience(self._choose_patience_s())
             if (verdict := comparison.update(responses, clock.now())).is_final:
                 self._service.published.set_split(None)
-                if responses == NO_SPLIT_RESPONSES:
+                if responses == NO_SPLIT_RESPONSES and self._has_traffic:
                     self._warn("the reverse proxy reported no requests to compare; it may be old")
                 return verdict.failure and f"the new instance is worse: {verdict.failure}"
         raise InstanceChangedError
+
+    @property
+    def _has_traffic(self) -> bool:
+        recent = self._host.request_counters.get_recent(self._group, RECENT_TRAFFIC_S)
+        return recent.requests >= MIN_REQUESTS
+
+    def _choose_patience_s(self) -> float:
+        """Return how long to wait for enough requests to compare."""
+        patience_s = min(PATIENCE_MAX_S, self._policy.min_healthy_s)
+        return max(PATIENCE_MIN_S, patience_s if self._has_traffic else 0.0)
 
     @property
     def _has_old_instance(self) -> bool:

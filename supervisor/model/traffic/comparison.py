@@ -89,6 +89,9 @@ class SplitComparison:
     def share(self) -> float:
         return STEPS[self.round].share
 
+    def set_patience(self, patience_s: float) -> None:
+        self.patience_s = patience_s
+
     def update(self, responses: SplitResponses, now: float) -> TrafficVerdict:
         """Evaluate the responses of the current round, and begin the next round if it is due."""
         rounds = [*self._rounds, responses]

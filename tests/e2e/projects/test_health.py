@@ -75,7 +75,7 @@ def await_first_problem(ann):
 
 
 def test_a_release_that_fails_requests_is_rolled_back(ann, hosts):
-    servers = deploy(ann, 3)
+    servers = deploy(ann, 3, 'backup-at = "never"\n')
     for condition in ("$request =~ /cart/", "$request =~ /cart/ && ++$::count % 5 == 0"):
         break_server(ann, condition)
         with load(hosts, servers, 17) as codes:

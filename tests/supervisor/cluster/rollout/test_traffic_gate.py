@@ -157,7 +157,15 @@ def test_without_traffic_the_home_page_decides(tmp_path, proxy, overlap, broken,
     proxy.has_traffic, proxy.broken_pages = False, broken
     with running(tmp_path, proxy, overlap=overlap) as host:
         assert deploy(host) == result
-        assert proxy.shares == []
+
+
+def test_traffic_that_begins_with_the_update_is_judged(tmp_path, proxy):
+    proxy.has_traffic, proxy.error_rates = False, {WEB_2: 1.0}
+    with running(tmp_path, proxy) as host:
+        host.ask("deploy start", group=GROUP, release=WEB_2)
+        host.wait(11)
+        proxy.has_traffic = True
+        assert await_result(host) == "rolled back"
 
 
 def test_the_checks_end_before_a_short_deadline_fails_a_good_release(tmp_path, proxy):
