@@ -7,6 +7,7 @@ import atexit
 import errno
 import gc
 import io
+import os
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from typing import Final, NoReturn
 import click
 
 from stead.cli.index import VERBS
+from stead.cli.project_commands import parse_project_command
 from stead.cli.tree import HELP_OPTIONS, OutputClosedError, command_tree
 from stead.cli.usage_errors import show_usage_error
 from steadlib.cli.console import show_bug, show_error, write_stderr_line
@@ -24,6 +26,7 @@ from steadlib.files import translate_os_errors
 EXIT_OUTPUT_LOST: Final = 120  # Python uses the same code.
 EXIT_INTERRUPTED: Final = 130
 EXIT_BROKEN_PIPE: Final = 141
+DEFAULT_SUPERVISOR_DIR: Final = "/hab/sup"
 FILE_SYSTEM_ERRNOS: Final = (
     errno.EACCES,
     errno.EPERM,
@@ -84,6 +87,8 @@ def flush_output() -> int:
 def run(args: list[str]) -> int:
     """Parse and run one command line, and return its exit code."""
     args = move_host_to_front(args)
+    if (exit_code := run_for_project(args)) is not None:
+        return exit_code
     if sys.platform != "linux":
         refuse_linux_command(args)
     if args[:2] == ["--on", "all"]:
@@ -104,6 +109,21 @@ def run(args: list[str]) -> int:
         show_usage_error(error)
         return error.exit_code
     return result if isinstance(result, int) else 0
+
+
+def run_for_project(args: list[str]) -> int | None:
+    """Run a fleet command on a project's host, or return None if it is not meant for one."""
+    has_local_supervisor = os.path.isdir(DEFAULT_SUPERVISOR_DIR)  # noqa: PTH112  must not raise
+    command = parse_project_command(args, os.environ, has_local_supervisor=has_local_supervisor)
+    if command is None:
+        return None
+    # Import lazily, because no other fleet command needs these modules.
+    from stead.project.configuration.project_directory import find_project_path
+    from stead.project.forwarding import run_on_project_host
+
+    if not command.environment and find_project_path(Path.cwd()) is None:
+        return None
+    return run_on_project_host(command.args, command.host, command.environment)
 
 
 def show_os_error(error: OSError) -> int:

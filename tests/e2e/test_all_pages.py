@@ -19,12 +19,14 @@ from tests.browser import browser_page, needs_chromium
 from tests.e2e.fleet import GROUP, Fleet, fleet
 from tests.e2e.test_fleet_page import SOON_MS, empty_depot
 from tests.page_checks import enter, faults_by_axe, faults_without_scripts, tab_to
+from tests.supervisor.api.gateway.test_project_page import write_project
 from tests.supervisor.monitoring.fleet.many import busy_figures
 from tests.supervisor.real_supervisor import lay_package
 
 ADDRESSES = {  # by template; a further view of one has a suffix
     "home": "/",
     "groups": "/groups",
+    "project": "/projects/web",
     "group": f"/groups/{GROUP}",
     "configuration": f"/groups/{GROUP}/configuration",
     "configuration-toml": f"/groups/{GROUP}/configuration?as=toml",
@@ -106,6 +108,7 @@ def night(tmp_path: Path) -> Iterator[tuple[Fleet, dict[str, str]]]:
             by="eve",
             why="the disk is ordered",
         )
+        write_project(made.watcher.root.path, "web", ["t/web/1.0/20260101000000", late])
         values = {
             "member": first.ask("sup status")["member_id"],
             "moment": urlencode({"at": moment}),

@@ -15,7 +15,7 @@ from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Hosts
 from stead.project.steps import health, web
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_outcome
+from steadlib.cli.console import say, show_json, show_lines, show_outcome
 from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
 
@@ -76,7 +76,10 @@ def password(environment: str, *, as_json: bool) -> None:
         digest = hashlib.sha256(new_password.encode()).hexdigest()
         lock_and_change_rule(hosts, "password", site_rules.PASSWORD_KEY, digest)
         say("the hosts store only a hash of this password, so save it now")
-        show_outcome({"password": new_password}, new_password, as_json=as_json)
+        if as_json:
+            show_json({"password": new_password})
+        else:
+            show_lines([new_password])
 
 
 def lock_and_change_rule(hosts: Hosts, command_name: str, key: str, value: str) -> None:

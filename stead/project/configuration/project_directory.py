@@ -39,10 +39,20 @@ class ProjectDirectory:
             )
 
 
+def find_project_path(start: Path) -> Path | None:
+    """Return the nearest directory with a stead.toml, searching up to the repository root."""
+    for directory in (start, *start.parents):
+        if (directory / PROJECT_FILE).exists():
+            return directory
+        if (directory / ".git").exists():
+            break
+    return None
+
+
 def find_project(
     environment: str, values: Mapping[str, object] | None = None, *, local_command: str = ""
 ) -> ProjectDirectory:
-    """Find the nearest stead.toml, searching upward as far as the repository root.
+    """Read the nearest stead.toml.
 
     If there is none but `values` includes hosts, start a new project in the current directory.
     `local_command` is the command that the error message suggests to users who meant to manage
@@ -50,12 +60,7 @@ def find_project(
     """
     cwd = Path.cwd()
     values = values or {}
-    candidates: list[Path] = []
-    for directory in (cwd, *cwd.parents):
-        candidates.append(directory)
-        if (directory / ".git").exists():
-            break
-    path = next((parent for parent in candidates if (parent / PROJECT_FILE).exists()), None)
+    path = find_project_path(cwd)
     if path is None and "hosts" not in values:
         next_step = "in the application's directory, run: stead up --host USER@HOST --domain DOMAIN"
         if local_command:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 PAGE_SEGMENTS: Final = frozenset(
     {
         "groups",
+        "projects",
         "pipelines",
         "restore",
         "hosts",

@@ -155,6 +155,16 @@ class Record(Struct, frozen=True, kw_only=True):
             (deployment for deployment in self.deployments if deployment.release == release), None
         )
 
+    def format_command(self, service: str, arguments: str) -> str:
+        """Format a `stead` command line for the environment that runs as `service`.
+
+        The origin of a release is the project's name, to which the service adds the environment.
+        """
+        name = self.deployments[-1].release.partition("/")[0] if self.deployments else service
+        if not service.startswith(f"{name}-"):
+            return f"stead {arguments}"
+        return f"stead {arguments} --env {service.removeprefix(f'{name}-')}"
+
     def with_deployment(self, new: Deployment, running: Collection[str]) -> Record:
         """Return the record with a deployment added and old ones pruned.
 

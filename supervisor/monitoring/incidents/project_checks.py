@@ -96,7 +96,9 @@ class ProjectCheck:
             and not self._has_job_elsewhere()
         ):
             yield self._build_symptom(
-                f"{self._backup_job_name} is not loaded", "stead up", kind=IncidentKind.BACKUP
+                f"{self._backup_job_name} is not loaded",
+                self._format_command("up"),
+                kind=IncidentKind.BACKUP,
             )
         if job is None or job.spec.schedule is None or not job.spec.should_run:
             return
@@ -109,7 +111,7 @@ class ProjectCheck:
         if warning := backup.get_warning(job.spec.schedule, clock.wall()):
             yield self._build_symptom(
                 warning,
-                "stead backup --test",
+                self._format_command("backup --test"),
                 kind=IncidentKind.BACKUP,
                 is_local=True,
                 report_after_s=BACKUP_GRACE_S,
@@ -134,7 +136,7 @@ class ProjectCheck:
         if self._service_name not in self._host.services:
             yield self._build_symptom(
                 f"{self._service_name} is not loaded",
-                "stead up",
+                self._format_command("up"),
                 topic=self._service_name,
                 is_local=True,
             )
@@ -152,10 +154,10 @@ class ProjectCheck:
             if not is_service_healthy(row):
                 if service.spec.should_run:
                     cause = service.secrets.redact(row.because)
-                    next_step = f"{self._command_prefix} why {name}"
+                    next_step = self._format_command(f"--on {self._host.sys.hostname} why {name}")
                 else:
                     cause = "it was stopped"
-                    next_step = "stead up"
+                    next_step = self._format_command("up")
                 reason = f"{name} is {row.state}: {cause}"
                 yield self._build_symptom(
                     reason,
@@ -183,13 +185,13 @@ class ProjectCheck:
         for project_host in self._record.hosts.values():
             if project_host.departed:
                 reason = "was removed, but could not be stopped"
-                next_step = f"stead host remove --forget {project_host.login}"
+                next_step = self._format_command(f"host remove --forget {project_host.login}")
             elif (
                 health_by_member_id.get(project_host.member_id, MemberHealth.DEPARTED)
                 is MemberHealth.DEPARTED
             ):
                 reason = "belongs to the project, but its supervisor is stopped"
-                next_step = "stead up"
+                next_step = self._format_command("up")
             else:
                 continue
             yield self._build_symptom(
@@ -210,8 +212,8 @@ class ProjectCheck:
             return
         if "DATABASE_URL" not in document.parse_table(group).get("env", {}):
             next_step = (
-                f"stead up; or, if the database is no longer needed, {self._command_prefix} svc "
-                f"unload {database}"
+                f"{self._format_command('up')}; or, if the database is no longer needed, "
+                f"{self._command_prefix} svc unload {database}"
             )
             yield self._build_symptom(
                 f"{self._service_name} has no DATABASE_URL, so it is not using its PostgreSQL "
@@ -240,6 +242,9 @@ class ProjectCheck:
             yield self._build_symptom(
                 reason, next_step, kind=IncidentKind.CERTIFICATE, group=proxy, topic=domain
             )
+
+    def _format_command(self, arguments: str) -> str:
+        return self._record.format_command(self._service_name, arguments)
 
     def _build_symptom(
         self,

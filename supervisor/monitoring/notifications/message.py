@@ -126,7 +126,17 @@ def describe_event(event: Event) -> str:
     values["change"] = _describe_last_change(detail, since)
     templates = TEMPLATES | ROLLBACK_TEMPLATES if "rollback" in detail else TEMPLATES
     repeat_prefix = "Not resolved yet: " if "repeated" in detail else ""
-    return repeat_prefix + templates[event.kind].format_map(values) + link
+    text = templates[event.kind].format_map(values)
+    return f"{repeat_prefix}{text}{_describe_project(detail)}{link}"
+
+
+def _describe_project(detail: Mapping[str, str]) -> str:
+    """Return a line with the event's project, commit and deployer, or "" if it has no project."""
+    if "project" not in detail:
+        return ""
+    commit = f", commit {detail['commit'][:7]}" if detail.get("commit") else ""
+    deployer = f", deployed by {detail['deployer']}" if detail.get("deployer") else ""
+    return f"\nProject {detail['project']}{commit}{deployer}"
 
 
 def _build_placeholders(detail: Mapping[str, str], since: datetime | None) -> dict[str, str]:

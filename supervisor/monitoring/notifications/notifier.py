@@ -34,6 +34,7 @@ from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.settings import format_listen_address
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.incidents.core.incidents import Incident, update_incidents
+from supervisor.monitoring.incidents.project_checks import read_projects
 from supervisor.monitoring.incidents.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.monitoring.notifications.core import incident_rules
 from supervisor.monitoring.notifications.core.alerts import Alert, update_alerts
@@ -53,6 +54,7 @@ from supervisor.monitoring.notifications.core.events import (
 )
 from supervisor.monitoring.notifications.core.expiry import CERTIFICATE
 from supervisor.monitoring.notifications.core.incident_rules import IncidentRules
+from supervisor.monitoring.notifications.core.projects import add_project_details
 from supervisor.monitoring.notifications.targets import Send
 from supervisor.ring.remote_commands import operators
 from supervisor.service.error_isolation import LoopErrorBoundary
@@ -146,7 +148,19 @@ class Notifier(HostPart):
             add_page_link(event, link_base_url or self._get_gateway_url())
             for event in (*state_events, *alert_events)
         ]
+        if new_events:
+            new_events = await self._add_project_details(new_events)
         await self._dispatch([*self._pending_events, *new_events], self._own_report, now)
+
+    async def _add_project_details(self, events: Sequence[Event]) -> list[Event]:
+        projects = await asyncio.to_thread(read_projects, self._host.root.path / "projects")
+        records = {service: record for service, record, _ in projects}
+
+        def list_releases(event: Event) -> set[str]:
+            members = self._host.census.members(event.detail.get("group", ""))
+            return {str(member.pkg) for member in members}
+
+        return [add_project_details(event, records, list_releases(event)) for event in events]
 
     def _update_alerts(self, state: RingState, rules: IncidentRules, now: float) -> list[Event]:
         """Update the incidents and alerts from the current symptoms, and return the due events."""

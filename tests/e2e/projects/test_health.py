@@ -1,5 +1,7 @@
 """A project's rollouts and status reflect what its users get."""
 
+import os
+import signal
 import subprocess
 import time
 from contextlib import contextmanager
@@ -177,3 +179,32 @@ def test_staging_takes_nothing_from_production_and_can_be_protected(ann, hosts):
     assert "maintenance" in ann.json("status")
     ann.stead("maintenance", "off")
     assert hosts.get(host, DOMAIN) == "one fine"
+
+
+def test_a_project_is_operated_from_its_directory(ann, hosts):
+    (host,) = deploy(ann, 1, 'healthy-for = "1s"\nbackup-at = "never"\n')
+    ann.commit("server.pl", '"one"', '"two"')
+    ann.stead("up")
+    assert "ann" in {row["by"] for row in ann.json("events", "--kind=rollout")}
+    assert ann.json("incident", "list")["incidents"] == []
+    assert "figures" in ann.json("metrics")
+    hostname = hosts.run(host, "uname -n").stdout.strip()
+    assert ann.json("--on", hostname, "why", "greeter")
+    ann.stead("--on", "unknown", "why", code=5)
+
+    def get(url, *options):
+        jar = ann.home / "cookies"
+        command = ["curl", "-sL", "--noproxy", "*", "-b", jar, "-c", jar, *options, url]
+        return subprocess.check_output([*hosts.inside, *command], text=True)
+
+    with ann.reach_the_lab().start("open", "--no-browser") as process:
+        try:
+            link = next(line.strip() for line in process.stdout if line.startswith("http://"))
+            page = get(link)
+            assert "410" in get(link)
+        finally:
+            os.killpg(process.pid, signal.SIGINT)
+    assert process.returncode == 0
+    for text in (DOMAIN, ann.json("releases")[0]["commit"], ">healthy<", 'value="rollback"'):
+        assert text in page
+    assert hosts.run(host, "stead sup token list --json").stdout.strip() == "[]"

@@ -10,16 +10,23 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Final
 
 from steadlib import legacy_text
-from steadlib.errors import DeniedError, ErrorCode, SteadError
+from steadlib.errors import DeniedError, ErrorCode, NotFoundError, SteadError
 from supervisor.api.gateway.pages.context import PageContext
 from supervisor.api.gateway.pages.rendering import format_hostnames
 from supervisor.base import clock
 from supervisor.model.groups.census import GroupMember
+from supervisor.model.messages.deploy import GetRolloutHistory
 from supervisor.model.messages.monitoring import GetMetrics
-from supervisor.monitoring.metrics.core.graph import Graph, build_graphs, format_step_times
+from supervisor.monitoring.metrics.core.graph import (
+    Graph,
+    build_graphs,
+    format_step_times,
+    locate_times,
+)
 from supervisor.monitoring.metrics.core.series import (
     Series,
     from_wire,
@@ -62,7 +69,7 @@ class MetricsSection:
     """The metrics section of a page.
 
     `as_table` means that the user asked for a table of all values. `query_params` holds the page's
-    other query parameters.
+    other query parameters. `rollout_steps` holds the positions at which rollouts began.
     """
 
     span: str
@@ -71,6 +78,7 @@ class MetricsSection:
     panels: Sequence[Panel]
     as_table: bool
     query_params: Mapping[str, str]
+    rollout_steps: Sequence[float]
 
 
 async def build_ring_graphs(context: PageContext) -> MetricsSection:
@@ -123,7 +131,16 @@ async def build_group_graphs(context: PageContext, group: str) -> MetricsSection
     if proxies:
         proxy_coverage = _describe_coverage(proxies, responders, "reverse proxy host")
         caption += f"; requests from {proxy_coverage}"
-    return _build_section(context, {caption: [*zip(hostnames.values(), responses, strict=True)]})
+    subjects = {caption: [*zip(hostnames.values(), responses, strict=True)]}
+    return _build_section(context, subjects, await _list_rollout_times(context, group))
+
+
+async def _list_rollout_times(context: PageContext, group: str) -> list[float]:
+    try:
+        history = await context.send(GetRolloutHistory(group=group))
+    except NotFoundError:
+        return []
+    return [datetime.fromisoformat(row.at).timestamp() for row in history.rows if row.at]
 
 
 def _describe_coverage(members: Sequence[GroupMember], responders: set[str], noun: str) -> str:
@@ -190,7 +207,9 @@ def is_unknown_command(error: SteadError, command: str) -> bool:
 
 
 def _build_section(
-    context: PageContext, subjects: Mapping[str, Sequence[tuple[str, HostMetrics]]]
+    context: PageContext,
+    subjects: Mapping[str, Sequence[tuple[str, HostMetrics]]],
+    rollout_times: Sequence[float] = (),
 ) -> MetricsSection:
     """Build the metrics section from a mapping of captions to (hostname, metrics) pairs."""
     span = _get_span(context)
@@ -221,4 +240,5 @@ def _build_section(
         panels=panels,
         as_table=bool(context.query("table")),
         query_params=query_params,
+        rollout_steps=locate_times(span, start_time, rollout_times),
     )

@@ -1,6 +1,7 @@
 """Route browser requests and build the main pages of the web interface.
 
     /                                     Incidents, rollouts, recent changes and all hosts
+    /projects/SERVICE                     An application deployed with `stead up` (project.py)
     /groups                               The services of all hosts
     /groups/GROUP                         State, rollout and configuration (group.py)
     /groups/GROUP/configuration           The configuration form (configuration.py)
@@ -44,6 +45,7 @@ from supervisor.api.gateway.pages import (
     logs,
     metrics,
     pipeline,
+    project,
     restore,
     session,
 )
@@ -194,6 +196,8 @@ def _find_page(path: list[str]) -> Callable[[PageContext], Awaitable[Page]] | No
             return events.show_incidents
         case ["groups", name]:
             return lambda context: group.show(context, name)
+        case ["projects", service]:
+            return lambda context: project.show(context, service)
         case ["pipelines", origin, name]:
             return lambda context: pipeline.show(context, origin, name)
         case ["restore"]:
@@ -241,6 +245,7 @@ async def show_home(context: PageContext) -> Page:
         "more_incidents": len(incidents[HOME_ROWS:]),
         "lately": recent_changes[:HOME_ROWS],
         "ring": host.ring.name,
+        "projects": [*await project.list_projects(context)],
         "totals": overview.compute_totals(summaries, host.census),
         "zones": sorted({line.zone for line in summaries if line.zone}),
         "rollouts": rollout_groups[:PAGE_SIZE],

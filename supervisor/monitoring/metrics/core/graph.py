@@ -6,7 +6,7 @@ highest value. A time step without a value is drawn as a gap.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import groupby
@@ -29,6 +29,7 @@ class Graph:
         current: The formatted current value, or the total for an event count.
         highest: The formatted peak, or "" if all values are zero.
         highest_at: The time of the peak.
+        axis_top: The formatted value at the top of the vertical axis.
         line: The SVG path of the line.
         area: The SVG path of the area below the line.
         has_problem: Whether the values indicate a problem.
@@ -40,6 +41,7 @@ class Graph:
     current: str
     highest: str
     highest_at: str
+    axis_top: str
     line: str
     area: str
     has_problem: bool
@@ -63,6 +65,13 @@ def format_step_times(span: Span, begin: float) -> list[str]:
     ]
 
 
+def locate_times(span: Span, begin: float, times: Iterable[float]) -> list[float]:
+    """Return the horizontal positions of the times that a graph covers."""
+    steps = ((time - begin) / span.step_s for time in times)
+    # The current step has no value yet, so a time within it is placed at the right edge.
+    return [round(min(step, span.steps), 1) for step in steps if 0 <= step <= span.steps + 1]
+
+
 def _build_graph(name: str, values: Values, capacity: float | None, times: Sequence[str]) -> Graph:
     metric = METRICS[name]
     summary = summarize_series(name, values, capacity)
@@ -75,6 +84,7 @@ def _build_graph(name: str, values: Values, capacity: float | None, times: Seque
         current=summary.current,
         highest=summary.highest if peak else "",
         highest_at=times[summary.highest_step],
+        axis_top=metric.format_value(axis_max),
         line=line,
         area=area,
         has_problem=name in PROBLEM_METRICS and peak > 0,

@@ -1,0 +1,57 @@
+"""Which fleet commands are passed to the hosts of the current directory's project."""
+
+import pytest
+
+from stead.cli import index
+from stead.cli.project_commands import (
+    FORWARDED,
+    FORWARDED_TO_NAMED_HOST,
+    parse_project_command,
+)
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("events --since 2h", ("events --since 2h", "", "")),
+        ("incident list --env staging", ("incident list", "", "staging")),
+        ("--on web1 why shop --env=staging -n 5", ("why shop -n 5", "web1", "staging")),
+        ("--on web1 svc restart shop", ("svc restart shop", "web1", "")),
+        ("svc restart shop", None),
+        ("--on web1 config apply shop.default local.toml", None),
+        ("--on all why", None),
+        ("--on https://web1:9631 why", None),
+        ("why --root=/srv/hab", None),
+        ("events --help", None),
+        ("up --env staging", None),
+        ("--on", None),
+    ],
+)
+def test_only_commands_that_cannot_be_meant_for_this_machine_are_forwarded(line, expected):
+    command = parse_project_command(line.split(), {}, has_local_supervisor=False)
+    assert (command and (" ".join(command.args), *command[1:])) == expected
+
+
+@pytest.mark.parametrize(
+    ("args", "environ", "has_local_supervisor"),
+    [
+        (["why"], {}, True),
+        (["why"], {"STEAD_ROOT": "/srv/hab"}, False),
+        (["--on", "web1", "why"], {"STEAD_SUP_TOKEN": "token"}, False),
+    ],
+)
+def test_another_supervisor_takes_precedence_unless_an_environment_is_named(
+    args, environ, has_local_supervisor
+):
+    assert not parse_project_command(args, environ, has_local_supervisor=has_local_supervisor)
+    named = [*args, "--env=production"]
+    assert parse_project_command(named, environ, has_local_supervisor=has_local_supervisor)
+
+
+@pytest.mark.parametrize("path", [*FORWARDED, *FORWARDED_TO_NAMED_HOST])
+def test_no_forwarded_command_has_its_own_option_for_the_environment(path):
+    names = [name for name in index.VERBS if f"{name} ".startswith(f"{path} ")]
+    assert names
+    for name in names:
+        options = {option for param in index.load(name).params for option in param.opts}
+        assert not options & {"-e", "--env"}

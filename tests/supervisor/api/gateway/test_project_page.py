@@ -1,0 +1,80 @@
+"""The dashboard's page for an application that `stead up` has deployed."""
+
+import json
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+from msgspec import structs
+
+from steadlib.messages import to_plain
+from supervisor.api.gateway.pages.project import can_roll_back
+from supervisor.base import clock
+from supervisor.model.messages.deploy import RolloutState
+from supervisor.model.projects.backup_state import BackupState
+from supervisor.model.projects.record import Deployment, Record, State
+from supervisor.monitoring.incidents.finding_watch import SymptomWatch
+from supervisor.monitoring.metrics.core.graph import locate_times
+from supervisor.monitoring.metrics.core.spans import HOUR
+from tests.supervisor.api.gateway.control_client import operator
+from tests.supervisor.api.gateway.running_gateway import served
+from tests.supervisor.api.gateway.test_pages import page
+from tests.supervisor.fake_host import become_ready
+
+RELEASE = "t/app/1.0/20260101000000"
+
+
+def write_project(root, service, releases):
+    """Store a project in which each release was deployed from its own commit."""
+    now = clock.wall()
+    deployments = [
+        Deployment(release=release, by="ann@example.org", at=now, commit=str(number) * 40)
+        for number, release in enumerate(releases, 1)
+    ]
+    states = [
+        State(number=number, command="up", by=deployment.by, at=now, deployment=deployment)
+        for number, deployment in enumerate(deployments, 1)
+    ]
+    directory = root / "projects" / service
+    directory.mkdir(parents=True)
+    record = Record(deployments=tuple(deployments), states=tuple(states))
+    (directory / "record.json").write_text(json.dumps(to_plain(record)))
+    backup = BackupState(place="/var/backups/stead", saved=now, tested=now)
+    (directory / "backup.json").write_text(json.dumps(to_plain(backup)))
+
+
+@pytest.mark.asyncio
+async def test_the_page_shows_the_commit_the_log_and_the_backups(tmp_path):
+    async with served(tmp_path) as (host, gateway):
+        host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
+        host.parts.extend([SymptomWatch(host.host)])
+        write_project(host.root.path, "app", [RELEASE])
+        token = operator(host)
+        assert 'href="/projects/app"' in await page(gateway, token, "/")
+        assert ">not serving<" in await page(gateway, token, "/projects/app")
+        become_ready(host.load(RELEASE))
+        text = await page(gateway, token, "/projects/app")
+        for expected in (">healthy<", "1111111", "ann@example.org", "/var/backups", "data-log="):
+            assert expected in text
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({}, True),
+        ({"command": "rollback"}, False),
+        ({"rollout_id": "earlier"}, False),
+        ({"hosts": ("web1", "web2")}, False),
+        ({"settings": {"domains": '["new.test"]'}}, False),
+        ({"generation": 2}, False),
+    ],
+)
+def test_the_button_reverts_only_a_change_of_code_or_variables(change, expected):
+    previous = State(command="up", deployment=Deployment(release=RELEASE), rollout_id="earlier")
+    last = structs.replace(previous, **{"rollout_id": "latest", **change})
+    status = SimpleNamespace(result=RolloutState.DONE, rollout_id="latest")
+    assert can_roll_back([previous, last], status) is expected
+
+
+def test_only_rollouts_within_a_graph_are_marked():
+    assert locate_times(HOUR, 6000, [5000, 6000, 7830, 9630, 20_000]) == [0, 30.5, 60]
