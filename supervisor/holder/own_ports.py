@@ -29,7 +29,7 @@ import os
 import select
 import socket
 import struct
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 
 from steadlib.linux import procfs
@@ -181,6 +181,9 @@ class OwnPorts:
         self.service = service
         self.pid = pid
         self.start_id = start_id
+        # The (IP address, port) pairs that this instance was allowed to share. The kernel does not
+        # report a port as used between bind() and listen().
+        self._shared_addresses: set[tuple[bytes, int]] = set()
 
     def fileno(self) -> int:
         return self._seccomp_fd
@@ -190,10 +193,10 @@ class OwnPorts:
         """Whether all processes that use the filter have exited."""
         return bool(self._poll_events() & select.POLLHUP)
 
-    def handle_call(self, notification: SharedNotification, handlers: Iterable[OwnPorts]) -> bool:
+    def handle_call(self, notification: SharedNotification, handlers: Collection[OwnPorts]) -> bool:
         """Handle one suspended bind() call. Return False if all processes have exited.
 
-        `handlers` must include the handlers of the service's other instances.
+        `handlers` must include the handlers of all other instances and services.
         """
         # On older kernels, receiving blocks forever once all processes have exited.
         if not self._poll_events() & select.POLLIN:
@@ -230,7 +233,7 @@ class OwnPorts:
         thread_id: int,
         fd: int,
         address_range: tuple[int, int],
-        handlers: Iterable[OwnPorts],
+        handlers: Collection[OwnPorts],
     ) -> None:
         """Set SO_REUSEPORT if the port is free or is used by another instance of the service.
 
@@ -246,15 +249,28 @@ class OwnPorts:
             port = int.from_bytes(address[2:4], "big")
             if port == 0 or sock.type != socket.SOCK_STREAM or sock.family != family:
                 return
-            other_instances = [
-                instance
-                for instance in handlers
-                if instance is not self and instance.service == self.service
-            ]
-            if any(instance.is_listening_on(port) for instance in other_instances) or _is_free(
-                sock, address, port
-            ):
+            ip_address = address[4:8] if family == socket.AF_INET else address[8:24]
+            is_own = any(
+                other.is_listening_on(port)
+                for other in handlers
+                if other is not self and other.service == self.service
+            )
+            is_reserved = any(
+                other.has_shared(ip_address, port)
+                for other in handlers
+                if other.service != self.service
+            )
+            if is_own or (not is_reserved and _is_free(sock, address, port)):
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+                self._shared_addresses.add((ip_address, port))
+
+    def has_shared(self, ip_address: bytes, port: int) -> bool:
+        """Return whether this instance has bound the port on the same or the wildcard address."""
+        return any(
+            shared_ip == ip_address or not any(shared_ip) or not any(ip_address)
+            for shared_ip, shared_port in self._shared_addresses
+            if shared_port == port
+        )
 
     def is_listening_on(self, port: int) -> bool:
         try:

@@ -164,7 +164,7 @@ def await_served_certificate(hosts: Hosts, domain: str) -> None:
         if not stale:
             return
         if time.monotonic() > deadline:
-            next_step = f"on {stale[0]}: sudo stead why {WEB_SERVER}"
+            next_step = hosts.project.format_command(f"--on {stale[0]} why {WEB_SERVER}")
             raise ServiceError(
                 f"{domain} on {', '.join(stale)}",
                 "is not served with its current certificate",

@@ -156,6 +156,37 @@ async def test_a_port_of_another_program_stays_in_use(stand: Stand, tmp_path: Pa
     assert await answer(port) == "one"
 
 
+BINDS_THEN_LISTENS = """
+import pathlib, socket, sys, time
+port, mine, other = int(sys.argv[1]), *map(pathlib.Path, sys.argv[2:])
+server = socket.socket()
+server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+server.bind(("", port))
+mine.touch()
+while not other.exists():
+    time.sleep(0.01)
+try:
+    server.listen()
+except OSError:
+    mine.write_text("refused")
+else:
+    mine.write_text("listening")
+time.sleep(600)
+"""
+
+
+async def test_two_services_that_bind_before_either_listens_do_not_share_a_port(stand, tmp_path):
+    stand.launch()
+    client, port = await stand.client(), str(free_port())
+    files = {name: tmp_path / f"{name}.result" for name in ("web", "shop")}
+    for name, other in (("web", "shop"), ("shop", "web")):
+        argv = [sys.executable, "-c", BINDS_THEN_LISTENS, port, str(files[name]), str(files[other])]
+        await client.start(name, stand.request(*argv, own_ports=name))
+        await eventually(files[name].exists, f"{name} has bound the port")
+    await eventually(lambda: all(file.read_text() for file in files.values()), "both have tried")
+    assert sorted(file.read_text() for file in files.values()) == ["listening", "refused"]
+
+
 async def test_the_next_holder_shares_the_ports_too(stand: Stand, tmp_path: Path) -> None:
     """After an upgrade, and after a crash."""
     stand.launch()
