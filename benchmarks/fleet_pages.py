@@ -30,7 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
-from supervisor.model.messages.access import OPERATOR_COOKIE
+from supervisor.api.gateway.pages.context import COOKIE
 from supervisor.monitoring.metrics.core.spans import SAMPLE_S
 from tests.supervisor.api.gateway.control_client import operator
 from tests.supervisor.api.gateway.running_gateway import served, url
@@ -60,7 +60,7 @@ async def measure(members: int, services: int, *, profile: bool) -> None:
             busy_figures(
                 host.settings.metrics_path, [f"app-{number}.default" for number in range(services)]
             )
-            cookie = {OPERATOR_COOKIE: operator(host)}
+            cookie = {COOKIE: operator(host)}
             host.census  # noqa: B018  Build the census, as the first announcement would.
             async with aiohttp.ClientSession(
                 cookies=cookie,

@@ -6,7 +6,7 @@ This module performs no I/O. stead/project/forwarding.py runs such a command.
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-# These commands read no local files and do not affect running services.
+# These commands read no local files. They only show information or manage notifications.
 FORWARDED: Final = (
     "certificate list",
     "config history",
@@ -22,6 +22,7 @@ FORWARDED: Final = (
 )
 # These could be meant for this machine, so they are forwarded only to a host that `--on` names.
 FORWARDED_TO_NAMED_HOST: Final = ("svc logs", "svc restart", "svc status")
+TARGET_VARIABLES: Final = ("STEAD_ROOT", "STEAD_SUP_TOKEN", "STEAD_SUP_URL")
 
 
 class ProjectCommand(NamedTuple):
@@ -37,7 +38,7 @@ def parse_project_command(
 ) -> ProjectCommand | None:
     """Return the command to forward if the directory has a project, or None to run it here.
 
-    A local supervisor, or a token for `--on`, takes precedence unless `--env` is given.
+    A local supervisor, or a variable that selects one, takes precedence unless `--env` is given.
     """
     host = ""
     if len(args) > 1 and args[0] == "--on":
@@ -49,10 +50,7 @@ def parse_project_command(
     if host == "all" or "://" in host or options & {"-h", "--help", "--root"}:
         return None
     args, environment = split_environment(args)
-    if host:
-        has_other_target = bool(environ.get("STEAD_SUP_TOKEN"))
-    else:
-        has_other_target = has_local_supervisor or bool(environ.get("STEAD_ROOT"))
+    has_other_target = has_local_supervisor or any(map(environ.get, TARGET_VARIABLES))
     if has_other_target and not environment:
         return None
     return ProjectCommand(args, host, environment)

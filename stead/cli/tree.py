@@ -18,7 +18,7 @@ from steadlib.version import VERSION
 HELP_OPTIONS: Final = ["-h", "--help"]
 ON_HELP: Final = (
     "Run the command on a remote supervisor: a host name, `all`, or https://HOST:9631. "
-    "Requires STEAD_SUP_TOKEN."
+    "Requires STEAD_SUP_TOKEN, except for diagnostic commands in a project's directory."
 )
 
 

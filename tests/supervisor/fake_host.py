@@ -139,9 +139,6 @@ class FakeHost:
             changed=lambda _: None,
         )
 
-    async def refresh_request_counters(self) -> None:
-        """Do nothing, because this host has no reverse proxy."""
-
     @property
     def root(self) -> Root:
         return self.settings.root

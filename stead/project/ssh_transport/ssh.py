@@ -9,12 +9,13 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from getpass import getpass
 from pathlib import Path
 from typing import IO, Final
@@ -41,7 +42,6 @@ report password "$reason"
 """  # noqa: E501
 # The script's output, such as `stead-rights password sudo: a password is required`.
 PROBE_RESULT: Final = re.compile(r"stead-rights (?P<method>\w+) ?(?P<reason>[^\r\n]*)")
-TUNNEL_READY: Final = "stead-tunnel-ready"
 # Hosts may be contacted in parallel, and they share one terminal.
 PROMPT_LOCK: Final = threading.Lock()
 
@@ -253,33 +253,11 @@ class Ssh:
         finally:
             os.close(read_fd)
 
-    @contextmanager
-    def forward_port(self, local_port: int, remote_port: int) -> Iterator[subprocess.Popen[bytes]]:
-        """Forward a loopback port to one on the host, and yield the process that does so."""
-        forwarding = ["-L", f"127.0.0.1:{local_port}:127.0.0.1:{remote_port}"]
-        # On a shared connection, `ssh -N` may exit at once, so run a command that waits instead.
-        command = ["sh", "-c", f"echo {TUNNEL_READY}; exec cat"]
-        argv = self.build_argv(command, "-T", "-oExitOnForwardFailure=yes", *forwarding)
-        with (
-            tempfile.TemporaryFile() as stderr_file,
-            subprocess.Popen(
-                argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr_file
-            ) as process,
-        ):
-            assert process.stdout is not None
-            try:
-                if not any(TUNNEL_READY.encode() in line for line in process.stdout):
-                    raise self.build_error(process.wait(), stderr_file)
-                yield process
-            finally:
-                process.terminate()
-                # The user's own shared connection would keep forwarding the port.
-                self._control("cancel", *forwarding)
-
-    def _control(self, command: str, *options: str) -> None:
-        """Send a command to the process that maintains the shared connection, if there is one."""
-        argv = self.build_argv([], "-O", command, *options)
-        subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    def relay(self, client: socket.socket, remote_port: int) -> None:
+        """Connect a local socket to a loopback port of the host, until either side closes it."""
+        argv = self.build_argv([], "-W", f"127.0.0.1:{remote_port}")
+        fd = client.fileno()
+        subprocess.run(argv, stdin=fd, stdout=fd, stderr=subprocess.DEVNULL, check=False)
 
     def build_error(self, code: int, stderr_file: IO[bytes]) -> SteadError:
         """Return the error for a failed `ssh` process, based on its exit code and stderr."""
@@ -308,5 +286,10 @@ class Ssh:
 
     def close(self) -> None:
         if Path(self._socket_dir, "s").exists():
-            self._control("exit")
+            subprocess.run(
+                self.build_argv([], "-O", "exit"),
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                check=False,
+            )
         shutil.rmtree(self._socket_dir, ignore_errors=True)

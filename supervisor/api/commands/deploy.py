@@ -496,6 +496,12 @@ async def rollback(host: Host, request: RollBack, say: ProgressCallback) -> Roll
     group = resolve_group(host, request.group)
     await host.proposer.wait_for_concurrent_close(group, if_done=True)
     rollout = require_rollout(host, group)
+    if request.expected_rollout and request.expected_rollout != rollout.id:
+        raise ConflictError(
+            str(group),
+            f"was changed by {rollout.author} in the meantime; nothing was rolled back",
+            next=f"stead rollout status {group}",
+        )
     if rollout.open:
         return await cancel(host, request, say)
     last_good_state = _require_state_to_restore(host, group, rollout)

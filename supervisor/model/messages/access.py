@@ -4,15 +4,11 @@ A ring is a cluster of supervisors that share an encryption key. Join tokens and
 new hosts, and operator tokens authorize users. Each `Request[T]` is answered with a `T`.
 """
 
-from typing import Annotated, Final
+from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
 from supervisor.base.control.messages import Duration, OperatorRole, Request
-
-# The cookie with a browser's operator token. It must differ from the depot's cookie, because
-# browsers send a cookie to every port of a host.
-OPERATOR_COOKIE: Final = "stead_operator"
 
 
 class RingKeyUse(Struct, kw_only=True):

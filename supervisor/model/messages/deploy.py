@@ -245,6 +245,7 @@ class RetryRollout(RolloutCommand[RolloutStatus], tag="deploy retry"):
 
 class RollBack(RolloutCommand[RolloutStatus], tag="deploy rollback"):
     policy: dict[str, object] | None = None
+    expected_rollout: str | UnsetType = UNSET  # If set, refuse unless this is the last rollout.
 
 
 class SkipHost(RolloutCommand[RolloutStatus], tag="deploy skip"):

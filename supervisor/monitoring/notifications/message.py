@@ -52,8 +52,7 @@ TEMPLATES: Final = {
     ),
     EventKind.CLOCK: "The clock has changed on {host}: {because}. Next: {next}",
     EventKind.CONFIG_ROLLED_BACK: (
-        "The configuration of {group} was rolled back: {because}. Next: "
-        "stead config history {group}"
+        "The configuration of {group} was rolled back: {because}. Next: {next}"
     ),
     EventKind.CRASH_LOOP: (
         "{group} has been crashing repeatedly on {host} since {time}: {because}. {change}Next: "
@@ -134,15 +133,15 @@ def _describe_project(detail: Mapping[str, str]) -> str:
     """Return a line with the event's project, commit and deployer, or "" if it has no project."""
     if "project" not in detail:
         return ""
-    commit = f", commit {detail['commit'][:7]}" if detail.get("commit") else ""
-    deployer = f", deployed by {detail['deployer']}" if detail.get("deployer") else ""
-    return f"\nProject {detail['project']}{commit}{deployer}"
+    source = f", {detail['source']}, deployed by {detail['deployer']}" if "source" in detail else ""
+    return f"\nProject {detail['project']}{source}"
 
 
 def _build_placeholders(detail: Mapping[str, str], since: datetime | None) -> dict[str, str]:
     """Return an event's details together with the phrases that the templates use."""
     values = {
         "service": detail.get("group", "").partition(".")[0],
+        "next": f"stead config history {detail.get('group')}",  # Other events have their own.
         "time": f"{since:%H:%M} UTC" if since is not None else "",
         **detail,
     }

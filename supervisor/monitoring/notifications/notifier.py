@@ -158,7 +158,8 @@ class Notifier(HostPart):
 
         def list_releases(event: Event) -> set[str]:
             members = self._host.census.members(event.detail.get("group", ""))
-            return {str(member.pkg) for member in members}
+            hostname = event.detail.get("host")
+            return {str(peer.pkg) for peer in members if hostname in (None, peer.sys.hostname)}
 
         return [add_project_details(event, records, list_releases(event)) for event in events]
 

@@ -1,15 +1,18 @@
 """A project's rollouts and status reflect what its users get."""
 
 import os
+import re
 import signal
 import subprocess
 import time
 from contextlib import contextmanager
+from urllib.parse import urlencode
 
 import pytest
 
 from tests.e2e.projects.test_up import DOMAIN, pages
 from tests.stead.project.laptop import naming
+from tests.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 PLAIN = 'healthy-for = "3s"\nbackup-at = "never"\n'
@@ -202,9 +205,18 @@ def test_a_project_is_operated_from_its_directory(ann, hosts):
             link = next(line.strip() for line in process.stdout if line.startswith("http://"))
             page = get(link)
             assert "410" in get(link)
+            for text in (DOMAIN, ann.json("releases")[0]["commit"], ">healthy<"):
+                assert text in page
+            form = dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page))
+
+            def roll_back(**changes):
+                data = urlencode({**form, **changes})
+                return get("http://127.0.0.1:9631/actions", "-HSec-Fetch-Site:none", "-d", data)
+
+            assert "in the meantime" in roll_back(expected_rollout="other", id="0" * 32)
+            roll_back()
+            until("the rollback", lambda: pages(hosts, [host]) == {"one fine"}, within_s=90)
         finally:
             os.killpg(process.pid, signal.SIGINT)
     assert process.returncode == 0
-    for text in (DOMAIN, ann.json("releases")[0]["commit"], ">healthy<", 'value="rollback"'):
-        assert text in page
     assert hosts.run(host, "stead sup token list --json").stdout.strip() == "[]"

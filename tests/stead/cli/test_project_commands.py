@@ -36,6 +36,7 @@ def test_only_commands_that_cannot_be_meant_for_this_machine_are_forwarded(line,
     ("args", "environ", "has_local_supervisor"),
     [
         (["why"], {}, True),
+        (["--on", "web1", "svc", "restart", "shop"], {}, True),
         (["why"], {"STEAD_ROOT": "/srv/hab"}, False),
         (["--on", "web1", "why"], {"STEAD_SUP_TOKEN": "token"}, False),
     ],

@@ -9,7 +9,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from steadlib.errors import UsageError
@@ -37,12 +37,13 @@ class PageAction:
     """The command that a button runs.
 
     `fields` lists the form fields that are copied into the request. `success_message` is the
-    template for the success message.
+    template for the success message. `fixed_fields` holds values that the form cannot change.
     """
 
     request_type: type[Request[Any]]
     fields: tuple[str, ...]
     success_message: str
+    fixed_fields: Mapping[str, object] = field(default_factory=dict)
 
 
 SERVICE_FIELDS: Final = ("name",)
@@ -64,6 +65,13 @@ ACTIONS: Final[Mapping[str, PageAction]] = {
     ),
     "retry": PageAction(RetryRollout, GROUP_FIELDS, "the rollout of {group} is being retried"),
     "rollback": PageAction(RollBack, GROUP_FIELDS, "{group} is rolling back"),
+    # A project's rollout may have updated all hosts at once, which is not safe to repeat.
+    "project rollback": PageAction(
+        RollBack,
+        (*GROUP_FIELDS, "expected_rollout"),
+        "{group} is rolling back",
+        {"policy": {"max_unavailable": "1", "traffic_check": "off"}},
+    ),
     "skip": PageAction(
         SkipHost, (*GROUP_FIELDS, "host"), "the rollout of {group} continues without {host}"
     ),
@@ -96,7 +104,8 @@ def parse_action_form(form: Mapping[str, str]) -> tuple[Request[Any], str]:
     action = ACTIONS.get(form.get("action", ""))
     if action is None:
         raise UsageError("form", "has an unknown action", next="reload the page")
-    fields: dict[str, object] = {"wait_s": 0}  # The next page shows the command's progress.
+    # The command does not wait, because the next page shows its progress.
+    fields: dict[str, object] = {"wait_s": 0, **action.fixed_fields}
     for name in action.fields:
         value = form.get(name, "")
         if not value and name not in OPTIONAL_FIELDS:

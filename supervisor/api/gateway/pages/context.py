@@ -13,13 +13,15 @@ from aiohttp import web
 from steadlib.errors import DeniedError
 from steadlib.messages import to_plain
 from supervisor.base.control.messages import OperatorRole, Reply, Request
-from supervisor.model.messages.access import OPERATOR_COOKIE
 from supervisor.model.messages.remote import RemoteCall
 from supervisor.ring.remote_commands.operators import OperatorToken
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
 
+# This must differ from the depot's cookie name, because browsers send a cookie to every port of a
+# host.
+COOKIE: Final = "stead_operator"
 PAGE_SIZE: Final = 100  # The number of rows per page.
 HOSTS_TRIED: Final = 3  # The number of hosts to try in turn until one responds.
 
@@ -70,7 +72,7 @@ class PageContext:
 
 def get_session(host: Host, request: web.BaseRequest) -> tuple[str, OperatorToken] | None:
     """Return the session cookie's token and its operator, or None if not signed in."""
-    token = request.cookies.get(OPERATOR_COOKIE, "")
+    token = request.cookies.get(COOKIE, "")
     try:
         return token, host.remote.get_operator(token)
     except DeniedError:

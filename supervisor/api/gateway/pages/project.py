@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from steadlib.errors import NotFoundError
@@ -13,11 +13,11 @@ from supervisor.api.gateway.pages.context import PageContext
 from supervisor.base import clock
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.messages.deploy import GetRollout, RolloutState, RolloutStatus
-from supervisor.model.messages.monitoring import GetProjectProblems
 from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.record import Record, State
 from supervisor.model.projects.services import list_possible_services
-from supervisor.monitoring.incidents.core.incidents import IncidentKind
+from supervisor.monitoring.incidents.core import verdict
+from supervisor.monitoring.incidents.core.incidents import Symptom
 from supervisor.monitoring.incidents.project_checks import read_projects
 
 REVERTIBLE_COMMANDS: Final = ("up", "set")
@@ -41,10 +41,14 @@ async def show(context: PageContext, service: str) -> tuple[str, dict[str, objec
         status = await context.send(GetRollout(group=group))
     releases = sorted({str(member.pkg) for member in members})
     domains = sorted({name for member in members if member.web for name in member.web.domains})
+    member_ids = {member.member_id for member in record.hosts.values()}
+    hostnames = {host.sys.hostname} | {
+        member.announcement.name for member in host.ring.members if member.id.hex() in member_ids
+    }
     return "project.html", {
         "service": service,
         "group": group,
-        "problems": await _list_problems(context, service, record, domains),
+        "problems": list_problems(list_symptoms(host), service, hostnames, domains),
         "serving": len(host.census.serving_members(group)),
         "domains": domains,
         "scheme": "http" if record.certificates == "none" else "https",
@@ -64,19 +68,18 @@ async def show(context: PageContext, service: str) -> tuple[str, dict[str, objec
     }
 
 
-async def _list_problems(
-    context: PageContext, service: str, record: Record, domains: Sequence[str]
+def list_problems(
+    symptoms: Sequence[Symptom], service: str, hostnames: Collection[str], domains: Collection[str]
 ) -> list[str]:
-    member_ids = [member.member_id for member in record.hosts.values()]
-    problems = await context.send(GetProjectProblems(service=service, members=member_ids))
-    texts = [problem.text for problem in problems]
-    for symptom in list_symptoms(context.host):
-        is_project_group = symptom.group.removesuffix(".default") in list_possible_services(service)
-        if (symptom.kind is IncidentKind.BACKUP and is_project_group) or (
-            symptom.kind is IncidentKind.CERTIFICATE and symptom.topic in domains
-        ):
-            texts.append(f"{symptom.kind}: {symptom.failure.reason}")
-    return texts
+    """Describe a project's outages, followed by its other incidents, such as a failed backup."""
+    problems = [problem.text for problem in verdict.list_problems(symptoms, service, hostnames)]
+    groups = {f"{name}.default" for name in list_possible_services(service)}
+    for symptom in symptoms:
+        is_outage = bool(verdict.list_problems([symptom], service, hostnames))
+        if (symptom.group in groups and not is_outage) or symptom.topic in domains:
+            location = f" on {symptom.host}" if symptom.host else ""
+            problems.append(f"{symptom.kind}{location}: {symptom.failure.reason}")
+    return problems
 
 
 def can_roll_back(states: Sequence[State], status: RolloutStatus) -> bool:

@@ -18,8 +18,8 @@ from aiohttp import web
 from steadlib.errors import SteadError
 from steadlib.web.cookie import put_cookie, remove_cookie
 from supervisor.api.commands.sup_token import update_tokens
+from supervisor.api.gateway.pages.context import COOKIE
 from supervisor.base import clock
-from supervisor.model.messages.access import OPERATOR_COOKIE
 from supervisor.ring.remote_commands import operators
 from supervisor.ring.remote_commands.operators import TOKEN_FORMAT, Operators
 
@@ -53,11 +53,11 @@ async def end(host: Host, token: str) -> None:
 
 
 def set_cookie(request: web.BaseRequest, response: web.StreamResponse, secret: str) -> None:
-    put_cookie(request, response, OPERATOR_COOKIE, secret, max_age_s=OPERATOR_SESSION_S)
+    put_cookie(request, response, COOKIE, secret, max_age_s=OPERATOR_SESSION_S)
 
 
 def clear_cookie(response: web.StreamResponse) -> None:
-    remove_cookie(response, OPERATOR_COOKIE)
+    remove_cookie(response, COOKIE)
 
 
 def describe_denial(error: SteadError) -> str:

@@ -12,12 +12,12 @@ from typing import Final
 
 from supervisor.model.projects.record import Record
 from supervisor.model.projects.services import list_possible_services
-from supervisor.monitoring.notifications.core.events import Event
+from supervisor.monitoring.notifications.core.events import Event, EventKind
 
 # The suggested fleet commands that also work in a project's directory, where they accept `--env`.
 FORWARDED_COMMAND: Final = re.compile(
-    r"stead (?P<arguments>(?:--on \S+ )?"
-    r"(?:why|doctor|svc logs|ring members|rollout status|certificate list)(?: [\w.-]+)?)"
+    r"stead (?P<arguments>(?:--on \S+ )?(?:why|doctor|svc (?:logs|status|restart)|ring members"
+    r"|rollout status|config history|certificate list)(?: [\w.-]+)?)$"
 )
 
 
@@ -27,22 +27,28 @@ def add_project_details(
     """Return the event with details about its project, and a command for the project's directory.
 
     `records` maps the service of each project to its record. `running_releases` contains the
-    releases that the event's group runs.
+    releases that the event's group runs on the affected hosts.
     """
     detail = dict(event.detail)
     service = find_project_service(detail.get("group", ""), records)
-    # A problem of a host can be investigated from any project on it.
-    command_service = service or min(records, key=len, default="")
-    if command_service and "next" in detail:
-        detail["next"] = adapt_command(detail["next"], command_service, records[command_service])
-    if service:
-        detail["project"] = service
-        deployments = records[service].deployments[::-1]
-        targets = [item for item in deployments if item.release in detail.get("to", "")]
-        running = [item for item in deployments if item.release in running_releases]
-        if deployment := next(iter(targets or running), None):
-            detail["deployer"] = deployment.by
-            detail["commit"] = deployment.commit
+    if not service:
+        return event
+    record = records[service]
+    detail["project"] = service
+    if event.kind is EventKind.CONFIG_ROLLED_BACK:
+        detail["next"] = f"stead config history {detail['group']}"
+    if "next" in detail:
+        detail["next"] = adapt_command(detail["next"], service, record)
+    if "to" in detail:
+        deployments = [item for item in record.deployments if item.release in detail["to"]]
+    else:
+        deployments = [item for item in record.deployments if item.release in running_releases]
+    # The commit is omitted if it is ambiguous, or could be mistaken for the result of a rollback.
+    if len(deployments) == 1 and "rollback" not in detail:
+        (deployment,) = deployments
+        detail["deployer"] = deployment.by
+        detail["commit"] = deployment.commit
+        detail["source"] = deployment.source
     return replace(event, detail=detail)
 
 
@@ -55,6 +61,6 @@ def find_project_service(group: str, services: Collection[str]) -> str:
 def adapt_command(command: str, service: str, record: Record) -> str:
     if command == f"stead rollout rollback {service}.default":
         return record.format_command(service, "rollback")
-    if match := FORWARDED_COMMAND.fullmatch(command):
-        return record.format_command(service, match["arguments"])
-    return command
+    return FORWARDED_COMMAND.sub(
+        lambda match: record.format_command(service, match["arguments"]), command
+    )

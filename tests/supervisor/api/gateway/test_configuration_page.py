@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from supervisor.model.messages.access import OPERATOR_COOKIE
+from supervisor.api.gateway.pages.context import COOKIE
 from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
 from tests.supervisor.ring_helpers import OWN_PORTS, journal
 
@@ -53,7 +53,7 @@ class Form:
         request = urllib.request.Request(
             self.base + self.address,
             data,
-            {"Cookie": f"{OPERATOR_COOKIE}={self.token}", "Origin": self.base},
+            {"Cookie": f"{COOKIE}={self.token}", "Origin": self.base},
         )
         try:
             answer = urllib.request.build_opener().open(request, timeout=60)

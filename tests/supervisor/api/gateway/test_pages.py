@@ -11,12 +11,12 @@ from aiohttp import CookieJar
 
 from hart.ident import Ident
 from supervisor.api.gateway.pages import pages
+from supervisor.api.gateway.pages.context import COOKIE
 from supervisor.api.gateway.pages.rendering import TEXT_MAX, escape_log, sanitize_text
 from supervisor.api.gateway.server import Gateway
 from supervisor.base.control.messages import OperatorRole
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
-from supervisor.model.messages.access import OPERATOR_COOKIE
 from supervisor.service.workers.process import ExtraProcess
 from tests.supervisor.api.gateway.control_client import operator
 from tests.supervisor.api.gateway.running_gateway import served, url
@@ -28,7 +28,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 
 
 async def page(made: Gateway, token: str, path: str) -> str:
-    cookies, headers = {OPERATOR_COOKIE: token}, {"Accept": "text/html"}
+    cookies, headers = {COOKIE: token}, {"Accept": "text/html"}
     async with (
         aiohttp.ClientSession(
             cookies=cookies, cookie_jar=CookieJar(unsafe=True), headers=headers

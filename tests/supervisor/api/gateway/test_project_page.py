@@ -8,12 +8,14 @@ import pytest
 from msgspec import structs
 
 from steadlib.messages import to_plain
-from supervisor.api.gateway.pages.project import can_roll_back
+from supervisor.api.gateway.pages.project import can_roll_back, list_problems
 from supervisor.base import clock
+from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.record import Deployment, Record, State
-from supervisor.monitoring.incidents.finding_watch import SymptomWatch
+from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
+from supervisor.monitoring.incidents.core.service_problems import RESPONSES_TOPIC
 from supervisor.monitoring.metrics.core.graph import locate_times
 from supervisor.monitoring.metrics.core.spans import HOUR
 from tests.supervisor.api.gateway.control_client import operator
@@ -47,7 +49,6 @@ def write_project(root, service, releases):
 async def test_the_page_shows_the_commit_the_log_and_the_backups(tmp_path):
     async with served(tmp_path) as (host, gateway):
         host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
-        host.parts.extend([SymptomWatch(host.host)])
         write_project(host.root.path, "app", [RELEASE])
         token = operator(host)
         assert 'href="/projects/app"' in await page(gateway, token, "/")
@@ -74,6 +75,26 @@ def test_the_button_reverts_only_a_change_of_code_or_variables(change, expected)
     last = structs.replace(previous, **{"rollout_id": "latest", **change})
     status = SimpleNamespace(result=RolloutState.DONE, rollout_id="latest")
     assert can_roll_back([previous, last], status) is expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "group", "topic", "count"),
+    [
+        (IncidentKind.DEGRADED, "app.default", RESPONSES_TOPIC, 1),
+        (IncidentKind.DEGRADED, "app.default", "DATABASE_URL", 1),
+        (IncidentKind.BACKUP, "app.default", "", 1),
+        (IncidentKind.JOB_FAILED, "app-backup.default", "", 1),
+        (IncidentKind.CERTIFICATE, "web-server.default", "app.test", 1),
+        (IncidentKind.CERTIFICATE, "web-server.default", "other.test", 0),
+        (IncidentKind.CRASH_LOOP, "other.default", "", 0),
+    ],
+)
+def test_the_verdict_includes_the_problems_of_other_hosts(kind, group, topic, count):
+    failure = ServiceFailure(reason="it fails", since=1)
+    symptom = Symptom(
+        kind=kind, group=group, host="web2", topic=topic, failure=failure, next_step=""
+    )
+    assert len(list_problems([symptom], "app", {"web1", "web2"}, ["app.test"])) == count
 
 
 def test_only_rollouts_within_a_graph_are_marked():

@@ -42,4 +42,11 @@ def test_the_command_targets_the_environment(command, expected):
 def test_events_of_other_services_and_fleets_are_unchanged():
     detail = {"group": "other.default", "next": "stead --on web1 why other"}
     assert annotate(EventKind.CRASH_LOOP, {}, **detail).detail == detail
-    assert "project" not in annotate(EventKind.CRASH_LOOP, **detail).detail
+    assert annotate(EventKind.CRASH_LOOP, **detail).detail == detail
+
+
+@pytest.mark.parametrize(
+    "detail", [{"to": "shop/shop/2/1"}, {"to": NEW.release, "rollback": "yes"}]
+)
+def test_no_commit_is_named_for_an_unknown_release_or_a_rollback(detail):
+    assert "commit" not in annotate(EventKind.DONE, group="shop-staging.default", **detail).detail
