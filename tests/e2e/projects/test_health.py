@@ -49,7 +49,7 @@ def load(lab, hosts, rate):
     for host in hosts:
         command = [
             *("curl", "-s", "--noproxy", "*", "--cacert", lab.folder / "root.pem"),
-            *("--resolve", f"{DOMAIN}:443:{lab.address(host)}", f"--rate={rate}/s"),
+            *("--resolve", f"{DOMAIN}:443:{lab.address(host)}", "--rate", f"{rate}/s"),
             *("-w", "%{stderr}%{http_code}\n", f"https://{DOMAIN}/cart?[1-{rate * 400}]"),
         ]
         log = (lab.folder / f"{host}.codes").open("w+")
