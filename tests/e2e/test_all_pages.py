@@ -108,7 +108,6 @@ def night(tmp_path: Path) -> Iterator[tuple[Fleet, dict[str, str]]]:
             by="eve",
             why="the disk is ordered",
         )
-        write_project(made.watcher.root.path, "web", ["t/web/1.0/20260101000000", late])
         values = {
             "member": first.ask("sup status")["member_id"],
             "moment": urlencode({"at": moment}),
@@ -188,6 +187,8 @@ async def test_all_pages_fit_are_accessible_and_work_by_keyboard_without_scripts
             if not scripts:
                 await see_the_worst_first(page)
                 await silence_and_find_events(page, made)
+                # This adds an incident, because the watcher does not run the project's service.
+                write_project(made.watcher.root.path, "web", [made.status()["to"].split()[0]])
             for name, address in addresses.items():
                 await page.goto(address)
                 faults += await faults_of(page, name)

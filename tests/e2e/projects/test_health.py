@@ -188,7 +188,7 @@ def test_a_project_is_operated_from_its_directory(ann, hosts):
     (host,) = deploy(ann, 1, 'healthy-for = "1s"\nbackup-at = "never"\n')
     ann.commit("server.pl", '"one"', '"two"')
     ann.stead("up")
-    assert "ann" in {row["by"] for row in ann.json("events", "--kind=rollout")}
+    assert "ann" in {row["by"].partition("@")[0] for row in ann.json("events", "--kind=rollout")}
     assert ann.json("incident", "list")["incidents"] == []
     assert "figures" in ann.json("metrics")
     hostname = hosts.run(host, "uname -n").stdout.strip()
