@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import hmac
-import http.client
 import secrets
 import threading
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from http import HTTPStatus
+from http.client import HTTPException, HTTPResponse
 from http.server import BaseHTTPRequestHandler
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 from typing import Final
@@ -17,9 +17,9 @@ from urllib.parse import urlencode
 from stead.project.ssh_transport.ssh import Ssh
 from steadlib.cli.console import warn
 from steadlib.errors import UnavailableError
+from steadlib.http.connection import LOOPBACK, create_connection
 from supervisor.model.settings import HTTP_PORT
 
-LOOPBACK: Final = "127.0.0.1"
 RESPONSE_TIMEOUT_S: Final = 15.0
 
 
@@ -40,7 +40,7 @@ def serve_dashboard(ssh: Ssh, token: str, service: str) -> Iterator[str]:
     with serve(Relay, preferred_port=HTTP_PORT) as port:
         try:
             cookie, page = sign_in(port, token, f"/projects/{service}")
-        except (OSError, http.client.HTTPException) as error:
+        except (OSError, HTTPException) as error:
             raise UnavailableError(
                 f"the dashboard of {ssh.login.label}",
                 f"is not available through SSH: {error}",
@@ -73,15 +73,16 @@ def sign_in(port: int, token: str, page: str) -> tuple[str, str]:
     form = urlencode({"token": token})
     response = request(port, "/sign-in", {"Origin": f"http://{LOOPBACK}:{port}"}, form)
     if not (cookie := response.getheader("Set-Cookie")):
-        raise http.client.HTTPException(f"signing in failed with status {response.status}")
+        raise HTTPException(f"signing in failed with status {response.status}")
     has_page = request(port, page, {"Cookie": cookie.partition(";")[0]}).status == HTTPStatus.OK
     return cookie, page if has_page else "/"
 
 
 def request(
     port: int, path: str, headers: Mapping[str, str], form: str | None = None
-) -> http.client.HTTPResponse:
-    with closing(http.client.HTTPConnection(LOOPBACK, port, RESPONSE_TIMEOUT_S)) as connection:
+) -> HTTPResponse:
+    url = f"http://{LOOPBACK}:{port}"
+    with closing(create_connection(url, timeout_s=RESPONSE_TIMEOUT_S)) as connection:
         connection.request("POST" if form else "GET", path, form, headers)
         with connection.getresponse() as response:
             return response

@@ -148,7 +148,7 @@ class Notifier(HostPart):
             add_page_link(event, link_base_url or self._get_gateway_url())
             for event in (*state_events, *alert_events)
         ]
-        if new_events:
+        if any("group" in event.detail for event in new_events):
             new_events = await self._add_project_details(new_events)
         await self._dispatch([*self._pending_events, *new_events], self._own_report, now)
 

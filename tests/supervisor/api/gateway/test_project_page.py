@@ -1,5 +1,6 @@
 """The dashboard's page for an application that `stead up` has deployed."""
 
+import asyncio
 import json
 from dataclasses import replace
 from types import SimpleNamespace
@@ -7,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec import structs
 
+from stead.project.dashboard_tunnel import sign_in
 from steadlib.messages import to_plain
 from supervisor.api.gateway.pages.project import can_roll_back, list_problems
 from supervisor.base import clock
@@ -57,6 +59,18 @@ async def test_the_page_shows_the_commit_the_log_and_the_backups(tmp_path):
         text = await page(gateway, token, "/projects/app")
         for expected in (">healthy<", "1111111", "ann@example.org", "/var/backups", "data-log="):
             assert expected in text
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize(("service", "expected"), [("app", "/projects/app"), ("unknown", "/")])
+async def test_stead_open_gets_a_session_and_a_page_that_exists(tmp_path, service, expected):
+    async with served(tmp_path) as (host, gateway):
+        write_project(host.root.path, "app", [RELEASE])
+        token = operator(host)
+        path = f"/projects/{service}"
+        cookie, first_page = await asyncio.to_thread(sign_in, gateway.address[1], token, path)
+        assert first_page == expected
+        assert token not in cookie
 
 
 @pytest.mark.parametrize(
