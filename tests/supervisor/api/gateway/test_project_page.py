@@ -10,6 +10,7 @@ from msgspec import structs
 
 from stead.project.dashboard_tunnel import sign_in
 from steadlib.messages import to_plain
+from supervisor.api.gateway.pages import session
 from supervisor.api.gateway.pages.project import can_roll_back, list_problems
 from supervisor.base import clock
 from supervisor.model.groups.census import ServiceFailure
@@ -20,6 +21,7 @@ from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.core.service_problems import RESPONSES_TOPIC
 from supervisor.monitoring.metrics.core.graph import locate_times
 from supervisor.monitoring.metrics.core.spans import HOUR
+from supervisor.ring.remote_commands import operators
 from tests.supervisor.api.gateway.control_client import operator
 from tests.supervisor.api.gateway.running_gateway import served
 from tests.supervisor.api.gateway.test_pages import page
@@ -63,7 +65,14 @@ async def test_the_page_shows_the_commit_the_log_and_the_backups(tmp_path):
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize(("service", "expected"), [("app", "/projects/app"), ("unknown", "/")])
-async def test_stead_open_gets_a_session_and_a_page_that_exists(tmp_path, service, expected):
+async def test_stead_open_gets_a_session_and_a_page_that_exists(
+    tmp_path, monkeypatch, service, expected
+):
+    async def update_tokens(host, edit):
+        tokens = edit(host.remote.get_trusted_tokens())
+        host.ring.put(operators.DOCUMENT, operators.encode_tokens(tokens))
+
+    monkeypatch.setattr(session, "update_tokens", update_tokens)
     async with served(tmp_path) as (host, gateway):
         write_project(host.root.path, "app", [RELEASE])
         token = operator(host)
