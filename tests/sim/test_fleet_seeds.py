@@ -24,6 +24,19 @@ def test_a_release_and_a_configuration_at_the_same_time_both_get_their_turn(seed
     assert outcome.error is None, outcome.describe()
 
 
+@pytest.mark.long
+def test_a_release_that_has_recovered_from_one_crash_is_rolled_back_to() -> None:
+    outcome = run_seed(1555)
+    assert outcome.error is None, outcome.describe()
+
+
+@pytest.mark.long
+@pytest.mark.xfail(strict=True, reason="a rebooted host is briefly missing from the census")
+def test_a_host_that_reboots_during_its_turn_still_counts_as_unavailable() -> None:
+    outcome = run_seed(1566)
+    assert outcome.error is None, outcome.describe()
+
+
 def test_a_seed_always_produces_the_same_trace() -> None:
     first, second = run_seed(8), run_seed(8)
     assert first.error is None, first.describe()

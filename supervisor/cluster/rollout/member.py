@@ -350,7 +350,7 @@ class LocalMember:
             served_s = now - max(self.serving_since, self.step_started_at)
         has_just_resumed = self._resumed_at is not None and now < self._resumed_at + STALL_GRACE_S
         spec_mismatch, opt_out_reason = _explain_spec_conflicts(service, rollout)
-        has_served = service is None or service.has_served
+        has_served = service is None or service.has_served or _has_recovered(service, now)
         return MemberInputs(
             id=bytes.fromhex(self.host.sys.member_id),
             local_state=self.local_state,
@@ -545,6 +545,12 @@ class LocalMember:
         self.local_state = local_state
         self.last_error = ""
         return True
+
+
+def _has_recovered(service: Service, now: float) -> bool:
+    """Return whether a service has served for a health-check period since its last crash."""
+    ready_s = now - service.machine.state_since
+    return service.serving and ready_s >= service.spec.policy.min_healthy_s
 
 
 def _explain_spec_conflicts(service: Service | None, rollout: Rollout | None) -> tuple[str, str]:
