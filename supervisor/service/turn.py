@@ -118,7 +118,8 @@ class Turn(ServicePart):
             self._poll_task = service.error_boundary.spawn(self._poll, "waiting for a turn")
 
     def _collect_inputs(self) -> TurnInputs:
-        service = self._service
+        service, group = self._service, self._service.spec.service_group
+        rebooting = service.host.sync.render_census.rebooting
         is_healthy = (
             service.serving
             and service.is_up_to_date
@@ -131,6 +132,7 @@ class Turn(ServicePart):
         return TurnInputs(
             member_id=service.host.sys.member_id,
             members=self._members,
+            rebooting=[member for member in rebooting if member.group == group],
             policy=service.spec.policy,
             now=clock.now(),
             wants_turn=bool(self._cause),

@@ -31,7 +31,6 @@ def test_a_release_that_has_recovered_from_one_crash_is_rolled_back_to() -> None
 
 
 @pytest.mark.long
-@pytest.mark.xfail(strict=True, reason="a rebooted host is briefly missing from the census")
 def test_a_host_that_reboots_during_its_turn_still_counts_as_unavailable() -> None:
     outcome = run_seed(1566)
     assert outcome.error is None, outcome.describe()

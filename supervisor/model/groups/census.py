@@ -254,6 +254,9 @@ class Census:
     leaders: Mapping[str, tuple[str, int]] = field(default_factory=dict)
     # The highest round that a member of each group has published (see turns.py).
     highest_rounds: Mapping[str, int] = field(default_factory=dict, repr=False, compare=False)
+    # The members whose host rebooted during their turn and has not published them again. They are
+    # not in `groups`, and only turns.py counts them.
+    rebooting: tuple[GroupMember, ...] = ()
     # A per-group cache used by web_routes.py.
     routing_cache: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
     # A per-group cache of template data, used by template_rendering/core/context.py.
@@ -398,6 +401,7 @@ def update_census(census: Census, changes: Mapping[MemberKey, GroupMember | None
             rounds[name] = max(rounds.get(name, 0), member.turn.round)
     return Census(
         highest_rounds=rounds,
+        rebooting=census.rebooting,
         groups={name: groups[name] for name in names},
         visible_states={name: states[name] for name in names},
         routing_cache={

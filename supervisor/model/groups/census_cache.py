@@ -8,6 +8,8 @@ describes itself or one of its services. A host's health is its state in the rin
 - An invalid fact is skipped, counted and reported once.
 - After a host returns from an absence, its members do not count as serving until it publishes their
   facts again.
+- A rebooted host withdraws its members until their packages are prepared. Those that were taking a
+  turn to restart are kept in `Census.rebooting` meanwhile.
 
 This module performs no I/O.
 """
@@ -16,8 +18,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
 from operator import is_
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from steadlib.errors import InputError
 from supervisor.gossip.change_log import ChangeLog, ChangeReader
@@ -28,11 +31,13 @@ from supervisor.model.groups.census import (
     Census,
     GroupMember,
     MemberKey,
+    TurnStep,
     index_members,
     update_census,
 )
 
 HealthLookup = Callable[[MemberId], MemberHealth | None]
+RESTART_STEPS: Final = frozenset({TurnStep.ACTIVE, TurnStep.FAILED, TurnStep.ROLLOUT})
 
 
 class ParsedFact(NamedTuple):
@@ -63,6 +68,7 @@ class CensusCache:
         # The members on other hosts, as they appear in the census.
         self._remote_members: dict[MemberId, dict[MemberKey, GroupMember]] = {}
         self._local_members: dict[MemberKey, GroupMember] = {}
+        self._rebooting: dict[MemberId, dict[MemberKey, GroupMember]] = {}
         # The members in `_local_members`, as the caller passed them.
         self._local_input: tuple[GroupMember, ...] = ()
         self._record_change_reader = ChangeReader[str]()
@@ -94,12 +100,21 @@ class CensusCache:
             self._local_members = local_members
             self._local_input = tuple(own_members)
         for host in self._changed_hosts(records, health_changes) - {own_id}:
-            host_members = index_members(self._read_members(host, records, get_health(host)))
+            health, old_facts = get_health(host), self._facts_by_host.get(host, {})
+            host_members = index_members(self._read_members(host, records, health))
             changes |= diff_members(self._remote_members.pop(host, {}), host_members)
             if host_members:
                 self._remote_members[host] = host_members
+            rebooting = self._rebooting.pop(host, {}) | find_interrupted(old_facts, records)
+            rebooting = {key: rebooting[key] for key in rebooting if key not in host_members}
+            if rebooting and health not in (None, MemberHealth.DEPARTED):
+                self._rebooting[host] = rebooting
         if changes:
             self._census = update_census(self._census, changes)
+        if self._rebooting or self._census.rebooting:
+            members = tuple(chain.from_iterable(map(dict.values, self._rebooting.values())))
+            if members != self._census.rebooting:
+                self._census = replace(self._census, rebooting=members)
         return self._census
 
     def take_errors(self) -> list[str]:
@@ -154,6 +169,20 @@ class CensusCache:
             if previous is None or previous.member_or_error != message:
                 self._errors.append(message)
             return message
+
+
+def find_interrupted(
+    old_facts: Mapping[str, ParsedFact], records: RecordReader
+) -> dict[MemberKey, GroupMember]:
+    """Return the restarting members whose facts a later supervisor has replaced or withdrawn."""
+    return index_members(
+        replace(member, serving=False)
+        for record, member in old_facts.values()
+        if isinstance(member, GroupMember)
+        and member.turn is not None
+        and member.turn.step in RESTART_STEPS
+        and any(later.version.major > record.version.major for later in records.history(record.key))
+    )
 
 
 def diff_members(

@@ -55,6 +55,7 @@ class TurnInputs:
 
     member_id: str
     members: Sequence[GroupMember]
+    rebooting: Sequence[GroupMember] = ()  # See `Census.rebooting`.
     policy: Policy
     now: float
     wants_turn: bool = False
@@ -70,7 +71,7 @@ class TurnState:
 
     `wait_reason` says what delays the turn that the member or its rollout wants. `uncertain_until`
     maps each member that is unreachable or awaits its load balancer to the time after which a
-    restart no longer explains that.
+    restart no longer explains that. `rebooting_until` does the same for rebooting members.
     """
 
     report: TurnReport = field(default_factory=TurnReport)
@@ -79,6 +80,7 @@ class TurnState:
     healthy_since: float | None = None
     yields_until: float = -inf
     uncertain_until: Mapping[str, float] = field(default_factory=dict)
+    rebooting_until: Mapping[str, float] = field(default_factory=dict)
 
 
 def has_news(state: TurnState, census: Census, group: str) -> bool:
@@ -86,7 +88,7 @@ def has_news(state: TurnState, census: Census, group: str) -> bool:
 
     Unlike `advance`, this does not read every member of the group.
     """
-    if census.highest_rounds.get(group, 0) > state.report.round:
+    if census.highest_rounds.get(group, 0) > state.report.round or state.rebooting_until:
         return True
     indexes = (census.index_of(group, member_id) for member_id in state.uncertain_until)
     members = census.members(group)
@@ -101,7 +103,15 @@ def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
         if member.host_health is not MemberHealth.DEPARTED
         and member.sys.member_id != inputs.member_id
     ]
-    state = replace(state, wait_reason="", uncertain_until=_track_uncertain(state, inputs, others))
+    deadline = inputs.now + inputs.policy.deadline_s
+    rebooting = {member.sys.member_id: member for member in inputs.rebooting}
+    state = replace(
+        state,
+        wait_reason="",
+        uncertain_until=_track_uncertain(state, inputs, others),
+        rebooting_until={key: state.rebooting_until.get(key, deadline) for key in rebooting},
+    )
+    others += [rebooting[key] for key, until in state.rebooting_until.items() if inputs.now < until]
     if state.report.step in HELD_STEPS:
         state = _continue_turn(state, inputs, is_alone=not others)
     if state.report.step in HELD_STEPS:

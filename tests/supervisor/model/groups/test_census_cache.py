@@ -14,7 +14,7 @@ from supervisor.gossip.messages import MemberHealth, MemberId, Record, RecordVer
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups import facts
-from supervisor.model.groups.census import Census, ConfigReport, GroupMember
+from supervisor.model.groups.census import Census, ConfigReport, GroupMember, TurnReport, TurnStep
 from supervisor.model.groups.census_cache import CensusCache
 from supervisor.model.spec.spec import Bind, ServiceSpec
 from supervisor.model.template_rendering.core.binds import get_visible_census
@@ -71,6 +71,29 @@ def test_a_withdrawn_fact_is_gone_at_once() -> None:
     assert ring.census().members("web.default") != ()
     ring.records.merge(fact(PEER, "service/web.default", None, 2))
     assert ring.census().members("web.default") == ()
+
+
+@pytest.mark.parametrize(
+    ("step", "generation", "is_kept"),
+    [(TurnStep.ACTIVE, 2, True), (TurnStep.ACTIVE, 1, False), (TurnStep.IDLE, 2, False)],
+    ids=["rebooted in its turn", "unloaded in its turn", "rebooted while idle"],
+)
+def test_a_withdrawn_member_is_kept_while_it_reboots_in_its_turn(step, generation, is_kept):
+    ring = Ring()
+    body = facts.encode_service_fact(replace(member(PEER), turn=TurnReport(1, step)))
+
+    def publish(generation, counter, body):
+        key, version = (
+            f"{fact_prefix(PEER.id)}service/web.default",
+            RecordVersion(generation, counter),
+        )
+        ring.records.merge(sign_record(PEER, ring=RING, record_key=key, version=version, body=body))
+        return ring.census()
+
+    publish(1, 1, body)
+    census = publish(generation, 2, None)
+    assert (census.members("web.default"), len(census.rebooting)) == ((), is_kept)
+    assert publish(generation, 3, body).rebooting == ()
 
 
 def test_only_hosts_that_are_there_feed_others_and_the_rest_stays_known() -> None:

@@ -60,6 +60,15 @@ def test_a_waiting_member_begins_or_names_its_blocker(others, blocker) -> None:
     assert state.wait_reason.partition(" ")[0] == (blocker or "")
 
 
+def test_a_member_that_rebooted_during_its_turn_counts_until_the_deadline() -> None:
+    rebooting = [peer("h9", TurnStep.ACTIVE, serving=False)]
+    state, steps = WAITING, []
+    for now in (0, POLICY.deadline_s - 1, POLICY.deadline_s):
+        state = decide(state, peer("h1"), rebooting=rebooting, now=now, wants_turn=True)
+        steps.append(state.report.step)
+    assert steps == [TurnStep.WAITING, TurnStep.WAITING, TurnStep.ACTIVE]
+
+
 @pytest.mark.parametrize(
     ("lost", "role"),
     [
