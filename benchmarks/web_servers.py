@@ -201,7 +201,11 @@ class Bench:
             "addresses": [f"127.0.0.1:{self.backend_port}"],
             "local": True,
         }
-        (self.home / "routes.json").write_text(json.dumps({"redirect": True, "routes": [route]}))
+        home = Path(tempfile.mkdtemp(dir=self.home))
+        # An address list and a canonical domain make every request pass the site's rules.
+        site = {"allow-from": ["127.0.0.0/8", "::1"], "canonical-domain": "localhost"}
+        table = {"redirect": True, "sites": {"bench": site}, "routes": [route]}
+        (home / "routes.json").write_text(json.dumps(table))
         cfg = {
             "https-port": 443,
             "wait-s": 30,
@@ -210,9 +214,9 @@ class Bench:
             "trusted-proxies": [],
             "header-kb": 64,
         }
-        settings = {"cfg": cfg, "routes": str(self.home / "routes.json"), "data": str(self.home)}
-        (self.home / "settings.json").write_text(json.dumps(settings))
-        certificate_dir = self.home / "certificates" / "localhost"
+        paths = {"routes": home / "routes.json", "data": home, "counts": home / "requests"}
+        (home / "settings.json").write_text(json.dumps({"cfg": cfg, **paths}, default=str))
+        certificate_dir = home / "certificates" / "localhost"
         certificate_dir.mkdir(parents=True)
         for name in ("fullchain.pem", "privkey.pem"):
             shutil.copy(self.home / name, certificate_dir)
@@ -222,7 +226,7 @@ class Bench:
             "-c",
             SOCKET_ACTIVATION_SCRIPT,
             str(program),
-            str(self.home / "settings.json"),
+            str(home / "settings.json"),
         ]
         group = self.start(*command, fds=[http, https], HTTP_FD=str(http), HTTPS_FD=str(https))
         return Server(sockets[1].getsockname()[1], group)
@@ -283,7 +287,7 @@ def find_proxy_program(name: str) -> Path | None:
 
 
 @contextmanager
-def running_proxies(program: Path | None) -> Iterator[dict[str, Server]]:
+def running_proxies(program: Path | None, baseline: Path | None) -> Iterator[dict[str, Server]]:
     with tempfile.TemporaryDirectory(prefix="stead-bench-") as home, ExitStack() as stack:
         bench = Bench(Path(home), stack)
         proxies = {"nginx": bench.start_nginx_proxy()}
@@ -293,6 +297,8 @@ def running_proxies(program: Path | None) -> Iterator[dict[str, Server]]:
             proxies["kamal-proxy"] = bench.start_kamal_proxy()
         if program is not None:
             proxies["web-server (Caddy)"] = bench.start_stead_proxy(program)
+        if baseline is not None:
+            proxies["baseline"] = bench.start_stead_proxy(baseline)
         for server in proxies.values():
             wait_for_port(server.port)
         yield proxies
@@ -309,16 +315,18 @@ def main() -> None:
         default="bench/web-server",
         help="ident of the reverse proxy package installed in STEAD_ROOT",
     )
+    parser.add_argument("--program", type=Path, help="a web-server executable to use instead")
+    parser.add_argument("--baseline", type=Path, help="another web-server executable to compare")
     args = parse_arguments(parser, seconds=1, rounds=1)
     missing = [name for name in ("nginx", "wrk", "openssl") if shutil.which(name) is None]
     if missing:
         sys.exit(f"install these required programs first: {', '.join(missing)}")
-    if (program := find_proxy_program(args.package)) is None:
+    if (program := args.program or find_proxy_program(args.package)) is None:
         print(
             f"{args.package} is skipped because it is not installed; build it with stead pkg "
             "build web-server --origin bench --load"
         )
-    with running_proxies(program) as proxies:
+    with running_proxies(program, args.baseline) as proxies:
         results: dict[str, list[Result]] = {name: [] for name in proxies}
         for server in proxies.values():
             measure(server, 1)  # Warm up.

@@ -55,6 +55,7 @@ SUITES = {
     "aws": Suite(("stead/aws", "supervisor/clouds")),
     "up": Suite(("e2e/projects",), dist="load"),
     "health": project_suite("health"),
+    "history": project_suite("history_sequences"),
     "upgrade": project_suite("upgrade", "release", "existing"),
     "backup": project_suite("backup", "restore"),
     "recovery": project_suite("recovery", "damaged_backups"),

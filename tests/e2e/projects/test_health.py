@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from tests.e2e.projects.test_restore import create
 from tests.e2e.projects.test_up import DOMAIN, pages
 from tests.stead.project.laptop import naming
 from tests.waiting import until
@@ -66,15 +67,20 @@ def load(lab, hosts, rate):
                 codes += log.read().split()
 
 
+def read_status(ann):
+    process = ann.start("status")
+    output, _ = process.communicate()
+    return process.returncode, output
+
+
 def await_first_problem(ann):
     """Return the first line of the first failing status, which must come within 30 s."""
     deadline = time.monotonic() + 30
     while True:
         has_time = time.monotonic() < deadline
-        process = ann.start("status")
-        output, _ = process.communicate()
-        if process.returncode:
-            assert process.returncode == 12, output
+        code, output = read_status(ann)
+        if code:
+            assert code == 12, output
             return output.splitlines()[0]
         assert has_time, output
 
@@ -121,6 +127,20 @@ def test_status_names_the_cause_of_an_outage(ann, hosts):
 
     hosts.lose(second)
     assert "is unreachable" in await_first_problem(ann)
+
+
+def test_status_names_a_full_disk_and_a_lost_database_host(ann, hosts):
+    first, second = hosts.boot(2)
+    create(ann, "redis", has_files=False)
+    ann.stead("up", *naming([first, second]))
+    data = "/hab/svc/greeter/data"
+    hosts.run(second, f"mount -t tmpfs -o size=8m tmpfs {data}; cat /dev/zero > {data}/filler")
+    assert "disk full on web2" in await_first_problem(ann)
+    hosts.feed(second, f"umount {data}", b"")
+    until("the project is healthy", lambda: read_status(ann)[0] == 0, within_s=90)
+
+    hosts.lose(first)
+    assert "web1 is unreachable, and no other host runs greeter-redis" in await_first_problem(ann)
 
 
 def test_a_rollback_follows_the_history_of_two_laptops(ann, hosts):
