@@ -13,7 +13,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 help:
 	@echo "make demo            Run services on three local hosts and roll out releases (3 minutes)"
-	@echo "make test            Run make check, the simulations, the tutorials and the compatibility tests"
+	@echo "make test            Run make check, the simulations, the tutorials and the stored formats"
 	@echo "make check           Run the linter, the type checker, the import rules and the fast tests"
 	@echo "make docs            Build the manual in site/ and check its links"
 	@echo "make screenshots     Regenerate the manual's screenshots (needs Chromium)"

@@ -40,7 +40,7 @@ def test_groups_of_other_sizes_are_safe(members: int, seeds: int) -> None:
         run_seed(seed, members)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_every_planted_bug_is_found() -> None:
     """By random faults, or by a scenario where these are not enough."""
     assert [bug.title for bug in BUGS if found(bug) is None] == []

@@ -29,7 +29,7 @@ def test_a_story_finds_the_planted_bug(bug: Bug) -> None:
     assert any(found_by_story(bug, story) for story in bug.stories)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("bug", named([bug for bug in BUGS if bug.seeds is not None]))
 def test_random_seeds_find_the_planted_bug(bug: Bug) -> None:
     """Without a scenario for it."""

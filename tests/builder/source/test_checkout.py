@@ -19,6 +19,8 @@ from stead.project.steps.build import list_source_files
 from steadlib.errors import NotFoundError
 from tests.builder.workshop import Workshop
 
+pytestmark = pytest.mark.slow
+
 POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{7:064}\nsize 48213\n"
 PLAN = """
     [package]

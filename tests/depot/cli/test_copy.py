@@ -23,6 +23,8 @@ from tests.depot.cli.test_trust import Computer
 from tests.depot.conformance.artifacts import KEY, STRANGER, Artifact, artifact, ident
 from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
 
+pytestmark = pytest.mark.slow
+
 TARGET = {"target": "x86_64-linux"}
 
 

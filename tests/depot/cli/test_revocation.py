@@ -23,7 +23,7 @@ from steadlib.errors import NotFoundError, TrustError
 from tests.depot.cli.test_trust import NEW, OLD, Company, Computer, company
 from tests.depot.conformance.artifacts import RELEASE, ident
 
-pytestmark = pytest.mark.asyncio
+pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 CHANNELS = ("next", "stable")
 FRESH = generate_signing_pair("acme", "20980101000000", bytes(32))
 TRUST = {key.key: key.public for key in (OLD, NEW, FRESH)}.__getitem__

@@ -21,7 +21,7 @@ from steadlib.errors import NotFoundError, SteadError, TrustError
 from tests.depot.conformance.artifacts import KEY, RELEASE, STRANGER, Artifact, artifact, ident
 from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
 
-pytestmark = pytest.mark.asyncio
+pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 OLD, NEW = KEY, STRANGER  # by their revisions
 
 

@@ -50,6 +50,7 @@ def unknown(body: Mapping[str, Any], names: Mapping[str, Any], place: str) -> It
                 yield from unknown(each, names["blocks"][name], f"{place}.{name}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FLEETS)
 def test_all_arguments_exist_and_all_references_lead_somewhere(name: str) -> None:
     known = json.loads(NAMES.read_text())
