@@ -254,8 +254,8 @@ class Census:
     leaders: Mapping[str, tuple[str, int]] = field(default_factory=dict)
     # The highest round that a member of each group has published (see turns.py).
     highest_rounds: Mapping[str, int] = field(default_factory=dict, repr=False, compare=False)
-    # The members whose host rebooted during their turn and has not published them again. They are
-    # not in `groups`, and only turns.py counts them.
+    # The members whose host has rebooted and has not published them again. They are not in
+    # `groups`, and only turns.py counts them.
     rebooting: tuple[GroupMember, ...] = ()
     # A per-group cache used by web_routes.py.
     routing_cache: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)

@@ -8,8 +8,8 @@ describes itself or one of its services. A host's health is its state in the rin
 - An invalid fact is skipped, counted and reported once.
 - After a host returns from an absence, its members do not count as serving until it publishes their
   facts again.
-- A rebooted host withdraws its members until their packages are prepared. Those that were taking a
-  turn to restart are kept in `Census.rebooting` meanwhile.
+- A rebooted host withdraws its members until their packages are prepared. They are kept in
+  `Census.rebooting` meanwhile.
 
 This module performs no I/O.
 """
@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from operator import is_
-from typing import Final, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from steadlib.errors import InputError
 from supervisor.gossip.change_log import ChangeLog, ChangeReader
@@ -31,13 +31,11 @@ from supervisor.model.groups.census import (
     Census,
     GroupMember,
     MemberKey,
-    TurnStep,
     index_members,
     update_census,
 )
 
 HealthLookup = Callable[[MemberId], MemberHealth | None]
-RESTART_STEPS: Final = frozenset({TurnStep.ACTIVE, TurnStep.FAILED, TurnStep.ROLLOUT})
 
 
 class ParsedFact(NamedTuple):
@@ -105,7 +103,7 @@ class CensusCache:
             changes |= diff_members(self._remote_members.pop(host, {}), host_members)
             if host_members:
                 self._remote_members[host] = host_members
-            rebooting = self._rebooting.pop(host, {}) | find_interrupted(old_facts, records)
+            rebooting = self._rebooting.pop(host, {}) | find_superseded(old_facts, records)
             rebooting = {key: rebooting[key] for key in rebooting if key not in host_members}
             if rebooting and health not in (None, MemberHealth.DEPARTED):
                 self._rebooting[host] = rebooting
@@ -171,16 +169,14 @@ class CensusCache:
             return message
 
 
-def find_interrupted(
+def find_superseded(
     old_facts: Mapping[str, ParsedFact], records: RecordReader
 ) -> dict[MemberKey, GroupMember]:
-    """Return the restarting members whose facts a later supervisor has replaced or withdrawn."""
+    """Return the members whose facts a later supervisor has replaced or withdrawn."""
     return index_members(
-        replace(member, serving=False)
+        member
         for record, member in old_facts.values()
         if isinstance(member, GroupMember)
-        and member.turn is not None
-        and member.turn.step in RESTART_STEPS
         and any(later.version.major > record.version.major for later in records.history(record.key))
     )
 

@@ -32,6 +32,7 @@ from typing import Final
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, TurnReport, TurnStep
 from supervisor.model.groups.unhealthy_restart import TRANSITIONAL_STATES
+from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.spec.update_policy import Policy
 
 # How long members yield to a rollout after one of its turns. This bridges the gap to its next turn,
@@ -88,7 +89,10 @@ def has_news(state: TurnState, census: Census, group: str) -> bool:
 
     Unlike `advance`, this does not read every member of the group.
     """
-    if census.highest_rounds.get(group, 0) > state.report.round or state.rebooting_until:
+    if census.highest_rounds.get(group, 0) > state.report.round:
+        return True
+    rebooting = {member.sys.member_id for member in census.rebooting if str(member.group) == group}
+    if rebooting != state.rebooting_until.keys():
         return True
     indexes = (census.index_of(group, member_id) for member_id in state.uncertain_until)
     members = census.members(group)
@@ -104,7 +108,7 @@ def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
         and member.sys.member_id != inputs.member_id
     ]
     deadline = inputs.now + inputs.policy.deadline_s
-    rebooting = {member.sys.member_id: member for member in inputs.rebooting}
+    rebooting = {member.sys.member_id: _as_starting(member) for member in inputs.rebooting}
     state = replace(
         state,
         wait_reason="",
@@ -122,6 +126,12 @@ def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
     if not inputs.wants_turn:
         return _acknowledge(state, others, TurnStep.IDLE)
     return _request_turn(state, inputs, others)
+
+
+def _as_starting(member: GroupMember) -> GroupMember:
+    """Return a rebooting member as one that is starting. It keeps a turn, but not a request."""
+    turn = member.turn if _get_step(member) in (*HELD_STEPS, TurnStep.ROLLOUT) else None
+    return replace(member, serving=False, state=ServiceState.STARTING, failure=None, turn=turn)
 
 
 def _is_uncertain(member: GroupMember) -> bool:

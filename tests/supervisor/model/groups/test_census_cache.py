@@ -14,7 +14,7 @@ from supervisor.gossip.messages import MemberHealth, MemberId, Record, RecordVer
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups import facts
-from supervisor.model.groups.census import Census, ConfigReport, GroupMember, TurnReport, TurnStep
+from supervisor.model.groups.census import Census, ConfigReport, GroupMember
 from supervisor.model.groups.census_cache import CensusCache
 from supervisor.model.spec.spec import Bind, ServiceSpec
 from supervisor.model.template_rendering.core.binds import get_visible_census
@@ -74,13 +74,10 @@ def test_a_withdrawn_fact_is_gone_at_once() -> None:
 
 
 @pytest.mark.parametrize(
-    ("step", "generation", "is_kept"),
-    [(TurnStep.ACTIVE, 2, True), (TurnStep.ACTIVE, 1, False), (TurnStep.IDLE, 2, False)],
-    ids=["rebooted in its turn", "unloaded in its turn", "rebooted while idle"],
+    ("generation", "is_kept"), [(2, True), (1, False)], ids=["reboot", "unload"]
 )
-def test_a_withdrawn_member_is_kept_while_it_reboots_in_its_turn(step, generation, is_kept):
-    ring = Ring()
-    body = facts.encode_service_fact(replace(member(PEER), turn=TurnReport(1, step)))
+def test_a_withdrawn_member_is_kept_while_its_host_reboots(generation, is_kept):
+    ring, body = Ring(), facts.encode_service_fact(member(PEER))
 
     def publish(generation, counter, body):
         key, version = (

@@ -9,7 +9,7 @@ import pytest
 
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups import turns
-from supervisor.model.groups.census import GroupMember, TurnReport, TurnStep
+from supervisor.model.groups.census import Census, GroupMember, TurnReport, TurnStep
 from supervisor.model.groups.turns import RolloutRole, TurnInputs, TurnState, advance
 from supervisor.model.spec.update_policy import Amount, Policy
 from tests.supervisor.model.groups.test_census import member
@@ -60,13 +60,21 @@ def test_a_waiting_member_begins_or_names_its_blocker(others, blocker) -> None:
     assert state.wait_reason.partition(" ")[0] == (blocker or "")
 
 
-def test_a_member_that_rebooted_during_its_turn_counts_until_the_deadline() -> None:
-    rebooting = [peer("h9", TurnStep.ACTIVE, serving=False)]
+@pytest.mark.parametrize("step", TurnStep)
+def test_a_rebooting_member_counts_as_restarting_until_the_deadline(step) -> None:
+    rebooting = [peer("h9", step)]
     state, steps = WAITING, []
-    for now in (0, POLICY.deadline_s - 1, POLICY.deadline_s):
-        state = decide(state, peer("h1"), rebooting=rebooting, now=now, wants_turn=True)
-        steps.append(state.report.step)
-    assert steps == [TurnStep.WAITING, TurnStep.WAITING, TurnStep.ACTIVE]
+    for now in (0, POLICY.deadline_s - 1, POLICY.deadline_s + turns.ROLLOUT_GAP_S):
+        state = decide(state, rebooting=rebooting, now=now, wants_turn=True)
+        steps.append(state.report.step is TurnStep.ACTIVE)
+    assert steps == [False, False, True]
+
+
+def test_an_idle_member_starts_the_deadline_when_a_peer_reboots() -> None:
+    census = Census(rebooting=(peer("h9"),))
+    assert turns.has_news(TurnState(), census, "web.default")
+    state = decide(TurnState(), rebooting=census.rebooting)
+    assert not turns.has_news(state, census, "web.default")
 
 
 @pytest.mark.parametrize(
