@@ -41,18 +41,20 @@ def describe_working_tree(directory: Path) -> Deployment:
 def compare_commits(directory: Path, running: str, new: str) -> Relation:
     """Return how the deployed commit `running` relates to the commit `new`.
 
-    The result is "included" if it is an ancestor of `new`, "ahead" if it is a descendant, "unknown"
-    if a complete clone does not contain it, and otherwise "apart".
+    The result is "included" if it is an ancestor of `new`, and "ahead" if it is a descendant. In a
+    complete clone, it is "unknown" if the commit is missing, and "diverged" if `new` lacks some of
+    its changes. Otherwise it is "apart", as after a rebase.
     """
     if run_git(directory, "merge-base", "--is-ancestor", running, new).ok:
         return "included"
-    if (
-        not run_git(directory, "cat-file", "-e", running).ok
-        and run_git(directory, "rev-parse", "--is-shallow-repository").text.strip() == "false"
-    ):
+    is_complete = run_git(directory, "rev-parse", "--is-shallow-repository").text.strip() == "false"
+    if is_complete and not run_git(directory, "cat-file", "-e", running).ok:
         return "unknown"
     if run_git(directory, "merge-base", "--is-ancestor", new, running).ok:
         return "ahead"
+    # `git cherry` marks each commit that has no equivalent in `new` with a plus sign.
+    if is_complete and "+" in run_git(directory, "cherry", new, running).text:
+        return "diverged"
     return "apart"
 
 

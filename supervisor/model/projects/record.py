@@ -29,7 +29,7 @@ KEPT_RELEASES: Final = 5
 # - `ahead`: The running commit contains the directory's.
 # - `unknown`: A full clone lacks the running commit, so it has not been pulled.
 # - `apart`: Neither commit is known to contain the other.
-Relation = Literal["included", "ahead", "unknown", "apart"]
+Relation = Literal["included", "ahead", "unknown", "diverged", "apart"]
 
 
 class Deployment(Struct, frozen=True, kw_only=True):
@@ -216,10 +216,13 @@ def replaces_newer_commit(new: Deployment, running: Deployment, relation: Relati
     """Return whether a deployment would replace a newer commit with an older one.
 
     If neither commit contains the other, as after a rebase or in a shallow clone, the commit times
-    are compared. A directory without Git could be of any age, so it counts as older.
+    are compared. Users may drop their own changes, but not a colleague's. A directory without Git
+    could be of any age, so it counts as older.
     """
     if not running.commit or relation == "included":
         return False
     if not new.commit or relation in ("ahead", "unknown"):
+        return True
+    if relation == "diverged" and new.by != running.by:
         return True
     return new.committed_at <= running.committed_at

@@ -1,0 +1,38 @@
+"""A checkout that lacks a colleague's deployed commit is recognized in real repositories."""
+
+import pytest
+
+from stead.project.commit import compare_commits, run_git
+from supervisor.model.projects.record import Deployment, replaces_newer_commit
+
+
+@pytest.fixture
+def git(tmp_path):
+    def run(*args):
+        result = run_git(tmp_path, "-c", "user.name=t", "-c", "user.email=t@example.org", *args)
+        assert result.ok
+        return result.text.strip()
+
+    run("init")
+    return run
+
+
+def test_a_fetched_commit_must_be_merged_or_rebased(git, tmp_path):
+    def commit(name):
+        (tmp_path / name).write_text(name)
+        git("add", name)
+        git("commit", "-m", name)
+        return git("rev-parse", "HEAD")
+
+    def is_refused(by):
+        new = Deployment(release="2", commit=git("rev-parse", "HEAD"), committed_at=2, by=by)
+        relation = compare_commits(tmp_path, running.commit, new.commit)
+        return replaces_newer_commit(new, running, relation)
+
+    base = commit("base")
+    running = Deployment(release="1", commit=commit("theirs"), committed_at=1, by="ann")
+    git("reset", "--hard", base)
+    commit("ours")
+    assert (is_refused("bob"), is_refused("ann")) == (True, False)
+    git("cherry-pick", running.commit)
+    assert not is_refused("bob")
