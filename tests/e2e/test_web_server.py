@@ -67,6 +67,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.send_response(200)
             self.send_header("Content-Length", "100")
             return self.end_headers()
+        if self.path == "/hangs":
+            return continues.wait(60)
         if self.path == "/document":
             self.send_response(200)
             self.send_header("Content-Type", "application/json")
@@ -252,10 +254,16 @@ def test_requests_are_counted_for_the_figures_of_their_group(root: Root) -> None
         until_served(host, port)
         assert get(port, "shop.example.org", "/breaks")[0] == 502
         assert get(port, "blog.example.org", "/js/missing")[0] == 404
+        with pytest.raises(http.client.HTTPException):
+            get(port, "shop.example.org", "/truncated")
+        for domain, patience_s in (("shop.example.org", 5.5), ("blog.example.org", 0.2)):
+            with socket.create_connection(("127.0.0.1", port)) as client:
+                client.sendall(f"GET /hangs HTTP/1.1\r\nHost: {domain}\r\n\r\n".encode())
+                time.sleep(patience_s)
         host.ask("stop", name="web-server", wait_s=60)  # it writes its counts when it ends
         (counts,) = read_request_counts(root.service("web-server") / REQUEST_COUNTERS_DIR).values()
         assert {group: each["errors"] for group, each in counts.items()} == {
-            "shop.default": 1,
+            "shop.default": 3,
             "blog.default": 0,
         }
         assert all(each["requests"] >= 2 and each["waited_s"] > 0 for each in counts.values())
@@ -611,6 +619,22 @@ def test_a_setting_that_caddy_refuses_gets_no_requests(root: Root) -> None:
 def set_rules(host: Supervised, rules: str) -> None:
     body = f"[sites.shop]\n{rules}".encode()
     host.ask("config apply", group="web-server.default", body=body, wait_s=60)
+
+
+def test_visitors_stay_until_the_canonical_domain_has_a_certificate(root: Root) -> None:
+    with served(root) as (host, port, secure):
+        domains = b'web.domains = "shop.example.org,www.example.org"'
+        host.ask("config apply", group="shop.default", body=domains, wait_s=60)
+        set_rules(host, 'canonical-domain = "www.example.org"')
+
+        def await_redirect(location):
+            host.until(location, lambda: get(port, "shop.example.org") == (308, location))
+
+        await_redirect("http://www.example.org/")
+        certify(root, "shop.example.org")
+        await_redirect(f"https://shop.example.org:{secure}/")
+        certify(root, "www.example.org")
+        await_redirect(f"https://www.example.org:{secure}/")
 
 
 def test_a_site_has_a_canonical_domain_access_rules_and_a_maintenance_page(root: Root) -> None:

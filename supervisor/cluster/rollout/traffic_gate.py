@@ -327,6 +327,8 @@ class TrafficGate:
         await self._wait_until(lambda: not self._has_old_instance)
         if (after := await self._measure_counter()) is None:
             return f"{name} could be read before the update, but not after it"
+        if not after.has_samples:
+            self._warn(f"{name} has no samples; it has never been incremented, or does not exist")
         if self._is_dependency_down():
             return ""
         return describe_counter_regression(name, after, self._counter_before)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import suppress
 from typing import Final
 from urllib.parse import urljoin, urlsplit
 
@@ -13,10 +14,11 @@ from steadlib.http.session import new_direct_session
 from steadlib.limits import MIB
 from supervisor.base import clock
 from supervisor.model.groups.web_table import WebTable
-from supervisor.model.traffic.error_counter import ErrorCounter, Increase
+from supervisor.model.traffic.error_counter import ErrorCounter, Increase, is_exposition
 from supervisor.service.run.reuseport_filter import CANDIDATE_TTL
 
 TIMEOUT_S: Final = 10.0
+BODY_WAIT_S: Final = 1.0
 REDIRECTS_MAX: Final = 3
 METRICS_SIZE_MAX: Final = 16 * MIB
 SCRAPE_ATTEMPTS: Final = 3
@@ -53,6 +55,9 @@ async def find_page_error(
                 url = f"http://{address}{path}"
                 async with session.get(url, headers=headers, allow_redirects=False) as response:
                     status, location = response.status, response.headers.get("Location", "")
+                    with suppress(TimeoutError):  # The page may be an endless stream.
+                        async with asyncio.timeout(BODY_WAIT_S):
+                            await _read_body(response, MIB)
                 if status >= SERVER_ERROR or status == BAD_REQUEST:
                     return f"returns HTTP {status}"
                 target = urlsplit(urljoin(f"https://{domain}{path}", location))
@@ -66,8 +71,15 @@ async def find_page_error(
     return ""
 
 
-async def scrape(counter: ErrorCounter) -> float | None:
-    """Return the current value of a counter, or None if the service does not provide metrics."""
+async def _read_body(response: aiohttp.ClientResponse, size_max: int) -> bytearray:
+    body = bytearray()
+    while len(body) < size_max and (chunk := await response.content.read(MIB)):
+        body += chunk
+    return body
+
+
+async def scrape(counter: ErrorCounter) -> str | None:
+    """Return the service's metrics, or None if it does not provide any."""
     url = f"http://127.0.0.1:{counter.port}{counter.path}"
     for _ in range(SCRAPE_ATTEMPTS):
         try:
@@ -75,11 +87,9 @@ async def scrape(counter: ErrorCounter) -> float | None:
                 new_direct_session(timeout_s=TIMEOUT_S) as session,
                 session.get(url, allow_redirects=False) as reply,
             ):
-                body = bytearray()
-                while len(body) < METRICS_SIZE_MAX and (chunk := await reply.content.read(MIB)):
-                    body += chunk
-                if reply.status == 200:
-                    return await asyncio.to_thread(counter.read, body.decode(errors="replace"))
+                text = (await _read_body(reply, METRICS_SIZE_MAX)).decode(errors="replace")
+                if reply.status == 200 and is_exposition(text):
+                    return text
         except (aiohttp.ClientError, OSError):
             pass
         await asyncio.sleep(1)
@@ -88,11 +98,15 @@ async def scrape(counter: ErrorCounter) -> float | None:
 
 async def measure_increase(counter: ErrorCounter, period_s: float) -> Increase | None:
     """Watch a counter for `period_s`, or return None if it cannot be read."""
-    if (first := await scrape(counter)) is None:
+    if (first_text := await scrape(counter)) is None:
         return None
     started_at = clock.now()
     await asyncio.sleep(period_s)
-    if (last := await scrape(counter)) is None:
+    if (last_text := await scrape(counter)) is None:
         return None
+    seconds = clock.now() - started_at
+    first = await asyncio.to_thread(counter.read, first_text) or 0.0
+    if (last := await asyncio.to_thread(counter.read, last_text)) is None:
+        return Increase(0, seconds, has_samples=False)
     was_reset = last < first
-    return Increase(round(last if was_reset else last - first), clock.now() - started_at)
+    return Increase(round(last if was_reset else last - first), seconds)

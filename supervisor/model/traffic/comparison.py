@@ -132,7 +132,8 @@ class SplitComparison:
 class BaselineComparison:
     """A comparison with the responses before the update, which lasts at least `duration_s`.
 
-    Errors count only if they are found again in a second, separate round.
+    Errors count only if they are found again in a second, separate round. The comparison is
+    extended while most requests are still waiting for their response.
     """
 
     started_at: float
@@ -163,9 +164,10 @@ class BaselineComparison:
             return fail(evidence.describe_errors(candidate, self.baseline, BASELINE_NAME))
         if elapsed_s >= self.duration_s + EXTENSION_MAX_S:
             return PASSED
+        is_hanging = responses.candidate_pending > max(evidence.MIN_REQUESTS, candidate.requests)
         if weight >= CLEAR_EVIDENCE:
             self._begin_round(suspected_at=now)
-        elif weight >= SUSPICIOUS_EVIDENCE:
+        elif weight >= SUSPICIOUS_EVIDENCE or is_hanging:
             pass
         elif elapsed_s >= self.duration_s:
             slowdown = evidence.describe_slowdown(candidate, self.baseline, BASELINE_NAME)

@@ -20,6 +20,10 @@ COUNTER_PATTERN: Final = re.compile(
     r"@(?P<port>\d{1,5})(?P<path>/[\w./-]{0,200})?",
     re.ASCII,
 )
+LABEL_PATTERN: Final = re.compile(r'(\w+)[ \t]*=[ \t]*("(?:[^"\\]|\\.)*")')
+SAMPLE_PATTERN: Final = re.compile(
+    r"(?:[\w:]+[ \t]|[\w:]*[ \t]*\{.*\})[ \t]*(?:[-+.\d]|NaN|Inf).*", re.ASCII
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,25 +47,34 @@ class ErrorCounter:
         path = match["path"] or "/metrics"
         return cls(match["name"], match["label"] or "", int(match["port"]), path)
 
-    def read(self, exposition: str) -> float:
+    def read(self, exposition: str) -> float | None:
         """Return the sum of the matching samples in Prometheus's text format.
 
-        A counter with labels is usually absent until it is first incremented, so that counts as 0.
+        Return None if the metric has no sample. A counter with labels usually has none until it is
+        first incremented.
         """
+        pattern = rf"^[ \t]*{re.escape(self.name)}(?:[ \t]*\{{(.*)\}}[ \t]*|[ \t]+)(\S+)"
+        samples = re.findall(pattern, exposition, re.MULTILINE)
         total = 0.0
-        pattern = rf"^{re.escape(self.name)}(?:\{{(.*)\}})?[ \t]+(\S+)"
-        for labels, text in re.findall(pattern, exposition, re.MULTILINE):
-            if not self.label or f",{self.label}," in f",{labels},":
+        for labels, text in samples:
+            if not self.label or self.label in map("=".join, LABEL_PATTERN.findall(labels)):
                 with suppress(ValueError):
                     total += value if math.isfinite(value := float(text)) else 0.0
-        return total
+        return total if samples else None
+
+
+def is_exposition(text: str) -> bool:
+    """Return whether a response is in Prometheus's text format, judging by its first sample."""
+    lines = (line for line in map(str.strip, text.splitlines()) if line and line[0] != "#")
+    return SAMPLE_PATTERN.fullmatch(next(lines, "empty 0")) is not None
 
 
 class Increase(NamedTuple):
-    """The increase of a counter during a period."""
+    """The increase of a counter during a period. `has_samples` is false if it was absent."""
 
     errors: int
     seconds: float
+    has_samples: bool = True
 
 
 def describe_counter_regression(name: str, after: Increase, before: Increase) -> str:

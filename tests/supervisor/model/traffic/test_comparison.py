@@ -9,6 +9,7 @@ from supervisor.model.traffic.error_counter import (
     ErrorCounter,
     Increase,
     describe_counter_regression,
+    is_exposition,
 )
 from supervisor.model.traffic.responses import (
     ZEROS,
@@ -99,7 +100,7 @@ def test_errors_of_a_lone_client_count_only_if_it_was_served_before():
 METRICS = """\
 # TYPE requests_total counter
 requests_total{method="GET",code="500"} 3 1700000000
-requests_total{code="500",path="/a b}"} 4e0
+  requests_total {path="/a b}", code = "500"}4e0
 requests_total{xcode="500"} 100
 requests_total{code="200"} NaN
 requests_total_created 1000
@@ -108,10 +109,30 @@ requests_total_created 1000
 
 @pytest.mark.parametrize(
     ("text", "value"),
-    [('requests_total{code="500"}@80', 7), ("requests_total@80/m", 107), ("other@80", 0)],
+    [('requests_total{code="500"}@80', 7), ("requests_total@80/m", 107), ("other@80", None)],
 )
 def test_a_counter_is_the_sum_of_its_matching_samples(text, value):
     assert ErrorCounter.parse(text, "counter").read(METRICS) == value
+
+
+@pytest.mark.parametrize(
+    ("text", "is_valid"),
+    [
+        (METRICS, True),
+        ("", True),
+        ("<!doctype html>", False),
+        ('{"a": 1}', False),
+        ("Not found", False),
+    ],
+)
+def test_another_kind_of_page_is_not_taken_for_metrics(text, is_valid):
+    assert is_exposition(text) is is_valid
+
+
+def test_hanging_requests_extend_a_comparison_without_a_control():
+    comparison = BaselineComparison(started_at=0, duration_s=3, baseline=from_one_client(500))
+    assert not comparison.update(SplitResponses(candidate_pending=50), 10).is_final
+    assert finish(comparison, SplitResponses(from_one_client(50, 50)))[1].failure
 
 
 @pytest.mark.parametrize("text", ["name", "name@0", "name@99999", "name@example.org:80", 5])

@@ -3,8 +3,11 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/http"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -27,8 +30,9 @@ const connectionAge = time.Second
 // serving on the same port. It must match CANDIDATE_TTL in the supervisor's reuseport_filter.py.
 const candidateTTL = 83
 
-// During a split, a request counts as an error if it is still waiting after hangDuration, or if its
-// client gives up after abandonDuration.
+// A request counts as an error if its client gives up after abandonDuration, or if the service
+// breaks off the response within hangDuration. During a split with a control, it also counts if it
+// is still waiting after hangDuration.
 const (
 	hangDuration    = 15 * time.Second
 	abandonDuration = 5 * time.Second
@@ -99,10 +103,15 @@ func (c *Connections) RoundTrip(r *http.Request) (*http.Response, error) {
 		go old.candidate.CloseIdleConnections()
 	}
 	c.SetScheme(r)
-	if chosen, ok := caddyhttp.GetVar(r.Context(), choiceKey).(*choice); ok && chosen.followsSplit() {
+	chosen, ok := caddyhttp.GetVar(r.Context(), choiceKey).(*choice)
+	if ok && chosen.followsSplit() {
 		return c.roundTripSplit(r, chosen)
 	}
-	return c.current.Load().usual.RoundTrip(r)
+	response, err := c.current.Load().usual.RoundTrip(r)
+	if ok && err == nil && !chosen.isProbe {
+		watchBody(r, response, &requestCounts.forGroup(chosen.group).total)
+	}
+	return response, err
 }
 
 // roundTripSplit sends a request to its side of a split, and counts the result for that side.
@@ -118,26 +127,61 @@ func (c *Connections) roundTripSplit(r *http.Request, chosen *choice) (*http.Res
 	client, started := clientAddress(r), time.Now()
 	counter.pending.Add(1)
 	requestCounts.splitChanged.Store(true)
+	var once sync.Once
 	finish := func(isCounted, isError bool) {
-		if isCounted {
-			counter.add(client, time.Since(started), isError)
-		}
-		counter.pending.Add(-1)
-		requestCounts.splitChanged.Store(true)
+		once.Do(func() {
+			if isCounted {
+				counter.add(client, time.Since(started), isError)
+			}
+			counter.pending.Add(-1)
+			requestCounts.splitChanged.Store(true)
+		})
 	}
 	// Without a control, a hanging request cannot be told from a long poll.
-	hasControl := len(chosen.split.Control) > 0
-	hang := time.AfterFunc(hangDuration, func() { finish(hasControl, true) })
-	response, err := transport.RoundTrip(r)
-	if !hang.Stop() {
-		return response, err
+	if len(chosen.split.Control) > 0 {
+		defer time.AfterFunc(hangDuration, func() { finish(true, true) }).Stop()
 	}
+	response, err := transport.RoundTrip(r)
 	if r.Context().Err() != nil {
-		finish(hasControl && time.Since(started) >= abandonDuration, true)
+		finish(time.Since(started) >= abandonDuration, true)
 	} else {
 		finish(true, err != nil || response.StatusCode >= http.StatusInternalServerError)
 	}
+	if err == nil && time.Since(started) < hangDuration {
+		watchBody(r, response, counter, &requestCounts.forGroup(chosen.group).total)
+	}
 	return response, err
+}
+
+// watchBody adds an error to the counters if the service breaks off a successful response. Streams
+// are exempt, because every restart ends them.
+func watchBody(r *http.Request, response *http.Response, counters ...*count) {
+	if response.StatusCode < http.StatusOK || response.StatusCode >= http.StatusInternalServerError ||
+		response.Body == http.NoBody ||
+		strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
+		return
+	}
+	response.Body = &watchedBody{response.Body, r, time.Now(), counters}
+}
+
+type watchedBody struct {
+	io.ReadCloser
+	request  *http.Request
+	started  time.Time
+	counters []*count
+}
+
+func (b *watchedBody) Read(buffer []byte) (int, error) {
+	size, err := b.ReadCloser.Read(buffer)
+	if err != nil && err != io.EOF && b.request.Context().Err() == nil &&
+		time.Since(b.started) < hangDuration {
+		for _, counter := range b.counters {
+			counter.forClient(clientAddress(b.request)).errors.Add(1)
+		}
+		b.counters = nil
+		requestCounts.splitChanged.Store(true)
+	}
+	return size, err
 }
 
 var _ http.RoundTripper = (*Connections)(nil)

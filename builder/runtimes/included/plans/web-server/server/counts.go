@@ -26,6 +26,8 @@ const (
 	// These sizes are part of the file format. See the supervisor's model/traffic/responses.py.
 	clientBuckets  = 16
 	latencyBuckets = 16
+	// Caddy reports this status if the client gives up before the response.
+	statusClientClosed = 499
 )
 
 // counts holds this process's per-group counters for the supervisor's metrics and rollouts. Each
@@ -50,13 +52,19 @@ type splitCounts struct {
 // count holds a number of responses, their errors and their time to first byte.
 type count struct {
 	waitedUS  atomic.Int64
-	pending   atomic.Int64                                           // the requests of a split that have no response yet
-	clients   [clientBuckets]struct{ requests, errors atomic.Int64 } // by a hash of the address
-	latencies [latencyBuckets]atomic.Int64                           // bucket n: below 2^n ms
+	pending   atomic.Int64                 // the requests of a split that have no response yet
+	clients   [clientBuckets]clientCount   // by a hash of the address
+	latencies [latencyBuckets]atomic.Int64 // bucket n: below 2^n ms
+}
+
+type clientCount struct{ requests, errors atomic.Int64 }
+
+func (c *count) forClient(address string) *clientCount {
+	return &c.clients[crc32.ChecksumIEEE([]byte(address))%clientBuckets]
 }
 
 func (c *count) add(client string, waited time.Duration, isError bool) {
-	bucket := &c.clients[crc32.ChecksumIEEE([]byte(client))%clientBuckets]
+	bucket := c.forClient(client)
 	bucket.requests.Add(1)
 	if isError {
 		bucket.errors.Add(1)
@@ -198,6 +206,8 @@ func (w *countingWriter) record(status int) {
 		return
 	}
 	w.done = true
-	w.count.add(w.client, time.Since(w.started), status >= http.StatusInternalServerError)
+	waited := time.Since(w.started)
+	isAbandoned := status == statusClientClosed && waited >= abandonDuration
+	w.count.add(w.client, waited, isAbandoned || status >= http.StatusInternalServerError)
 	w.all.changed.Store(true)
 }

@@ -118,6 +118,9 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 	}
 	if location := h.findRedirect(r, routes, matched, host); location != "" {
 		w.Header().Set("Location", location)
+		if matched.site != nil && matched.site.CanonicalDomain != "" {
+			w.Header().Set("Cache-Control", "no-cache") // the direction may be reversed later
+		}
 		w.Header().Set("Connection", "close")
 		w.WriteHeader(http.StatusPermanentRedirect)
 		return nil
@@ -165,7 +168,7 @@ func (h *Routes) serveProbe(w http.ResponseWriter, r *http.Request, matched *rou
 	}
 	w.Header().Set(groupHeader, matched.Group)
 	r.Header = http.Header{"User-Agent": {"stead"}} // a probe has no cookies or credentials
-	h.startChoice(r, matched, host)
+	h.startChoice(r, matched, host).isProbe = true
 	return h.Settings.explainError(r, next.ServeHTTP(&statusWriter{w, http.Header{}}, r))
 }
 
@@ -184,6 +187,10 @@ func (h *Routes) findRedirect(r *http.Request, routes *table, matched *route, ho
 		target := routes.find(matched.site.CanonicalDomain, r.URL.Path)
 		if target != nil && target.Group == matched.Group {
 			domain = matched.site.CanonicalDomain
+		}
+		// A new canonical domain may still be waiting for its certificate.
+		if domain != host && h.store.get(domain) == nil && h.store.get(host) != nil {
+			domain = host
 		}
 	}
 	isSecure := r.TLS != nil || wasForwardedFromTLS(r)

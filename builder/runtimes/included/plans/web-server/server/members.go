@@ -32,6 +32,7 @@ type choice struct {
 	split          *split // nil unless an update is being checked
 	side           side
 	hasChangedSide bool // whether the other side has already reported a missing asset
+	isProbe        bool // probes are not counted
 }
 
 // followsSplit reports whether the current attempt goes to the side that the split has chosen.
