@@ -27,10 +27,12 @@ def advise_extra(name: str) -> str:
 def build() -> str:
     """Return a digest of Stead's files that distinguishes builds of the same version.
 
-    The result does not depend on how Stead was installed. The file digests come from the wheel's
-    RECORD file if there is one, and are computed otherwise.
+    The result does not depend on how Stead was installed. The bundle for hosts stores it.
+    Otherwise, the file digests come from the wheel's RECORD file, or are computed without one.
     """
     root = Path(__file__).absolute().parents[1]
+    with suppress(OSError):
+        return (root / "stead-build").read_text().strip()
     digests = _read_record_digests(root / f"stead-{VERSION}.dist-info/RECORD")
     if not digests:
         for package in PACKAGE_DIRS:
