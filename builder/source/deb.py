@@ -49,7 +49,7 @@ EXCLUDED_LIBRARIES: Final = re.compile(
 )
 # Matches programs, libraries, the support files of the databases, and copyright notices.
 RUNTIME_PATHS: Final = re.compile(
-    r"usr/(?:s?bin|lib|share/(?:postgresql|mysql))/.+|usr/share/doc/[^/]+/copyright"
+    r"usr/(?:s?bin|lib|share/(?:postgresql|mysql|mariadb))/.+|usr/share/doc/[^/]+/copyright"
 )
 
 

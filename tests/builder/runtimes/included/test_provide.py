@@ -163,12 +163,14 @@ def minimal() -> Path:
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(shutil.which("bwrap") is None, reason="needs bubblewrap")
-@pytest.mark.parametrize("runtime", TELLS)
+@pytest.mark.parametrize("runtime", [*TELLS, "node/26", "java/25"])
 def test_a_runtime_works_on_a_minimal_host(runtime: str, minimal: Path, tmp_path: Path) -> None:
     """With all libraries that its modules load."""
     if runtime == "java" and shutil.which("jlink") is None:
         pytest.skip("needs a JDK")
-    program, option, code, says = TELLS[runtime]
+    if runtime == "java/25" and not any(Path("/usr/lib/jvm").glob("*25*/bin/jlink")):
+        pytest.skip("needs a JDK")
+    program, option, code, says = TELLS[runtime.partition("/")[0]]
     workshop = Workshop(tmp_path)
     package = application(workshop, "shop", runtime, program)
     environ = InstalledTree(workshop.root).environment(package, {"PATH": "/usr/bin:/bin"})
