@@ -247,6 +247,8 @@ def fields(host: str, name: str) -> dict[str, Any]:
         "member": host,
         "name": name,
         "group": group,
+        "service": name,
+        "members": [],
         "package": ident,
         "ident": "",
         "prefix": "",
