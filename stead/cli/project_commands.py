@@ -6,7 +6,7 @@ This module performs no I/O. stead/project/forwarding.py runs such a command.
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-# These commands read no local files. They only show information or manage notifications.
+# These commands read no local files. They show information, or manage notifications and rollouts.
 FORWARDED: Final = (
     "certificate list",
     "config history",
@@ -17,6 +17,9 @@ FORWARDED: Final = (
     "metrics",
     "ring members",
     "rollout history",
+    "rollout resume",
+    "rollout rollback",
+    "rollout skip",
     "rollout status",
     "why",
 )
@@ -44,7 +47,8 @@ def parse_project_command(
     if len(args) > 1 and args[0] == "--on":
         _, host, *args = args
     paths = (*FORWARDED, *FORWARDED_TO_NAMED_HOST) if host else FORWARDED
-    if not any(list(args[: len(path.split())]) == path.split() for path in paths):
+    words = ["rollout", *args[1:]] if args and args[0] == "deploy" else list(args)  # An alias.
+    if not any(words[: len(path.split())] == path.split() for path in paths):
         return None
     options = {arg.partition("=")[0] for arg in args}
     if host == "all" or "://" in host or options & {"-h", "--help", "--root"}:

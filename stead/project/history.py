@@ -100,6 +100,16 @@ def _has_effect(states: Sequence[State], target: State) -> bool:
     return not same_release or build_rollback_config(states, target) != states[-1].config
 
 
+def _is_rollback(states: Sequence[State]) -> bool:
+    """Return whether the last state is the result of a rollback.
+
+    A rollback that was interrupted, or started on a host, is recorded without a command.
+    """
+    if command := states[-1].command:
+        return command == "rollback"
+    return any(not _has_effect(states, earlier) for earlier in states[:-2])
+
+
 def find_last_change(states: Sequence[State]) -> int | None:
     """Return the index of the newest state that has changed more than the hosts, if any."""
     for index in range(len(states) - 1, 0, -1):
@@ -126,7 +136,7 @@ def choose_rollback_target(project: Project, states: Sequence[State], number: in
             raise NotFoundError(f"release {number}", "is not in the history", next=listing)
     elif (index := find_last_change(states)) is None:
         raise ConflictError(project.service, "has no earlier state to roll back to", next=listing)
-    elif states[index].command == "rollback":
+    elif _is_rollback(states[: index + 1]):
         raise ConflictError(project.service, "has already been rolled back", next=choose_number)
     else:
         target = states[index - 1]

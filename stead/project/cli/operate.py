@@ -215,11 +215,7 @@ def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[st
         overview["maintenance"] = f"on; to end it: {project.format_command('maintenance off')}"
     overview["addresses"], certificate_problems = describe_domains(hosts, host)
     problems += certificate_problems
-    # Only the recorded data host knows about the backups, and it may be unreachable.
-    if project.backup_schedule != BACKUPS_DISABLED and hosts.project_record.data_host in (
-        "",
-        hosts.data_host.id,
-    ):
+    if project.backup_schedule != BACKUPS_DISABLED and is_backup_host_connected(hosts):
         backup_fields, backup_problems = describe_backups(hosts)
         overview |= backup_fields
         problems += backup_problems
@@ -230,6 +226,13 @@ def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[st
         else f"no webhook; to configure one: {project.format_command('notify')}"
     )
     return overview, problems
+
+
+def is_backup_host_connected(hosts: Hosts) -> bool:
+    """Return whether the one host that knows about the backups is reachable."""
+    if data_host := hosts.project_record.data_host:
+        return data_host == hosts.data_host.id
+    return hosts.project.hosts[0] not in hosts.unreachable
 
 
 def describe_restore(hosts: Hosts) -> str:

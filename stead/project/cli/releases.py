@@ -14,12 +14,12 @@ from stead.project.cli.options import env_option, show_equivalent_command
 from stead.project.configuration import variables
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import application, claims, settings, states
+from stead.project.steps.rollout_progress import follow_rollout
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows, warn
 from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
 from supervisor.base import clock
-from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.messages.deploy import (
     GetRollout,
     RollBack,
@@ -57,6 +57,12 @@ def releases(environment: str, *, as_json: bool) -> None:
         if fork := hosts.describe_fork():
             warn(fork)
         entries = hosts.project_record.states
+        running = {host.services[hosts.project.service].release for host in hosts.running}
+        if entries and running and entries[-1].deployment.release not in running:
+            warn(
+                "the running release is not the latest in this list, because a change is in "
+                f"progress or was interrupted; next: {hosts.project.format_command('status')}"
+            )
         rows = [
             ReleaseRow(
                 number=state.number,
@@ -108,7 +114,7 @@ def rollback(number: int | None, environment: str, *, as_json: bool) -> None:
             with (
                 application.explain_failure(hosts),
                 application.report_interrupt(hosts.project, is_rollback=True),
-                show_progress(indent="  ") as on_progress,
+                follow_rollout(hosts, host) as on_progress,
             ):
                 host.send(request, told=on_progress)
         if hosts.is_locked:

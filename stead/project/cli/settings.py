@@ -20,6 +20,7 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.ssh_transport.ssh import is_interactive
 from stead.project.steps import application, claims, settings, states
 from stead.project.steps.build import PLAN_PATHS
+from stead.project.steps.rollout_progress import follow_rollout
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_bytes, read_argument_text
@@ -30,7 +31,6 @@ from steadlib.limits import PLAN_MAX, SECRET_MAX, TOML_MAX
 from steadlib.spelling import did_you_mean
 from steadlib.text import decode_secret_input
 from supervisor.base import clock
-from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.messages.config import ApplyConfig
 from supervisor.model.secrets.stored_form import encode_secret
 
@@ -270,7 +270,7 @@ def apply_changes(
         )
         with (
             application.explain_failure_or_interrupt(hosts),
-            show_progress(indent="  ") as on_progress,
+            follow_rollout(hosts, host) as on_progress,
         ):
             body = settings.encode_config(group, table)
             policy = application.choose_rollout_policy(hosts)

@@ -581,7 +581,7 @@ def explain_failure(hosts: Hosts) -> Iterator[None]:
         if missing_variable:
             next_step = f"{project.format_command('set')} {missing_variable['name']}"
         else:
-            next_step = f"{project.format_command('logs')} --failed"
+            next_step = project.format_command("logs") + (" --failed" if lines else "")
         failure = ServiceError(
             project.service, f"{cause}\n{describe_serving_release(hosts)}", next=next_step
         )

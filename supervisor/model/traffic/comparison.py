@@ -36,11 +36,9 @@ class Step(NamedTuple):
 # An error rate of 20% goes unnoticed in these 40 requests with a probability of 0.01%. A larger
 # share would need more failed requests for the same evidence.
 STEPS: Final = (Step(0.1, 0.25, 5), Step(0.25, 0.75, 35))
-# The evidence above which a comparison is extended. A single error on the candidate is enough.
+# The evidence above which a comparison is extended. A single error on the candidate is enough, and
+# so is a single pending request, until it has succeeded or failed.
 SUSPICIOUS_EVIDENCE: Final = 1.7
-# It is also extended while the candidate has clearly too many of the pending requests, until they
-# have succeeded or failed.
-HANGING_EVIDENCE: Final = 20.0
 EXTENSION_MAX_S: Final = 60.0
 # The evidence that fails an update once the extension has run out, which happens only with little
 # traffic.
@@ -109,7 +107,7 @@ class SplitComparison:
         if weight >= (CLEAR_EVIDENCE if may_extend else FINAL_EVIDENCE):
             return fail(evidence.describe_errors(total.candidate, total.control, CONTROL_NAME))
         pending = ErrorCounts(self.share, responses.candidate_pending, responses.control_pending)
-        is_hanging = evidence.measure_evidence([pending]) >= HANGING_EVIDENCE
+        is_hanging = evidence.measure_evidence([pending]) >= SUSPICIOUS_EVIDENCE
         is_suspicious = may_extend and (weight >= SUSPICIOUS_EVIDENCE or is_hanging)
         if is_suspicious or not self._is_round_over(responses, elapsed_s):
             return UNDECIDED

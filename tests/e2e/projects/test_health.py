@@ -128,6 +128,13 @@ def test_status_names_the_cause_of_an_outage(ann, hosts):
     hosts.lose(second)
     assert "is unreachable" in await_first_problem(ann)
 
+    ann.stead("set", "MOOD=alone")
+    ann.stead("set", "MOOD=wrong")
+    ann.stead("rollback")
+    assert pages(hosts, [first]) == {"one alone"}
+    hosts.switch_on(second)
+    until("it has caught up", lambda: pages(hosts, [second]) == {"one alone"}, within_s=180)
+
 
 def test_status_names_a_full_disk_and_a_lost_database_host(ann, hosts):
     first, second = hosts.boot(2)

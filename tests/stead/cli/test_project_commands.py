@@ -17,6 +17,7 @@ from stead.cli.project_commands import (
         ("incident list --env staging", ("incident list", "", "staging")),
         ("--on web1 why shop --env=staging -n 5", ("why shop -n 5", "web1", "staging")),
         ("--on web1 svc restart shop", ("svc restart shop", "web1", "")),
+        ("deploy skip shop.default web2", ("deploy skip shop.default web2", "", "")),
         ("svc restart shop", None),
         ("--on web1 config apply shop.default local.toml", None),
         ("--on all why", None),

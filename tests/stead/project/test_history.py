@@ -48,6 +48,15 @@ def test_a_rollback_refuses_rather_than_reverting_an_earlier_change(changes):
         history.choose_rollback_target(PROJECT, build(*changes), None)
 
 
+def test_an_interrupted_rollback_is_not_reverted_by_the_next_one():
+    states = history.append_state(build("code"), replace(FIRST, command=""))
+    with pytest.raises(ConflictError):
+        history.choose_rollback_target(PROJECT, states, None)
+    changed = replace(FIRST, command="", deployment=Deployment(release="new"))
+    states = history.append_state(states, changed)
+    assert history.choose_rollback_target(PROJECT, states, None).number == 3
+
+
 def test_a_number_selects_a_state_of_the_current_data():
     states = build("restore", "code", "variable")
     assert history.choose_rollback_target(PROJECT, states, 2).number == 2

@@ -148,8 +148,11 @@ def _describe_result(rollout: Rollout) -> str:
     ]
     parts = [rollout.alarm_reason] if rollout.alarm_reason else []
     hosts_by_reason: dict[str, list[str]] = {}
+    # Hosts that have reverted because of another host repeat its reason.
+    repeated = {f"failed on {failure.name}: {failure.reason}" for failure in failed}
     for failure in failed:
-        hosts_by_reason.setdefault(failure.reason, []).append(failure.name)
+        if failure.reason not in repeated:
+            hosts_by_reason.setdefault(failure.reason, []).append(failure.name)
     for reason, names in list(hosts_by_reason.items())[:EXAMPLES_MAX]:
         parts.append(f"{_abbreviate_names(names)}: {reason}")
     parts += [

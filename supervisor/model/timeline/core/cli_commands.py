@@ -14,7 +14,16 @@ from supervisor.base.text import one_line
 
 # The names in this module are the tags of control requests, such as "present" for GetHostState.
 READ_ONLY_COMMANDS: Final = frozenset(
-    {"needs", "present", "load check", "backup", "remote", "verify", "config secret recipients"}
+    {
+        "needs",
+        "present",
+        "load check",
+        "backup",
+        "remote",
+        "verify",
+        "config secret recipients",
+        "group versions",
+    }
 )
 # These commands store a rollout or a configuration, which already appears in the timeline together
 # with its author.
@@ -42,6 +51,9 @@ def format_cli_command(fields: Mapping[str, object]) -> str:
         or name.endswith(" list")
         or fields.get("dry_run")
     ):
+        return ""
+    changes_readers = any(map(fields.get, ("add", "remove", "forget")))
+    if name == "config secret-readers" and not changes_readers and fields.get("rules") is None:
         return ""
     keys = ("name", "ident") if name in SERVICE_COMMANDS else ("group", "member")
     subject = ""

@@ -174,6 +174,13 @@ def test_a_command_is_kept_without_its_values():
     )
 
 
+def test_listing_the_readers_of_secrets_is_not_an_event():
+    request = {"command": "config secret-readers", "group": "web.default"}
+    assert not format_cli_command(request)
+    assert format_cli_command(request | {"rules": ""})
+    assert format_cli_command(request | {"remove": ["web2"]})
+
+
 def test_the_story_of_a_service_survives_its_supervisor_and_a_full_disk(tmp_path, monkeypatch):
     root = Root(tmp_path)
     lay_package(root, "t/web/1.0/20260101000000")

@@ -149,6 +149,12 @@ def test_a_counter_must_grow_clearly_faster(after, before, fails):
     assert bool(reason) is fails
 
 
+def test_a_single_pending_request_extends_a_short_comparison():
+    comparison = SplitComparison(started_at=0, min_duration_s=1, patience_s=1)
+    responses = SplitResponses(from_one_client(2), from_one_client(9), 1, 0)
+    assert not any(comparison.update(responses, now).is_final for now in range(15))
+
+
 @pytest.mark.parametrize(("control_pending", "is_extended"), [(0, True), (40, False)])
 def test_hanging_requests_extend_a_comparison_unless_both_sides_have_them(
     control_pending, is_extended
