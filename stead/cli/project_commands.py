@@ -18,7 +18,6 @@ FORWARDED: Final = (
     "ring members",
     "rollout history",
     "rollout resume",
-    "rollout rollback",
     "rollout skip",
     "rollout status",
     "why",

@@ -52,10 +52,17 @@ def compare_commits(directory: Path, running: str, new: str) -> Relation:
         return "unknown"
     if run_git(directory, "merge-base", "--is-ancestor", new, running).ok:
         return "ahead"
+    return "diverged" if is_complete and lacks_changes(directory, new, running) else "apart"
+
+
+def lacks_changes(directory: Path, new: str, running: str) -> bool:
+    """Return whether `running` has changes that were neither rebased nor squashed into `new`."""
     # `git cherry` marks each commit that has no equivalent in `new` with a plus sign.
-    if is_complete and "+" in run_git(directory, "cherry", new, running).text:
-        return "diverged"
-    return "apart"
+    if "+" not in run_git(directory, "cherry", new, running).text:
+        return False
+    merged_tree = run_git(directory, "merge-tree", "--write-tree", new, running)  # Git 2.38
+    own_tree = run_git(directory, "rev-parse", f"{new}^{{tree}}")
+    return not merged_tree.ok or merged_tree.text != own_tree.text
 
 
 def list_project_files(directory: Path) -> list[str] | None:

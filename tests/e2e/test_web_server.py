@@ -69,6 +69,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             return self.end_headers()
         if self.path == "/hangs":
             return continues.wait(60)
+        if self.path == "/polls":
+            continues.wait(5.2)
         if self.path == "/document":
             self.send_response(200)
             self.send_header("Content-Type", "application/json")
@@ -256,9 +258,10 @@ def test_requests_are_counted_for_the_figures_of_their_group(root: Root) -> None
         assert get(port, "blog.example.org", "/js/missing")[0] == 404
         with pytest.raises(http.client.HTTPException):
             get(port, "shop.example.org", "/truncated")
-        for domain, patience_s in (("shop.example.org", 5.5), ("blog.example.org", 0.2)):
+        assert get(port, "blog.example.org", "/polls")[0] == 200  # Its clients may give up.
+        for name, patience_s in (("shop", 0.2), ("shop", 5.5), ("blog", 5.5)):
             with socket.create_connection(("127.0.0.1", port)) as client:
-                client.sendall(f"GET /hangs HTTP/1.1\r\nHost: {domain}\r\n\r\n".encode())
+                client.sendall(f"GET /hangs HTTP/1.1\r\nHost: {name}.example.org\r\n\r\n".encode())
                 time.sleep(patience_s)
         host.ask("stop", name="web-server", wait_s=60)  # it writes its counts when it ends
         (counts,) = read_request_counts(root.service("web-server") / REQUEST_COUNTERS_DIR).values()

@@ -35,6 +35,7 @@ from stead.project.agent_protocol.operations import (
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import settings
+from stead.project.steps.rollout_progress import skip_lost_hosts
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, InputError, NotFoundError, ServiceError, SteadError
 from supervisor.cli.rollout_progress import show_progress
@@ -90,6 +91,8 @@ def await_rollout(hosts: Hosts) -> None:
             break
         if rollout.result in (RolloutState.PAUSED, RolloutState.HALTED):
             return  # The rollout is waiting for an operator, so let this command proceed.
+        if rollout.can_skip and hosts.unreachable:
+            skip_lost_hosts(hosts, hosts.running[0])
         if rollout_id != reported_rollout_id:
             say(f"waiting for the rollout of {rollout.to} by {rollout.by}")
             reported_rollout_id = rollout_id

@@ -33,7 +33,7 @@ def skip_lost_hosts(hosts: Hosts, host: Host) -> bool:
     """Skip the hosts that neither this machine nor the ring can reach. Return whether any were."""
     logins = set(map(str, hosts.unreachable))
     has_skipped = False
-    with closing(Host(host.ssh)) as second:  # The first connection is waiting for the rollout.
+    with closing(Host(host.ssh)) as second:  # The first connection may be waiting for the rollout.
         dead = {row.member for row in second.send(ListMembers()).rows if row.health != "alive"}
         for member in hosts.project_record.hosts.values():
             if member.login in logins and member.member_id in dead:

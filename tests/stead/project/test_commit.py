@@ -17,7 +17,8 @@ def git(tmp_path):
     return run
 
 
-def test_a_fetched_commit_must_be_merged_or_rebased(git, tmp_path):
+@pytest.mark.parametrize("command", [["cherry-pick"], ["merge", "--squash"]])
+def test_a_fetched_commit_must_be_merged_or_rebased(git, tmp_path, command):
     def commit(name):
         (tmp_path / name).write_text(name)
         git("add", name)
@@ -30,9 +31,11 @@ def test_a_fetched_commit_must_be_merged_or_rebased(git, tmp_path):
         return replaces_newer_commit(new, running, relation)
 
     base = commit("base")
-    running = Deployment(release="1", commit=commit("theirs"), committed_at=1, by="ann")
+    commit("first")
+    running = Deployment(release="1", commit=commit("second"), committed_at=1, by="ann")
     git("reset", "--hard", base)
     commit("ours")
     assert (is_refused("bob"), is_refused("ann")) == (True, False)
-    git("cherry-pick", running.commit)
+    git(*command, f"{base}..{running.commit}" if "cherry-pick" in command else running.commit)
+    git("commit", "--allow-empty", "-m", "merged")
     assert not is_refused("bob")

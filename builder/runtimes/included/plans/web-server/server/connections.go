@@ -32,7 +32,7 @@ const candidateTTL = 83
 
 // A request counts as an error if its client gives up after abandonDuration, or if the service
 // breaks off the response within hangDuration. During a split with a control, it also counts if it
-// is still waiting after hangDuration.
+// is still waiting after hangDuration. Without a control, clients of long polls may give up.
 const (
 	hangDuration    = 15 * time.Second
 	abandonDuration = 5 * time.Second
@@ -138,17 +138,18 @@ func (c *Connections) roundTripSplit(r *http.Request, chosen *choice) (*http.Res
 		})
 	}
 	// Without a control, a hanging request cannot be told from a long poll.
-	if len(chosen.split.Control) > 0 {
+	group, hasControl := requestCounts.forGroup(chosen.group), len(chosen.split.Control) > 0
+	if hasControl {
 		defer time.AfterFunc(hangDuration, func() { finish(true, true) }).Stop()
 	}
 	response, err := transport.RoundTrip(r)
 	if r.Context().Err() != nil {
-		finish(time.Since(started) >= abandonDuration, true)
+		finish(time.Since(started) >= abandonDuration && (hasControl || !group.hasLongPolls()), true)
 	} else {
 		finish(true, err != nil || response.StatusCode >= http.StatusInternalServerError)
 	}
 	if err == nil && time.Since(started) < hangDuration {
-		watchBody(r, response, counter, &requestCounts.forGroup(chosen.group).total)
+		watchBody(r, response, counter, &group.total)
 	}
 	return response, err
 }

@@ -23,6 +23,7 @@ const (
 	splitInterval  = 100 * time.Millisecond // while a rollout is waiting for the counts
 	// after an instance exits; the supervisor reads every minute
 	countsRetention = 10 * time.Minute
+	longPollMemory  = 10 * time.Minute
 	// These sizes are part of the file format. See the supervisor's model/traffic/responses.py.
 	clientBuckets  = 16
 	latencyBuckets = 16
@@ -42,6 +43,13 @@ type counts struct {
 type groupCounts struct {
 	total count
 	split atomic.Pointer[splitCounts] // of the latest split
+	// the Unix time of the latest successful response that took abandonDuration or longer
+	longPollAt atomic.Int64
+}
+
+// hasLongPolls reports whether the group's clients wait for so long that some normally give up.
+func (g *groupCounts) hasLongPolls() bool {
+	return time.Since(time.Unix(g.longPollAt.Load(), 0)) < longPollMemory
 }
 
 type splitCounts struct {
@@ -170,7 +178,7 @@ func (c *counts) serve(w http.ResponseWriter, group, client string,
 	writer := &countingWriter{
 		ResponseWriterWrapper: caddyhttp.ResponseWriterWrapper{ResponseWriter: w},
 		all:                   c,
-		count:                 &c.forGroup(group).total,
+		group:                 c.forGroup(group),
 		client:                client,
 		started:               time.Now(),
 	}
@@ -188,7 +196,7 @@ func (c *counts) serve(w http.ResponseWriter, group, client string,
 type countingWriter struct {
 	caddyhttp.ResponseWriterWrapper
 	all     *counts
-	count   *count
+	group   *groupCounts
 	client  string
 	started time.Time
 	done    bool
@@ -207,7 +215,12 @@ func (w *countingWriter) record(status int) {
 	}
 	w.done = true
 	waited := time.Since(w.started)
-	isAbandoned := status == statusClientClosed && waited >= abandonDuration
-	w.count.add(w.client, waited, isAbandoned || status >= http.StatusInternalServerError)
+	isError := status >= http.StatusInternalServerError
+	if waited >= abandonDuration && status == statusClientClosed {
+		isError = !w.group.hasLongPolls()
+	} else if waited >= abandonDuration && !isError {
+		w.group.longPollAt.Store(time.Now().Unix())
+	}
+	w.group.total.add(w.client, waited, isError)
 	w.all.changed.Store(true)
 }
