@@ -33,6 +33,7 @@ from supervisor.model.template_rendering.secrets import list_secret_texts
 # Matches a number at the start of a word, as in "12 s left". Progress messages are compared without
 # their numbers, so that a message is not repeated just because a timer in it has advanced.
 NUMBER_PATTERN: Final = re.compile(r"(?<!\S)\d+")
+JOIN_WAIT_S: Final = 3.0  # Hosts that are waiting for a release join its rollout within this time.
 GROUP_NAME_HINT: Final = (
     "specify the group as SERVICE.GROUP; list groups with `stead rollout status`"
 )
@@ -263,7 +264,8 @@ async def wait_for_rollout(
     """Wait for a rollout to finish, reporting progress, and return its status.
 
     Return immediately if `wait_s` is zero. A queued request starts only after the current rollout
-    has been rolled back. A rollout without members is never awaited, because no host may ever join.
+    has been rolled back. A rollout without members is awaited only briefly, because no host may
+    ever join.
     """
     last_progress_key: tuple[object, ...] = ()
     reverting = host.rollouts.get_if_rolling_back(rollout.group)
@@ -298,8 +300,14 @@ async def wait_for_rollout(
             say(Progress(text, event))
         return False
 
+    def has_members_or_ended() -> bool:
+        latest = host.rollouts.get_rollout(rollout.group)
+        return latest is None or not latest.open or bool(latest.roster)
+
     if wait_s > 0:
-        await host.changed.wait_until(is_finished, wait_s)
+        deadline = clock.now() + wait_s
+        await host.changed.wait_until(has_members_or_ended, min(wait_s, JOIN_WAIT_S))
+        await host.changed.wait_until(is_finished, max(0.0, deadline - clock.now()))
     current = host.rollouts.get_rollout(rollout.group) or rollout
     if wait_s > 0:
         raise_unless_done(host, rollout, current, wait_s)

@@ -145,6 +145,7 @@ class RolloutDriver(HostPart):
                     member=self.own_member_id,
                     local_state=member_store.read(self.host.settings.rollouts_dir, group),
                     rollout_id=rollout.id,
+                    config=service.records.current.pin,
                 )
                 self.observed.ignore_if_outdated(group, stored)
 
@@ -157,6 +158,9 @@ class RolloutDriver(HostPart):
         is_new = service.spec.should_run and service.records.current.choice is None
         if is_new and (state := self.find_first_state(service.spec)).release is not None:
             self._apply_desired_state(service, state)
+        kept = self.observed.find_kept_state(group)
+        if kept is not None and kept.config != service.records.current.pin:
+            self._apply_desired_state(service, kept)  # The service has been in another group.
         # Decide once before the start, so that the service does not start in an outdated state.
         rollout, read_error = self.observed.read(group)
         if rollout is not None and not read_error:

@@ -111,7 +111,8 @@ class ObservedRollouts:
         record = service.records.current
         if record.choice is None or explain_opt_out(service.spec, rollout.desired):
             return None
-        state = RolloutTarget(record.choice.release, record.pin)
+        config = stored.config if record.pin is None else record.pin
+        state = RolloutTarget(record.choice.release, config)
         desired_states = (summary.desired for summary in self._summarize_revisions(group))
         if is_outdated(rollout, state, stored, desired_states):
             return state

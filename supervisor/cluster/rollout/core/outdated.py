@@ -29,6 +29,7 @@ class StoredState:
     member: MemberId
     local_state: LocalState
     rollout_id: str
+    config: int | None = None  # The configuration version that a rollout had selected.
 
 
 def is_outdated(
