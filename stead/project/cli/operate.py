@@ -128,7 +128,9 @@ def status(environment: str, *, as_json: bool) -> int:
         host = hosts.choose_running_host()
         rows = build_service_rows(hosts)
         overview, other_problems = build_overview(hosts, host)
-        problems = health.list_host_problems(hosts)
+        # This comes first, because the other hosts take some seconds to notice the loss.
+        problems = describe_missing_data_host(hosts)
+        problems += health.list_host_problems(hosts)
         problems += [
             f"{row.service} on {row.host} is {'degraded' if row.state == 'ready' else row.state}"
             for row in rows
@@ -193,7 +195,6 @@ def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[st
     problems = list_database_url_warnings(hosts, host)
     problems += filter(None, [hosts.describe_fork()])
     problems += describe_unlisted_hosts(hosts)
-    problems += describe_missing_data_host(hosts)
     problems += [
         f"{login.label} is back online and runs {project.service} with other data; "
         f"next: {project.format_command('up')}"

@@ -147,7 +147,9 @@ def test_status_names_a_full_disk_and_a_lost_database_host(ann, hosts):
     until("the project is healthy", lambda: read_status(ann)[0] == 0, within_s=90)
 
     hosts.lose(first)
-    assert "web1 is unreachable, and no other host runs greeter-redis" in await_first_problem(ann)
+    assert f"the host with the data, {first}, is missing" in await_first_problem(ann)
+    consequence = "web1 is unreachable, and no other host runs greeter-redis"
+    until("the ring has noticed", lambda: consequence in read_status(ann)[1], within_s=90)
 
 
 def test_a_rollback_follows_the_history_of_two_laptops(ann, hosts):
