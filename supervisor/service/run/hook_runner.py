@@ -254,9 +254,10 @@ class _Output:
                 self.close()
             return
         self.tail = (self.tail + block)[-HOOK_TAIL:]
-        accepted = self._truncate_to_limit(block)
+        accepted = b"" if self.is_full else self._truncate_to_limit(block)
         self.dropped_bytes += len(block) - len(accepted)
-        self._append(accepted)
+        if accepted:
+            self._append(accepted)
 
     def _truncate_to_limit(self, block: bytes) -> bytes:
         """Return the leading part of `block` that fits within the output limit.
@@ -264,7 +265,7 @@ class _Output:
         Timestamps count towards the limit, because with short lines they can take ten times as much
         space as the output itself.
         """
-        accepted = b"" if self.is_full else block
+        accepted = block
         prefix = format_timestamp(clock.wall())
         while accepted:
             stamped, _ = prefix_lines(accepted, self.column, prefix)
