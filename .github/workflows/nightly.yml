@@ -9,9 +9,6 @@ on:
 permissions:
   contents: read
 
-env:
-  CONDA_CHANNEL_ALIAS: ${{ vars.CONDA_CHANNEL_ALIAS }}
-
 jobs:
   list:
     runs-on: ubuntu-24.04

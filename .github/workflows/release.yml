@@ -8,9 +8,6 @@ on:
 permissions:
   contents: read
 
-env:
-  CONDA_CHANNEL_ALIAS: ${{ vars.CONDA_CHANNEL_ALIAS }}
-
 jobs:
   build:
     runs-on: ubuntu-24.04

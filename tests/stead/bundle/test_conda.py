@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from stead.bundle import conda
-from steadlib.errors import TrustError, UsageError
+from steadlib.errors import TrustError
 from tests.supervisor.clouds.aws.front import serving
 
 BUILD_PATH = "/home/conda/" + "placehold_" * 5
@@ -58,9 +58,10 @@ def test_an_unpacked_package_has_its_license_and_no_build_path(tmp_path: Path) -
     assert (out / "share/licenses/lib-a/COPYING").exists()
 
 
-def test_nothing_is_downloaded_without_a_configured_server(tmp_path: Path) -> None:
-    with pytest.raises(UsageError):
-        conda.download_package("a.conda", "0" * 64, tmp_path, {})
+def test_the_public_channel_is_used_over_tls_unless_a_mirror_is_set() -> None:
+    url = conda.find_channel_url({"CONDA_CHANNEL_ALIAS": ""})
+    assert url.startswith("https://")
+    assert url.endswith("/conda-forge")
 
 
 @pytest.mark.slow
