@@ -235,6 +235,7 @@ class ServiceDriver:
             case SignalProcess():
                 prepared = service.run.prepared
                 stop_signal = prepared.stop_signal if prepared is not None else TERM
+                await service.overlap.refuse_connections_before_stop()
                 await service.run.process.signal(stop_signal)
             case KillProcess():
                 await service.run.process.signal(KILL)

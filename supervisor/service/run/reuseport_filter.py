@@ -16,7 +16,7 @@ from __future__ import annotations
 import ctypes
 import socket
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from hart.runtime.listen import parse_listen_address
@@ -40,6 +40,9 @@ RETURN = 0x06
 INSTRUCTION = struct.Struct("HBBI")  # struct sock_filter
 PROGRAM = struct.Struct("HP")  # struct sock_fprog
 
+# An opcode, the number of instructions to skip if true and if false, and an operand.
+Instruction = tuple[int, int, int, int]
+
 
 def can_route_probes(address: str) -> bool:
     """Return whether probes can reach the instance that is not receiving requests.
@@ -49,13 +52,12 @@ def can_route_probes(address: str) -> bool:
     return ":" not in parse_listen_address(address)[0]
 
 
-def build_filter(socket_index: int) -> bytes:
+def build_filter(socket_index: int) -> list[Instruction]:
     """Build a filter that routes clients to socket 0 or 1, and marked ones to the other."""
     probe_source, localhost = (
         int.from_bytes(socket.inet_aton(address)) for address in (PROBE_SOURCE_ADDRESS, "127.0.0.1")
     )
-    # Each instruction is (opcode, instructions to skip if true, to skip if false, operand).
-    instructions = [
+    return [
         (LOAD_WORD, 0, 0, SKF_NET_OFF + IPV4_SOURCE),
         (JUMP_EQUAL, 3, 0, probe_source),
         (JUMP_EQUAL, 0, 3, localhost),
@@ -64,7 +66,13 @@ def build_filter(socket_index: int) -> bytes:
         (RETURN, 0, 0, 1 - socket_index),
         (RETURN, 0, 0, socket_index),
     ]
-    return b"".join(INSTRUCTION.pack(*instruction) for instruction in instructions)
+
+
+def attach_filter(sock: socket.socket, option: int, instructions: Sequence[Instruction]) -> None:
+    """Attach a classic BPF program with the given socket option. Raise OSError on failure."""
+    code = ctypes.create_string_buffer(b"".join(INSTRUCTION.pack(*step) for step in instructions))
+    program = PROGRAM.pack(len(instructions), ctypes.addressof(code))
+    sock.setsockopt(socket.SOL_SOCKET, option, program)
 
 
 def detach_filter(sockets: Iterable[socket.socket]) -> None:
@@ -81,7 +89,5 @@ def route_connections(sockets: Iterable[socket.socket], socket_index: int) -> No
 
     `sockets` may belong to either instance. Raise OSError on failure.
     """
-    instructions = ctypes.create_string_buffer(build_filter(socket_index))
-    program = PROGRAM.pack(len(instructions) // INSTRUCTION.size, ctypes.addressof(instructions))
     for listener in sockets:
-        listener.setsockopt(socket.SOL_SOCKET, SO_ATTACH_REUSEPORT_CBPF, program)
+        attach_filter(listener, SO_ATTACH_REUSEPORT_CBPF, build_filter(socket_index))

@@ -24,6 +24,7 @@ from hart.runtime.listen import UDP_PREFIX, parse_listen_address
 from steadlib.errors import ConflictError, ServiceError, SteadError
 from supervisor.holder.client import holder_sockets
 from supervisor.service.run import reuseport_filter
+from supervisor.service.run.stop_listening import stop_listening
 
 LISTEN_BACKLOG: Final = 4096  # The listen backlog. The kernel also caps it at net.core.somaxconn.
 # The maximum UDP buffer size in bytes. QUIC needs more than the kernel grants an unprivileged
@@ -170,6 +171,16 @@ def close(holder_socket: Path, holder_name: str) -> None:
     """Close the sockets that the holder keeps under the given name."""
     with suppress(SteadError):  # If the holder has exited, its sockets are gone too.
         holder_sockets.store_sockets(holder_socket, holder_name, {})
+
+
+def refuse_connections(holder_socket: Path, holder_name: str) -> None:
+    """Refuse new connections to a running instance, which keeps the ones that it has.
+
+    The sockets cannot be used again. Raise ServiceError or OSError on failure.
+    """
+    with _borrow_sockets(holder_socket, holder_name) as opened:
+        close(holder_socket, holder_name)
+        stop_listening(opened.values())
 
 
 def _parse_port(address: str) -> tuple[bool, int]:

@@ -494,6 +494,20 @@ class Overlap(ServicePart):
         if self._old_run is None and run.prepared is not None and run.prepared.listen:
             await self._close_sockets(run, self._service.name)
 
+    async def refuse_connections_before_stop(self) -> None:
+        """Let clients try another host if a reverse proxy stops and no instance replaces it.
+
+        Otherwise, they would wait in the socket's queue until the proxy exits, and then be reset.
+        Other programs may treat the failing `accept` as fatal, so their sockets are left alone.
+        """
+        run = self._service.run
+        is_proxy = run.prepared is not None and run.prepared.receives_routes and run.prepared.listen
+        if is_proxy and self._old_run is None and not self._should_keep_running:
+            with suppress(SteadError, OSError):  # The proxy must be stopped in any case.
+                await asyncio.to_thread(
+                    sockets.refuse_connections, self._holder_socket, run.process.holder_name
+                )
+
     async def close_leftover_sockets(self) -> None:
         """Close any sockets that a previous supervisor left without a process."""
         names = {self._service.name + suffix for suffix in (NEXT_SUFFIX, FORMER_SUFFIX)}
