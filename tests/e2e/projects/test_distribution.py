@@ -114,7 +114,7 @@ def test_three_hosts_reboot_without_a_failed_request(ann: Laptop, hosts: Lab) ->
     before = read_invocations(hosts, first, "stead")
     result = ann.run("host", "reboot", first, third, "--yes", "--wait=45", "--json", code=7)
     error = json.loads(result.stderr.splitlines()[-1])
-    assert error["data"] == {"rebooted": [], "remaining": ["web1.test"]}
+    assert error["data"] == {"rebooted": [], "remaining": ["web3.test", "web1.test"]}
     ann.stead("host", "reboot", first, "--yes", code=7)
     assert hosts.complete_reboots() == [third]
     assert read_invocations(hosts, first, "stead") == before
