@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from supervisor.api import file_watch
+from supervisor.api.conflicts.settler import ConflictSettler
 from supervisor.api.restore.driver import RestoreDriver
 from supervisor.api.restore.recorder import HistoryRecorder
 from supervisor.api.snapshot.keeper import SnapshotKeeper
@@ -32,6 +33,7 @@ from supervisor.monitoring.notifications.targets import create_sender
 from supervisor.monitoring.release_reporter import ReleaseReporter
 from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.ring.admission.secret_permits import SecretPermits
+from supervisor.ring.key_fetch.fetcher import KeyFetcher
 from supervisor.service import channel_updates
 from supervisor.service.logs.compress import compress_periodically
 from supervisor.service.logs.journald import Journald
@@ -54,6 +56,8 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     if gateway is not None:
         yield gateway
     yield host.remote
+    yield KeyFetcher(host.ring, host.random_source)
+    yield ConflictSettler(host)
     yield FunctionPart("files", partial(file_watch.watch_files, host))
     yield FunctionPart("updates", partial(channel_updates.follow_channels, host))
     yield host.rollout_driver

@@ -71,6 +71,8 @@ def format_ring_status(status: RingStatus) -> dict[str, str | list[str]]:
     fields["members"] = _describe_member_counts(status)
     if status.unreachable_members:
         fields["not alive"] = _describe_members_not_alive(status.unreachable_members)
+    if status.conflicts:
+        fields["conflicts"] = status.conflicts
     if status.limits:
         fields["near a limit"] = [
             line

@@ -176,6 +176,9 @@ def show_status(
         for row in rows:
             for warning in row.less:
                 warn(f"{row.service}: {warning}")
+    for notice in dict.fromkeys(notice for row in rows for notice in row.conflicts or ()):
+        if not as_json:
+            warn(notice)
     if layout is not None and not as_json:
         show_lines(format_habitat_table(rows, now))
         return

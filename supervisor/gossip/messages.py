@@ -208,6 +208,13 @@ class RemovedFromRing(NamedTuple):
     reason: str
 
 
+class UnknownKey(NamedTuple):
+    """A packet claims to be encrypted with a key that this member does not have."""
+
+    source: Address
+    key_id: bytes
+
+
 class JournalNote(NamedTuple):
     """An event for the journal. `topic` identifies the member or record concerned."""
 
@@ -226,5 +233,6 @@ Effect = (
     | IdentityLost
     | IdentityContested
     | RemovedFromRing
+    | UnknownKey
     | JournalNote
 )

@@ -40,6 +40,7 @@ _SEGMENT = r"[A-Za-z0-9_@+~][A-Za-z0-9._@+~-]{0,127}"  # One key segment, such a
 # The name of the record whose version tells peers to drop all of a member's facts that have a lower
 # version (see records/records.py).
 FLOOR = "floor"
+CONFLICT = "conflict"
 DEPARTED_KEY_PREFIX = "ring/departed/"
 # The catch-all type for group documents introduced by newer versions of Stead.
 FUTURE_TYPE = "later"
@@ -95,6 +96,9 @@ RECORD_TYPES = (  # The first matching entry applies.
     _define_type("secret-rules", f"group/{_GROUP}/secret-rules", body_max=RING_FILE_MAX),
     _define_type("certificates", f"group/{_GROUP}/certificates", body_max=RING_FILE_MAX),
     _define_type("certificate", f"group/{_GROUP}/certificate/{_SEGMENT}", body_max=RING_FILE_MAX),
+    _define_type("removed-readers", f"group/{_GROUP}/removed-readers", body_max=RING_FILE_MAX),
+    _define_type(CONFLICT, f"group/{_GROUP}/conflict/{_SEGMENT}", body_max=RING_FILE_MAX),
+    _define_type(CONFLICT, f"ring/conflict/{_SEGMENT}", body_max=RING_CONFIG_MAX),
     _define_type(FUTURE_TYPE, f"group/{_GROUP}/{_SEGMENT}(?:/{_SEGMENT})?", body_max=RING_FILE_MAX),
     _define_type("departed", f"ring/departed/{_MEMBER_ID}", body_max=RING_NOTE_MAX),
     _define_type("ring", f"ring/(?!departed/){_SEGMENT}(?:/{_SEGMENT})?", body_max=RING_CONFIG_MAX),

@@ -28,7 +28,14 @@ class Keychain:
     `say(subject, message)` writes to the journal.
     """
 
-    def __init__(self, codec: Codec, cache: KeyCache, say: Callable[[str, str], None]) -> None:
+    def __init__(
+        self,
+        codec: Codec,
+        cache: KeyCache,
+        say: Callable[[str, str], None],
+        stored: key_rotation.RingKeys | None = None,
+    ) -> None:
+        self.removed_ids = stored.removed if stored is not None else ()
         self.codec, self.cache, self._log = codec, cache, say
         self.published_fact = key_rotation.build_usage_fact(codec.keyring)
         # A key document that could be saved neither to disk nor to the key cache.
@@ -44,6 +51,8 @@ class Keychain:
         """Apply a new key document. An invalid document leaves the keys unchanged."""
         try:
             keyring = key_rotation.apply_document(self.keyring, record)
+            if record.body is not None:
+                self.removed_ids = key_rotation.parse_document(record.body).removed
         except InputError as error:
             self._log(
                 "ring keys",

@@ -48,6 +48,14 @@ def get_key_document(records: Records) -> RingKeys | None:
     return None if record is None or record.body is None else parse_document(record.body)
 
 
+def read_key_document(records: Records) -> RingKeys | None:
+    """Return the parsed key document, or None if there is no valid one."""
+    try:
+        return get_key_document(records)
+    except InputError:  # The error was reported when the document arrived.
+        return None
+
+
 def load_initial_keyring(cache: KeyCache, ring: str, records: Records) -> tuple[Keyring, str]:
     """Return the startup keyring, and an error message if the stored document is invalid."""
     document = None
@@ -67,10 +75,7 @@ def get_primary_key(cache: KeyCache, keyring: Keyring, records: Records) -> Ring
     Raise SteadError if the cache cannot be read.
     """
     assert keyring.primary is not None
-    try:
-        document = get_key_document(records)
-    except InputError:  # The error was reported when the document arrived.
-        document = None
+    document = read_key_document(records)
     keys = [
         *(document.keys if document is not None else ()),
         *load_cached_keys(cache, keyring.ring),
@@ -85,10 +90,7 @@ def is_being_replaced_manually(keyring: Keyring, records: Records) -> bool:
 
     Operators do this to lock out a host, so no new hosts are admitted in the meantime.
     """
-    try:
-        return is_manually_imported(keyring, get_key_document(records))
-    except InputError:  # The error was reported when the document arrived.
-        return is_manually_imported(keyring, None)
+    return is_manually_imported(keyring, read_key_document(records))
 
 
 def update_key_cache(cache: KeyCache, ring: str, document: RingKeys) -> list[str]:

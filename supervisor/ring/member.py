@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -36,8 +36,10 @@ from steadlib.errors import ConflictError, SteadError, StorageError
 from steadlib.files import is_absent, translate_os_errors, write_atomic
 from steadlib.limits import RING_ISOLATION_WARNING_S
 from supervisor.base import clock
-from supervisor.base.condition import sleep_until_tick
+from supervisor.base.condition import ChangeCondition, sleep_until_tick
 from supervisor.base.critical_section import CriticalSection
+from supervisor.gossip.concurrency import tables
+from supervisor.gossip.concurrency.writes import draft_write
 from supervisor.gossip.discovery.follow import DiscoveryRunner
 from supervisor.gossip.discovery.mdns import MdnsSource
 from supervisor.gossip.discovery.source import PeerSource
@@ -65,23 +67,28 @@ from supervisor.gossip.messages import (
     RecordAccepted,
     RemovedFromRing,
     SendDatagram,
+    UnknownKey,
     WriteFrame,
 )
 from supervisor.gossip.presets import PRESETS
 from supervisor.gossip.record_types import departed_key
 from supervisor.gossip.records.disk_store import RingStore, SavedState
-from supervisor.gossip.records.records import Records
+from supervisor.gossip.records.records import NO_REVISION, Records
 from supervisor.gossip.wire.codec import Codec
 from supervisor.gossip.wire.sockets import Sockets
 from supervisor.model.cloud import Clouds
 from supervisor.model.messages.ring import DiscoveryStatus, SourceCandidates
 from supervisor.model.settings import Settings, format_listen_address
+from supervisor.ring.absent_members import AbsentMembers
 from supervisor.ring.disk_queue import Backlog
 from supervisor.ring.explain import explain
 from supervisor.ring.keychain import Keychain
+from supervisor.ring.keyfiles import read_key_document
 from supervisor.ring.own_address import HostAddress, bind_gossip_sockets
+from supervisor.ring.revocations import build_confirmation
 from supervisor.ring.sources import NO_RING, create_sources
 from supervisor.ring.status import NO_ADDRESS, explain_no_response
+from supervisor.ring.write_retry import retry_on_stale_write
 
 # The number of gossip rounds that an update, such as the news that a service is stopping, needs to
 # reach 1,024 members. This takes one second with the lan preset.
@@ -163,10 +170,12 @@ class Ring:
         self._check_write: Callable[[str], None] = lambda _: None
         # The handler for new hosts that request the ring key.
         self.stream_handler: StreamHandler = lambda *_: None
+        self._on_unknown_key: Callable[[UnknownKey], None] = lambda _: None
         self._notify_timer: asyncio.TimerHandle | None = None
 
         # Facts and documents.
         self._publish_errors: list[str] = []  # The reasons why some facts could not be published.
+        self.documents_changed = ChangeCondition()
         self._write_queue = Backlog()
         self._failed_writes = Backlog()  # These are queued again at the next periodic check.
         # A queued document that this host has already saved to disk, because it was committed
@@ -174,15 +183,18 @@ class Ring:
         self._last_committed: Record | None = None
         self._commit_lock = CriticalSection()
         self.last_disk_error = ""  # The most recent disk error.
+        # The fact that confirms the revocations which this host has on its disk.
+        self._revocations_fact = build_confirmation(records.get(tables.REVOKED_KEY))
 
         # Other members.
-        self._saved_announcements = saved.announcements
+        self.saved_announcements = saved.announcements
         # Whether other members were known before the last shutdown.
         self.had_peers = bool(saved.announcements)
         self._has_saved_members = self.had_peers  # Whether the saved member list is non-empty.
         self._has_unsaved_changes = False  # Whether membership has changed since the last save.
         self._saved_at = float("-inf")  # When the member list was last saved.
         self._has_seen_member = False
+        self.absent_members = AbsentMembers(settings.ring_state_dir / "absent")
         # The reason for each member's latest health change.
         self.health_change_reasons: dict[MemberId, str] = {}
         # Set when a member first responds after startup, or when the wait times out.
@@ -201,7 +213,7 @@ class Ring:
             settings, self._sockets.address[0] if self._sockets is not None else ""
         )
         self.codec = Codec(keyring, secrets.token_bytes)
-        self.keychain = Keychain(self.codec, cache, say)
+        self.keychain = Keychain(self.codec, cache, say, read_key_document(records))
         self.node = self._make_node()
 
     # --- Lifecycle
@@ -218,7 +230,7 @@ class Ring:
             codec=self.codec,
             rng=Random(secrets.randbits(64)),  # noqa: S311  not used for secrets
             records=self.records,
-            previous_peers=self._saved_announcements,
+            previous_peers=self.saved_announcements,
         )
 
     @property
@@ -435,6 +447,7 @@ class Ring:
         if self.driver is not None:
             facts, errors = select_publishable_facts(
                 self.keychain.published_fact
+                | self._revocations_fact
                 | (self.cloud_instances.facts if self.cloud_instances else {})
                 | self._get_facts()
             )
@@ -454,21 +467,36 @@ class Ring:
         """
         self._check_write = check
 
+    def watch_unknown_keys(self, callback: Callable[[UnknownKey], None]) -> None:
+        """Register the function to call for each packet that names an unknown key."""
+        self._on_unknown_key = callback
+
     async def put(
-        self, key: str, body: bytes | None, *, expect: int | None, revision: int | None = None
+        self,
+        key: str,
+        body: bytes | None,
+        *,
+        expect: int | None,
+        revision: int | None = None,
+        requested: bool = False,
     ) -> Record:
         """Write a document to disk and then publish it.
 
         A `body` of None deletes the document. A revision is a document's version number. `expect`
-        is the revision that the caller has read, or None to skip that check. Raise ConflictError if
-        another revision supersedes the document before or during the write.
+        is the revision that the caller has read, or None to skip that check. `requested` means that
+        an operator asked for the change, so a concurrent write must not replace it silently.
+
+        Raise ConflictError if another revision supersedes the document before or during the write.
         """
         self._check_write(key)
-        record = await self._commit(
-            key,
-            lambda: self.node.draft(key, body, expect=expect, revision=revision, now=clock.now()),
+        draft = partial(
+            draft_write, key=key, body=body, expect=expect, revision=revision, requested=requested
         )
-        if (current := self.records.get(key)) != record:
+        record, is_superseded = await self._commit(
+            key, lambda: draft(self.records, self.identity.key)
+        )
+        if is_superseded:
+            current = self.records.get(key)
             assert current is not None
             raise ConflictError(
                 f"{key} {record.version.major}",
@@ -479,25 +507,40 @@ class Ring:
             )
         return record
 
+    @retry_on_stale_write
+    async def add_rows(self, key: str, rows: Mapping[bytes, bytes]) -> None:
+        """Add rows to one of the documents in gossip/concurrency/tables.py."""
+        if rows:
+            current = self.records.get(key)
+            expect = NO_REVISION if current is None else current.version.major
+            await self.put(key, tables.add_rows(key, current, rows), expect=expect)
+
     async def adopt(self, record: Record) -> None:
-        """Store and publish an already signed document. A later revision takes precedence."""
-        await self._commit(record.key, lambda: record)
+        """Store and publish an already signed document, or merge it with a later revision."""
+        _, is_superseded = await self._commit(record.key, lambda: [record])
+        if is_superseded:
+            self.records.add_displaced(record)
+            self._apply(record)
 
-    async def _commit(self, key: str, draft: Callable[[], Record]) -> Record:
-        """Draft a document, write it to disk and apply it.
+    async def _commit(self, key: str, draft: Callable[[], list[Record]]) -> tuple[Record, bool]:
+        """Draft documents, write them to disk and apply them.
 
-        The document is either both written and applied or neither, even if the caller is cancelled
+        Return the last one, and whether a higher version of it had arrived before it was applied.
+
+        A document is either both written and applied or neither, even if the caller is cancelled
         during a slow write. Commits are serialized, because two concurrent commits could otherwise
         draft the same revision and both succeed.
         """
 
-        async def commit() -> Record:
-            record = draft()
-            await asyncio.to_thread(self.store.write, record)
-            self._last_committed = record
-            self._execute_effects(self.node.adopt(record, clock.now()))
-            self._notify_soon()
-            return record
+        async def commit() -> tuple[Record, bool]:
+            for record in draft():
+                await asyncio.to_thread(self.store.write, record)
+                self._last_committed = record
+                is_superseded = self.records.is_superseded(record)
+                if is_superseded and tables.is_table(record.key):
+                    self.records.add_displaced(record)
+                self._apply(record)
+            return record, is_superseded
 
         return await self._commit_lock.run(
             commit,
@@ -505,6 +548,12 @@ class Ring:
                 "ring", f"{key} was published, although its command was cancelled"
             ),
         )
+
+    def _apply(self, record: Record) -> None:
+        # New ring keys must be in use before the document that contains them is sent.
+        self._execute_effects(self.node.merge_document(record, clock.now()))
+        self._execute_effects(self.node.flush(clock.now()))
+        self._notify_soon()
 
     def join(self, addresses: Iterable[Address]) -> None:
         """Send join requests to these addresses."""
@@ -555,9 +604,10 @@ class Ring:
 
     async def remove_member(self, member: MemberId, reason: str) -> Record:
         """Publish that a member has been removed from the ring."""
-        return await self._commit(
-            departed_key(member), lambda: self.node.draft_removal(member, reason, clock.now())
+        record, _ = await self._commit(
+            departed_key(member), lambda: [self.node.draft_removal(member, reason, clock.now())]
         )
+        return record
 
     # --- Node effects
 
@@ -582,13 +632,11 @@ class Ring:
                 self._log(self._describe_member(member), f"{state_name}: {reason}")
                 self._notify_soon()
             case RecordAccepted(record):
-                if record.key == DOCUMENT_KEY:
-                    self.keychain.apply_document(
-                        record, self._describe_member(member_id(record.author))
-                    )
                 if not record.key.startswith("member/"):  # Facts are not saved to disk.
-                    self._write_queue.put(record)
+                    self._on_document(record)
                 self._notify_soon()
+            case UnknownKey():
+                self._on_unknown_key(effect)
             case MemberExpired():
                 self._notify_soon()
             case JournalNote(topic, reason):
@@ -612,6 +660,12 @@ class Ring:
                 self._tasks.create_task(self.close(), name="ring departure")
             case _:
                 raise AssertionError(effect)
+
+    def _on_document(self, record: Record) -> None:
+        if record.key == DOCUMENT_KEY and record == self.records.get(DOCUMENT_KEY):
+            self.keychain.apply_document(record, self._describe_member(member_id(record.author)))
+        self._write_queue.put(record)
+        self.documents_changed.notify_all()
 
     def _give_up_identity(self) -> None:
         """Create a new identity after losing the current one to another process.
@@ -667,6 +721,9 @@ class Ring:
             self._record_disk_result(disk_error)
             if disk_error:
                 self._failed_writes.put(record)
+            elif record == self.records.get(tables.REVOKED_KEY):
+                self._revocations_fact = build_confirmation(record)
+                self.publish()
             if record == self.records.get(DOCUMENT_KEY):  # This is the current ring key document.
                 has_new_fact = await self.keychain.update_cache(record, stored=not disk_error)
                 if has_new_fact:
@@ -693,6 +750,9 @@ class Ring:
             if not has_first_peer and clock.now() - self._saved_at < save_interval_s:
                 continue
             self._saved_at = clock.now()
+            if self.absent_members.update(self.members):
+                save = self.absent_members.save
+                self._record_disk_result(await asyncio.to_thread(capture_storage_error, save))
             if (announcements := self._members_to_contact()) is not None:
                 self._has_unsaved_changes = False
                 self._has_saved_members = bool(announcements)

@@ -38,6 +38,7 @@ from supervisor.model.messages.ring import (
     RingStatus,
 )
 from supervisor.model.settings import format_listen_address
+from supervisor.ring.conflict_notices import list_conflict_notices
 
 # The maximum number of members or records per response, chosen to fit in one control socket reply.
 MAX_ROWS: Final = 5000
@@ -262,6 +263,7 @@ def ring_status(view: RingView, now: float, to_wall_time: ToWallTime) -> RingSta
         uptime_s=round(max(0.0, now - node.members.me.health_changed_at), 1),
         records=record_counts(node.records),
         counters=dict(sorted(node.counters.items())),
+        conflicts=list_conflict_notices(node.records),
     )
 
 

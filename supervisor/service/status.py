@@ -25,6 +25,7 @@ from supervisor.model.messages.service_status import (
     RunRow,
     ServiceRow,
 )
+from supervisor.ring.conflict_notices import list_conflict_notices
 
 if TYPE_CHECKING:
     from supervisor.model.lifecycle.job_runs import Run
@@ -69,6 +70,7 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
         data="; ".join(service.data_notices) or None,
         containment=describe_containment(service),
         less=list_unenforced_settings(service),
+        conflicts=list_conflict_notices(service.host.records, str(spec.service_group)) or UNSET,
         channel=spec.channel,
         strategy=str(spec.strategy),
         update=service.records.update_message or None,

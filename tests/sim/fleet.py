@@ -117,7 +117,7 @@ class Fleet:
 
     def _create_host(self, overrides: Mapping[str, Any]) -> FleetHost:
         number = len(self._machines) + 1
-        name, address = f"h{number}", f"10.0.0.{number}"
+        name, address = f"h{number}", f"10.0.{number >> 8}.{number & 255}"
         root = Root(self._directory / name)
         self._ring_key = self._ring_key or generate_ring_key(RING, TIMESTAMP)
         KeyCache.choose(root, {}).store(self._ring_key)

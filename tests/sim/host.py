@@ -35,6 +35,7 @@ from supervisor.gossip.messages import (
     RecordAccepted,
     RemovedFromRing,
     SendDatagram,
+    UnknownKey,
     WriteFrame,
 )
 from supervisor.gossip.records.records import Records
@@ -433,7 +434,7 @@ class Host:
                 ends = self.stream_ends.pop(stream, None)
                 if ends is not None:
                     self.network.close(*ends)
-            case RemovedFromRing():
+            case RemovedFromRing() | UnknownKey():
                 pass
             case IdentityContested(generation):
                 self.disk.generation = generation

@@ -35,8 +35,16 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import data, packages, settings
 from stead.project.steps.web import PROXY_GROUP
 from steadlib.cli.console import warn
-from steadlib.errors import ConflictError, NotFoundError, StorageError, UnavailableError
+from steadlib.errors import (
+    ConflictError,
+    LimitError,
+    NotFoundError,
+    StorageError,
+    UnavailableError,
+    with_next,
+)
 from supervisor.base.text import summarize_names
+from supervisor.model.messages.access import ExpelMember
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
 from supervisor.model.messages.service import UnloadService
@@ -51,8 +59,8 @@ from supervisor.monitoring.notifications import message
 # The ring needs a few seconds to notice that a host is lost.
 FAILURE_DETECTION_TIMEOUT_S: Final = 30.0
 RING_KEY_WARNING: Final = (
-    'the host still has the ring key; if its disk may be compromised, follow "Exclude a host" in '
-    "SECURITY.md"
+    "the host still has the ring key; if its disk may be compromised, run `stead ring expel` on "
+    "another host"
 )
 
 
@@ -271,7 +279,11 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
                 groups += [PROXY_GROUP, message.SECRETS_GROUP]
             revoke_secret_access(hosts, member.member_id, groups)
             warn_about_exposed_secrets(hosts, member.login)
-            warn(f"{member.login}: {RING_KEY_WARNING}")
+            # A host that is not forgotten must be able to rejoin, so that it can be stopped.
+            if is_forgotten and not other_projects:
+                expel(hosts, member.member_id, member.login)
+            else:
+                warn(f"{member.login}: {RING_KEY_WARNING}")
         other_members = {
             other: entry for other, entry in hosts.project_record.hosts.items() if other != host_id
         }
@@ -287,6 +299,17 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
             )
             forget = f"{hosts.project.format_command('host remove')} --forget {member.login}"
             warn(f"{member.login} could not be stopped; if it is permanently lost: {forget}")
+
+
+def expel(hosts: Hosts, member_id: str, label: str) -> None:
+    """Replace the ring key, which a former host knows. The removal succeeds even if that fails."""
+    try:
+        reply = hosts.configured[0].send(ExpelMember(member=member_id, keeps_tokens=True))
+    except (ConflictError, LimitError, NotFoundError) as error:
+        warn(f"{label} may still know the ring key: {with_next(error)}")
+        return
+    if reply.waiting_for:
+        warn(f"{summarize_names(reply.waiting_for)} did not confirm the new ring key")
 
 
 def revoke_secret_access(hosts: Hosts, member_id: str, groups: Sequence[str]) -> None:
@@ -319,6 +342,8 @@ def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None
         host = hosts.leaving[0]
         host.say(f"draining and stopping {hosts.project.service}")
         is_unused = remove(hosts, host)
+        if is_unused and hosts.configured:
+            expel(hosts, host.member_id, host.label)
         warn_about_exposed_secrets(hosts, host.label)
         if host.label in labels_to_purge:
             purge(hosts, host, is_unused=is_unused)

@@ -556,6 +556,7 @@ async def store_for_release(host: Host, edit: ConfigEdit, release: Ident | None)
         make_config_key(group),
         replace(document, uses_rollout=True).encode_body(),
         expect=current_version,
+        requested=True,
     )
     host.journal.write(
         "config",
@@ -645,6 +646,7 @@ async def store(
                 document.encode_body(),
                 expect=current_version,
                 revision=edit.version,
+                requested=True,
             )
         except ConflictError as error:
             if not is_stale(error) or edit.expected_version is not None or edit.version is not None:

@@ -52,7 +52,7 @@ from supervisor.model.messages.config import (
     StoredSecret,
     StoreSecret,
 )
-from supervisor.model.secrets import sealed
+from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.admission.secret_permits import encode_rules, read_rules_text, rules_key
 from supervisor.ring.lookup import find_member
@@ -121,6 +121,8 @@ async def get_recipients(
         sealed.get_stored_secret(host.records, group, name),
         group_secrets,
     )
+    if not request.hosts:
+        readers -= removed_readers.get_removed_readers(host.records, group)
     if not readers and len(list(host.ring.members)) == 1:
         readers = frozenset([host.ring.identity.key.public_key])
     if not readers:
@@ -161,6 +163,7 @@ async def store_value(host: Host, request: StoreSecret | ApplySecret) -> None:
         if revision is None:
             revision = get_revision(host, group, name)
         await put_secret(host, group, name, secret, expect=revision)
+        await undo_removals(host, group, secret.readers)
         readers = ", ".join(format_readers(host, secret.readers))
         host.journal.write(
             "config",
@@ -304,14 +307,28 @@ def get_revision(host: Host, group: str, name: str) -> int:
 
 
 async def put_secret(
-    host: Host, group: str, name: str, secret: sealed.SealedSecret, *, expect: int
+    host: Host,
+    group: str,
+    name: str,
+    secret: sealed.SealedSecret,
+    *,
+    expect: int,
+    requested: bool = True,
 ) -> None:
     """Write a secret to the ring.
 
     Raise ConflictError if the secret was modified concurrently, since its readers may have changed.
     """
-    await host.ring.put(sealed.record_key(group, name), secret.encode_body(), expect=expect)
+    await host.ring.put(
+        sealed.record_key(group, name), secret.encode_body(), expect=expect, requested=requested
+    )
     host.sync.notify_services_soon()
+
+
+async def undo_removals(host: Host, group: str, readers: Iterable[sealed.PublicKey]) -> None:
+    """Allow hosts that an operator has named to be readers again."""
+    rows = removed_readers.build_undo_rows(host.records, group, readers)
+    await host.ring.add_rows(removed_readers.make_table_key(group), rows)
 
 
 @handler()
@@ -376,8 +393,13 @@ async def _update_readers(
             )
         )
     # Write only after all secrets have been decrypted successfully.
+    await undo_removals(host, group, add)
     for name, secret in changed.items():
-        await put_secret(host, group, name, secret, expect=revisions[name])
+        # A removal alone cannot be lost, because the table of removed readers enforces it.
+        await put_secret(host, group, name, secret, expect=revisions[name], requested=bool(add))
+    await host.ring.add_rows(
+        removed_readers.make_table_key(group), removed_readers.build_removal_rows(remove)
+    )
     if changed:
         host.journal.write(
             "config",
@@ -418,7 +440,7 @@ async def set_rules(host: Host, group: str, text: str, by: str) -> None:
             next=f"run this command on a host listed by `stead config secret-readers {group}`",
         )
     body = encode_rules(text, by, clock.wall())
-    await host.ring.put(rules_key(group), body if text else None, expect=None)
+    await host.ring.put(rules_key(group), body if text else None, expect=None, requested=True)
     host.journal.write("config", group, "secret reader rules changed", by=by)
 
 
@@ -435,7 +457,9 @@ async def remove_secret(host: Host, group: str, name: str, by: str) -> None:
         raise ConflictError(
             f"secret {name} of {group}", reason, next=f"stead certificate authority {group} none"
         )
-    await host.ring.put(record.key, None, expect=None)  # A body of None deletes the record.
+    await host.ring.put(
+        record.key, None, expect=None, requested=True
+    )  # A body of None deletes the record.
     host.journal.write("config", group, f"secret {name} removed from the ring", by=by)
 
 

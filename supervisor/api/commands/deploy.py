@@ -598,7 +598,7 @@ async def skip(host: Host, request: SkipHost, _: ProgressCallback) -> RolloutSta
     reason = append_reason(host, f"by {format_author(host, request)}", request.why)
     if len(rollout.roster) == 1:
         revision = _skip_only_member(host, rollout, member, reason)
-        return build_status(host, await host.proposer.write(revision, over=rollout))
+        return build_status(host, await host.proposer.write(revision, over=rollout, requested=True))
 
     def remove_member(latest: Rollout) -> Rollout:
         if latest.position_of(member) is None:
@@ -679,7 +679,7 @@ async def freeze_rollouts(host: Host, request: FreezeRollouts, _: ProgressCallba
         author=format_author(host, request),
         reason=redact_reason(host, request.operator_reason),
     )
-    await host.ring.put(freeze.key_of(group), new_freeze.body(), expect=None)
+    await host.ring.put(freeze.key_of(group), new_freeze.body(), expect=None, requested=True)
     message = f"frozen by {new_freeze.author}"
     if new_freeze.reason:
         message += f": {new_freeze.reason}"
@@ -707,7 +707,7 @@ async def unfreeze_rollouts(
             f"is not frozen{ring_freeze_hint}",
             next="stead rollout status",
         )
-    await host.ring.put(key, None, expect=None)
+    await host.ring.put(key, None, expect=None, requested=True)
     host.journal.write(
         "change", str(group or "ring"), f"freeze lifted by {format_author(host, request)}"
     )

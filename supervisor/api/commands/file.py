@@ -78,7 +78,7 @@ async def upload(host: Host, request: UploadFile, say: ProgressCallback) -> Uplo
             group=str(group), name=name, version=identical.revision, size=len(data), changed=False
         )
     record = await host.ring.put(
-        make_file_key(group, name), body, expect=current_version, revision=version
+        make_file_key(group, name), body, expect=current_version, revision=version, requested=True
     )
     host.journal.write(
         "files",
@@ -195,7 +195,10 @@ async def remove(host: Host, request: RemoveFile, say: ProgressCallback) -> File
             f"file {name} of {group}", "does not exist", next=f"stead file list {group}"
         )
     record = await host.ring.put(
-        make_file_key(group, name), None, expect=host.group_files.revision(group, name)
+        make_file_key(group, name),
+        None,
+        expect=host.group_files.revision(group, name),
+        requested=True,
     )
     host.journal.write("files", str(group), f"{name} removed", by=format_author(host, request))
     host.sync.notify_services_soon()

@@ -313,5 +313,7 @@ async def restore(host: Host, request: RestoreDocument, _: ProgressCallback) -> 
     record = host.records.get(key)
     if record is not None and record.body is not None:
         raise ConflictError(key, "already exists")
-    await host.ring.put(key, body, expect=NO_REVISION if record is None else record.version.major)
+    await host.ring.put(
+        key, body, expect=NO_REVISION if record is None else record.version.major, requested=True
+    )
     host.journal.write("ring", key, "restored from a backup")

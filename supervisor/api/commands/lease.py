@@ -146,6 +146,7 @@ async def elect(host: Host, request: SetElectorate, say: ProgressCallback) -> El
         documents.electorate_key(group),
         body,
         expect=previous.revision >> REVISION_HASH_BITS if previous is not None else 0,
+        requested=True,
     )
     host.journal.write(
         "lease", group.service, f"electorate set to {len(members)} members", group=str(group)
@@ -285,7 +286,9 @@ async def pin(host: Host, request: PinLeader, say: ProgressCallback) -> Election
 
 async def store_orders(host: Host, group: ServiceGroup, orders: LeaseOrders) -> None:
     """Store instructions for the group's leader in the ring."""
-    await host.ring.put(documents.orders_key(group), documents.encode_orders(orders), expect=None)
+    await host.ring.put(
+        documents.orders_key(group), documents.encode_orders(orders), expect=None, requested=True
+    )
     host.changed.notify_all()
 
 

@@ -41,7 +41,10 @@ async def apply(host: Host, request: ApplyJoinRules, _: ProgressCallback) -> Joi
 
     join_document = await ensure_join_document()
     await host.ring.put(
-        DOCUMENT, encode({"text": text, "by": request.by, "at": clock.wall()}), expect=None
+        DOCUMENT,
+        encode({"text": text, "by": request.by, "at": clock.wall()}),
+        expect=None,
+        requested=True,
     )
     return JoinRulesApplied(
         ring=host.ring.name,

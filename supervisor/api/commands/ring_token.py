@@ -14,6 +14,7 @@ from typing import Final
 
 from steadlib.errors import ConflictError, LimitError
 from steadlib.limits import DEPARTURE_REASON_MAX, JOIN_TOKEN_MAX_S
+from supervisor.api.commands.fleet.revocation import record_revocation, wait_for_confirmations
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -32,7 +33,6 @@ from supervisor.ring.admission.admission import read_join_document
 from supervisor.ring.admission.core import rules, tokens
 from supervisor.ring.admission.core.handshake import fingerprint
 from supervisor.ring.admission.core.tokens import DOCUMENT, JoinDocument, JoinToken, TokenEntry
-from supervisor.ring.confirmed_write import write_and_confirm
 from supervisor.ring.keyfiles import is_being_replaced_manually
 from supervisor.ring.write_retry import retry_on_stale_write
 
@@ -73,10 +73,7 @@ async def create(host: Host, request: CreateJoinToken, say: ProgressCallback) ->
         )
         return new_token
 
-    def is_stored(new_token: JoinToken) -> bool:
-        return new_token.signing_key.id in get_join_document(host).tokens
-
-    token = await write_and_confirm(host.ring, "join tokens", write, is_stored)
+    token = await write()
     if is_being_replaced_manually(host.ring.keyring, host.records):
         say(
             "a manual ring key rotation is in progress; new hosts cannot join until you run `stead "
@@ -120,23 +117,15 @@ async def revoke(host: Host, request: RevokeJoinTokens, say: ProgressCallback) -
 
     Revoking all tokens also changes the ring's fingerprint.
     """
-
-    def is_applied(written: tuple[list[bytes], JoinDocument]) -> bool:
-        token_ids, stored = written
-        document = get_join_document(host)
-        if not document.tokens.keys().isdisjoint(token_ids):
-            return False
-        return not request.all or document.seed == stored.seed
-
-    revoked_ids, updated_document = await write_and_confirm(
-        host.ring, "join tokens", lambda: write_revocation(host, request), is_applied
-    )
+    revoked_ids, updated_document = await write_revocation(host, request)
+    await record_revocation(host, DOCUMENT, revoked_ids)
     if request.all:
         say(f"the ring's new fingerprint is {fingerprint(updated_document.signing_key.public_key)}")
     return JoinTokensRevoked(
         ring=host.ring.name,
         revoked=[tokens.abbreviate_id(token_id) for token_id in revoked_ids],
         fingerprint=fingerprint(updated_document.signing_key.public_key),
+        unconfirmed=await wait_for_confirmations(host, say),
     )
 
 
@@ -170,14 +159,12 @@ async def write_revocation(
 
 async def revoke_join_access(host: Host) -> None:
     """Revoke all tokens and join rules, and change the ring's fingerprint."""
-    # If the ring has no join document, the placeholder is never written.
-    current = read_join_document(host.ring) or JoinDocument(bytes(SEED_BYTES))
-    revoked = tokens.revoke_all(current, secrets.token_bytes(SEED_BYTES))
-    # Replace the join document and delete the join rules, if they exist.
-    for key, body in ((DOCUMENT, tokens.encode_document(revoked)), (rules.DOCUMENT, None)):
-        record = host.records.get(key)
-        if record is not None and record.body is not None:
-            await host.ring.put(key, body, expect=None)
+    if read_join_document(host.ring) is not None:
+        revoked_ids, _ = await write_revocation(host, RevokeJoinTokens(all=True))
+        await record_revocation(host, DOCUMENT, revoked_ids)
+    record = host.records.get(rules.DOCUMENT)
+    if record is not None and record.body is not None:
+        await host.ring.put(rules.DOCUMENT, None, expect=None, requested=True)
 
 
 def get_join_document(host: Host) -> JoinDocument:

@@ -9,13 +9,13 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 from msgspec import structs
 
 from steadlib.errors import FormatError, LimitError
 from steadlib.limits import OPERATOR_TOKEN_MAX_S
+from supervisor.api.commands.fleet.revocation import record_revocation, wait_for_confirmations
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -30,7 +30,6 @@ from supervisor.model.messages.access import (
     OperatorTokenRow,
     RevokeOperatorToken,
 )
-from supervisor.ring.confirmed_write import write_and_confirm
 from supervisor.ring.remote_commands import operators
 from supervisor.ring.remote_commands.operators import (
     DOCUMENT,
@@ -68,11 +67,8 @@ async def create(
         digest=parsed_token.digest,
         expires_at=round(clock.wall() + lifetime_s),
     )
-    write = partial(
-        update_tokens, host, lambda tokens: operators.add(tokens, parsed_token, token, clock.wall())
-    )
-    await write_and_confirm(
-        host.ring, "operator tokens", write, lambda _: parsed_token.public_id in get_tokens(host)
+    await update_tokens(
+        host, lambda tokens: operators.add(tokens, parsed_token, token, clock.wall())
     )
     return OperatorTokenCreated(
         token_text, **structs.asdict(build_row(parsed_token.public_id, token))
@@ -105,20 +101,26 @@ def build_row(public_id: str, token: OperatorToken) -> OperatorTokenRow:
 
 @handler()
 async def revoke(
-    host: Host, request: RevokeOperatorToken, _: ProgressCallback
+    host: Host, request: RevokeOperatorToken, say: ProgressCallback
 ) -> OperatorTokenRevoked:
     """Revoke a token and all sessions that were created with it."""
-    token_or_id = request.id
-    parsed_token = TOKEN_FORMAT.present(
-        token_or_id
-    )  # This is None unless the user gave the entire token.
-    public_id = parsed_token.public_id if parsed_token is not None else token_or_id
-    write = partial(update_tokens, host, lambda tokens: operators.revoke(tokens, public_id))
-    before, after = await write_and_confirm(
-        host.ring, "operator tokens", write, lambda _: public_id not in get_tokens(host)
+    # The result is None unless the user gave the entire token instead of its ID.
+    parsed_token = TOKEN_FORMAT.present(request.id)
+    public_id = parsed_token.public_id if parsed_token is not None else request.id
+    before, after = await update_tokens(host, lambda tokens: operators.revoke(tokens, public_id))
+    await record_revocation(host, DOCUMENT, [public_id])
+    return OperatorTokenRevoked(
+        id=public_id,
+        name=before[public_id].name,
+        sessions=len(before) - len(after) - 1,  # One of the removed entries is the token itself.
+        unconfirmed=await wait_for_confirmations(host, say),
     )
-    session_count = len(before) - len(after) - 1  # One of the removed entries is the token itself.
-    return OperatorTokenRevoked(id=public_id, name=before[public_id].name, sessions=session_count)
+
+
+async def revoke_all(host: Host) -> None:
+    if get_tokens(host):
+        before, _ = await update_tokens(host, lambda _: {})
+        await record_revocation(host, DOCUMENT, before)
 
 
 def get_tokens(host: Host) -> Operators:

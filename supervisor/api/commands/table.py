@@ -27,7 +27,7 @@ from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import OperatorRole
 
-HANDLER_PACKAGES: Final = ("commands", "restore", "snapshot")
+HANDLER_PACKAGES: Final = ("commands", "conflicts", "restore", "snapshot")
 
 
 def import_handlers() -> None:

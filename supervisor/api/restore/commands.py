@@ -55,7 +55,6 @@ from supervisor.model.messages.restore import (
     StartRestore,
 )
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.ring.confirmed_write import write_and_confirm
 from supervisor.ring.write_retry import retry_on_stale_write
 
 # The most groups that one restore may change, since its document is limited to RING_CONFIG_MAX
@@ -315,12 +314,7 @@ async def start(host: Host, request: StartRestore, say: ProgressCallback) -> Res
     for group_plan in plan.group_plans:
         if group_plan.joins_rollout:
             await join_rollout(host, restore, group_plan.current.group)
-    await write_and_confirm(
-        host.ring,
-        "restore",
-        partial(rewrite_if_overwritten, host, restore, plan.last_restore),
-        lambda _: not was_overwritten(host, plan.last_restore),
-    )
+    host.changed.notify_all()
     return await wait_for_restore(host, restore, request.wait_s, say)
 
 
@@ -345,26 +339,8 @@ async def plan_and_store_restore(
     restore = build_restore(host, request, plan)
     if not restore.steps and (plan.last_restore is None or not plan.last_restore.is_open):
         return plan, None
-    await host.ring.put(document.RESTORE_KEY, restore.body(), expect=plan.revision)
+    await host.ring.put(document.RESTORE_KEY, restore.body(), expect=plan.revision, requested=True)
     return plan, restore
-
-
-def was_overwritten(host: Host, previous_restore: Restore | None) -> bool:
-    """Return whether the previous restore has overwritten the new one.
-
-    This happens if a host saves the previous restore's progress just as it is being replaced.
-    """
-    current = document.parse_restore(host.records.get(document.RESTORE_KEY))
-    return (
-        previous_restore is not None and current is not None and current.id == previous_restore.id
-    )
-
-
-async def rewrite_if_overwritten(host: Host, restore: Restore, previous: Restore | None) -> None:
-    """Store the new restore again if the previous one has overwritten it."""
-    if was_overwritten(host, previous):
-        await host.ring.put(document.RESTORE_KEY, restore.body(), expect=None)
-    host.changed.notify_all()
 
 
 @retry_on_stale_write

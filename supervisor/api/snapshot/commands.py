@@ -35,6 +35,7 @@ from supervisor.model.messages.ring import (
     SnapshotRestored,
     SnapshotSaved,
 )
+from supervisor.model.secrets import sealed
 
 
 async def read_snapshot(host: Host, path: Path) -> Snapshot | None:
@@ -96,7 +97,7 @@ async def restore(host: Host, request: RestoreSnapshot, _: ProgressCallback) -> 
     own_key = host.ring.identity.key.public_key
     missing = [
         f"{group}/{name}"
-        for group, name, _, secret in transfer.list_secrets(host)
+        for group, name, _, secret in sealed.iter_secrets(host.records)
         if own_key not in secret.readers
     ]
     return SnapshotRestored(

@@ -31,7 +31,8 @@ LINEAGE_KEY: Final = "ring/lineage"
 # electorates and job claims are not saved, because they are useless without the hosts they refer
 # to.
 SAVED_KEYS: Final = re.compile(
-    r"ring/(?:lineage|operators|join|join-rules|incident-rules|freeze)"
+    r"ring/(?:lineage|operators|join|join-rules|incident-rules|freeze|revoked|deletions)"
+    r"|ring/conflict/.+"
     r"|group/[^/]+/(?!(?:electorate|lease)$).+"
 )
 

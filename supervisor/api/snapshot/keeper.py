@@ -50,7 +50,7 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.base.text import summarize_names
-from supervisor.gossip.keys.keyring import NONCE
+from supervisor.gossip.keys.keyring import NONCE, Keyring, read_key_id
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.monitoring.incidents.core.incidents import RING_GROUP, IncidentKind, Symptom
@@ -90,6 +90,7 @@ class SnapshotKeeper(HostPart):
         cloud = host.clouds.get_provider(Feature.SNAPSHOTS, scheme)
         self._stored_object = cloud.stored_object(url)
         self._lock = asyncio.Lock()
+        self._last_keyring = host.ring.keyring  # The keys at the time of the last sync.
         self._restore_pending_file = host.settings.ring_state_dir / "RESTORE_PENDING"
         # A host is new until it has completed its first restore.
         self._is_new = self._restore_pending_file.exists() or not select_records(host.records)
@@ -279,7 +280,9 @@ class SnapshotKeeper(HostPart):
         keyring = host.ring.keyring
         stored = Snapshot()
         if version:
-            stored = await asyncio.to_thread(decrypt, data, keyring, thing=self._url)
+            stored = await asyncio.to_thread(
+                decrypt, data, self._choose_keyring(data), thing=self._url
+            )
             await self._restore(stored, force=force)
         current = transfer.take_snapshot(host, stored)
         current = replace(current, hosts=current.hosts | {host.ring.identity.key.public_key})
@@ -296,12 +299,22 @@ class SnapshotKeeper(HostPart):
             current = replace(current, records=current.records | {lineage})
         # An unchanged snapshot is still rewritten after the ring key has been rotated.
         if current == stored and keyring.uses_primary(data):
+            self._last_keyring = keyring
             return True
         data = await asyncio.to_thread(encrypt, current, keyring, secrets.token_bytes(NONCE))
         if not await self._stored_object.write(data, replacing=version):
             return False
+        self._last_keyring = keyring
         await transfer.restore_records(host, current)  # This publishes a new lineage record.
         return True
+
+    def _choose_keyring(self, data: bytes) -> Keyring:
+        """Return the keys for reading the snapshot.
+
+        An expulsion removes the snapshot's key, which is needed until the snapshot is rewritten.
+        """
+        keyring = self._host.ring.keyring
+        return keyring if read_key_id(data) in keyring.key_ids else self._last_keyring
 
     async def _read_object(self) -> tuple[bytes, str]:
         """Return the object's content and version. The version is empty if it does not exist."""

@@ -6,20 +6,19 @@ The ring is the cluster of supervisors, whose shared state consists of *records*
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hart.ident import Ident
-from steadlib.errors import ConflictError, InputError, SteadError
+from steadlib.errors import ConflictError, SteadError
 from supervisor.api.snapshot import rules
 from supervisor.api.snapshot.content import Snapshot, select_records
 from supervisor.base import clock
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
 from supervisor.gossip.keys.identity import member_id
-from supervisor.gossip.messages import Record
 from supervisor.model.secrets import sealed
+from supervisor.model.secrets.removed_readers import get_removed_readers
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.ring.admission.secret_permits import rules_key
 
@@ -44,18 +43,6 @@ def view_ring(host: Host) -> rules.RingView:
     )
 
 
-def list_secrets(host: Host) -> Iterator[tuple[str, str, Record, sealed.SealedSecret]]:
-    """Yield the group, name, record and content of each valid secret in the ring."""
-    for record in filter(None, map(host.records.get, host.records.keys("group/"))):
-        match record.key.split("/"):
-            case [_, group, "secret", name] if record.body is not None:
-                try:
-                    secret = sealed.parse(record.body)
-                except InputError:
-                    continue
-                yield group, name, record, secret
-
-
 def list_releases(host: Host) -> dict[str, str]:
     """Return the release of each rolling-update group whose serving members all run it."""
     census = host.census
@@ -78,7 +65,7 @@ def take_snapshot(host: Host, previous: Snapshot) -> Snapshot:
     """
     values: dict[bytes, str] = {}
     readers: set[bytes] = set()
-    for group, name, record, secret in list_secrets(host):
+    for group, name, record, secret in sealed.iter_secrets(host.records):
         readers.update(secret.readers)
         if record.signature in previous.values:
             values[record.signature] = previous.values[record.signature]
@@ -102,7 +89,7 @@ def take_snapshot(host: Host, previous: Snapshot) -> Snapshot:
 def list_missing_secrets(host: Host, snapshot: Snapshot) -> list[str]:
     return [
         f"{group}/{name}"
-        for group, name, record, _ in list_secrets(host)
+        for group, name, record, _ in sealed.iter_secrets(host.records)
         if record.signature not in snapshot.values
     ]
 
@@ -124,10 +111,13 @@ async def restore_secrets(
     alive_host_keys = {
         member.announcement.public_key for member in host.ring.members.list_live_members()
     }
-    for group, name, record, secret in list_secrets(host):
+    for group, name, record, secret in sealed.iter_secrets(host.records):
         if own_key in secret.readers or record.signature not in snapshot.values:
             continue
-        readers = {own_key, *secret.readers, *(snapshot.hosts & alive_host_keys)}
+        removed = get_removed_readers(host.records, group)
+        if own_key in removed:
+            continue
+        readers = {own_key, *secret.readers, *(snapshot.hosts & alive_host_keys)} - removed
         if removes_former_hosts:
             former_hosts = snapshot.hosts - alive_host_keys - {own_key}
             readers -= former_hosts

@@ -25,6 +25,7 @@ from supervisor.cluster.certificates.core.schedule import CertificateRequest
 from supervisor.cluster.certificates.order_process import begin_order
 from supervisor.gossip.messages import Record
 from supervisor.model.secrets import sealed
+from supervisor.model.secrets.removed_readers import build_undo_rows, make_table_key
 
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
@@ -73,9 +74,14 @@ class Replacement:
 
     async def commit(self) -> None:
         """Store the account, the CA and the certificates."""
+        rows = build_undo_rows(self._host.records, self._group, self._secret.readers)
+        await self._host.ring.add_rows(make_table_key(self._group), rows)
         await self._put_secret(ACCOUNT_SECRET, json.dumps(self._account))
         await self._host.ring.put(
-            documents.authority_key(self._group), self._authority.body(), expect=None
+            documents.authority_key(self._group),
+            self._authority.body(),
+            expect=None,
+            requested=True,
         )
         for name, certificate in self._certificates.items():
             key = documents.request_key(self._group, name)
@@ -112,5 +118,5 @@ class Replacement:
             self._group, key, text, self._secret.readers, by=self._secret.by, at=clock.wall()
         )
         await self._host.ring.put(
-            sealed.record_key(self._group, key), secret.encode_body(), expect=None
+            sealed.record_key(self._group, key), secret.encode_body(), expect=None, requested=True
         )

@@ -264,6 +264,7 @@ class ChannelPoller(HostPart):
                     by=author,
                     why=verdict.reason,
                     head=head,
+                    requested=False,
                     urgent=verdict.is_rollback,
                 )
             except (OlderMemberError, LimitError) as error:

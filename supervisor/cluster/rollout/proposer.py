@@ -122,7 +122,7 @@ class Proposer:
         revision = revise(over)
         if self.observed.get_if_rolling_back(over.group) is not None:
             refuse_to_cancel(over, revision)
-        revision = await self.write(revision, over=over)
+        revision = await self.write(revision, over=over, requested=True)
         self._track_request(revision, over, lambda current: self.write_command(current, revise))
         return revision
 
@@ -190,10 +190,12 @@ class Proposer:
 
     # Writing revisions
 
-    async def write(self, change: Rollout, *, over: Rollout | None) -> Rollout:
+    async def write(
+        self, change: Rollout, *, over: Rollout | None, requested: bool = False
+    ) -> Rollout:
         """Write the next revision, or raise ConflictError if `over` is no longer the newest.
 
-        An unreadable document is never overwritten.
+        An unreadable document is never overwritten. `requested` is the same as in `Ring.put`.
         """
         if self.host.ring.departure_reason:
             cause = (
@@ -221,7 +223,9 @@ class Proposer:
             if current is not None and current.revision_id != over.revision_id:
                 raise self._build_conflict_error(change.group, over)
         try:
-            await self.host.ring.put(key, change.body(), expect=expected_revision)
+            await self.host.ring.put(
+                key, change.body(), expect=expected_revision, requested=requested
+            )
         except ConflictError as error:
             if is_stale(error):
                 raise self._build_conflict_error(change.group, over) from None
@@ -260,9 +264,10 @@ class Proposer:
         If the current rollout is rolling back, queue the request and return the rollout that will
         start afterwards.
 
-        The remaining keyword arguments are those of `build_proposal`, plus `renew`. That callback
-        stores the request's configuration again, merged into the configuration then in effect,
-        because the one it was first merged into may have failed since.
+        The remaining keyword arguments are those of `build_proposal`, plus `requested` and `renew`.
+        A host that proposes on its own sets `requested` to false. The callback `renew` stores the
+        request's configuration again, merged into the configuration then in effect, because the one
+        it was first merged into may have failed since.
         """
         await self.wait_for_concurrent_close(group)
         # An operator's request must follow any request that was queued earlier. A request with a
@@ -339,13 +344,20 @@ class Proposer:
         urgent: bool,
         renew: RenewConfig | None = None,
         is_repeat: bool = False,
+        requested: bool = True,
         **options: Any,
     ) -> Rollout:
         """Start a rollout, or queue it if the group is rolling back."""
 
         async def resubmit_request(_: Rollout) -> Rollout:
             return await self._propose(
-                group, target, urgent=urgent, renew=renew, is_repeat=True, **options
+                group,
+                target,
+                urgent=urgent,
+                renew=renew,
+                is_repeat=True,
+                requested=requested,
+                **options,
             )
 
         previous = self.observed.get_if_rolling_back(group)
@@ -355,7 +367,9 @@ class Proposer:
             return await self._enqueue(previous, target, urgent=urgent, **options)
         proposal = self.build_proposal(group, target, **options)
         return await self._start_rollout(
-            replace(proposal, urgent=urgent or proposal.urgent), resubmit_request
+            replace(proposal, urgent=urgent or proposal.urgent),
+            resubmit_request,
+            requested=requested,
         )
 
     async def undo(
@@ -377,16 +391,20 @@ class Proposer:
             why=why,
             proposed_at=clock.wall(),
         )
-        return await self._start_rollout(rollout, resubmit_request)
+        return await self._start_rollout(rollout, resubmit_request, requested=True)
 
     async def _start_rollout(
-        self, rollout: Rollout, resubmit: Callable[[Rollout], Awaitable[Rollout]]
+        self,
+        rollout: Rollout,
+        resubmit: Callable[[Rollout], Awaitable[Rollout]],
+        *,
+        requested: bool,
     ) -> Rollout:
         previous = self.observed.get_rollout(rollout.group)
         if previous is not None and previous.open:
             replaced_steps = summarize_steps(self._observe_progress(previous).steps())
             rollout = replace(rollout, replaced_steps_summary=replaced_steps)
-        written = await self.write(rollout, over=previous)
+        written = await self.write(rollout, over=previous, requested=requested)
         self._track_request(written, previous, resubmit)
         action = "rollback from" if rollout.mode is Mode.UNDO else "rollout to"
         message = f"{action} {rollout.target}: {rollout.proposal_reason}"

@@ -68,6 +68,7 @@ class RequestQueue:
                 key,
                 merged.body(),
                 expect=record.version.major if record is not None else NO_REVISION,
+                requested=True,
             )
             return merged
 
@@ -84,7 +85,9 @@ class RequestQueue:
         """Remove and return the group's queued request, if any."""
         request = self.get_request(group)
         if request is not None:
-            await self._host.ring.put(queued_request.key_of(group), body=None, expect=None)
+            await self._host.ring.put(
+                queued_request.key_of(group), body=None, expect=None, requested=True
+            )
         return request
 
     async def start_due(self, start: StartCallback) -> None:

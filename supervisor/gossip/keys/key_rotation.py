@@ -21,8 +21,8 @@ A member that was down while a key was added and made primary can no longer comm
 ring. The operator must import the key manually (see MISSED_ROTATION_ERROR).
 
 The document is encrypted like any other packet, so an attacker who has an old key and recorded
-traffic also obtains the new key. After such a leak, replace the keys manually on all hosts and then
-remove the old key (see SECURITY.md).
+traffic also obtains the new key. An expulsion replaces the keys without that risk (see
+expulsion.py).
 
 This module performs no I/O. See ring/keyfiles.py for key files and commands/ring_key.py for the
 commands.
@@ -87,24 +87,32 @@ class RingKeys:
     """The parsed content of the key document.
 
     `keys` is sorted by revision, newest first. `removed` holds key IDs, most recently removed
-    first.
+    first. expulsion.py explains the other fields.
     """
 
     primary: bytes
     keys: tuple[IssuedKey, ...]
     removed: tuple[bytes, ...] = ()
+    expulsion_id: bytes = b""
+    expelled: tuple[MemberId, ...] = ()
+    roster: bytes = b""
+    is_exposed: bool = False
 
     def get(self, target_id: bytes) -> IssuedKey | None:
         return next((key for key in self.keys if key.id == target_id), None)
 
 
-class KeysDocument(Struct):
+class KeysDocument(Struct, omit_defaults=True):
     """The serialized form of `RingKeys`. `keys` and `revisions` are indexed by key ID."""
 
     primary: bytes
     keys: dict[bytes, bytes]
     revisions: dict[object, object]  # Only the entries for IDs in `keys` have to be valid.
     removed: Annotated[tuple[KeyId, ...], Meta(max_length=REMOVED_KEY_IDS_MAX)]
+    expulsion_id: bytes = b""
+    expelled: tuple[MemberId, ...] = ()
+    roster: bytes = b""
+    is_exposed: bool = False
 
 
 class Uses(Struct, frozen=True):
@@ -142,14 +150,32 @@ def parse_document(body: bytes) -> RingKeys:
     removed = tuple(removed_id for removed_id in document.removed if removed_id not in keys)
     if primary not in keys:
         raise FormatError(DOCUMENT_KEY, "does not contain its primary key")
-    return RingKeys(primary, _sort_newest_first(issued), removed)
+    return RingKeys(
+        primary,
+        _sort_newest_first(issued),
+        removed,
+        document.expulsion_id,
+        document.expelled,
+        document.roster,
+        document.is_exposed,
+    )
 
 
 def encode_document(keys: RingKeys) -> bytes:
     """Serialize the keys as the body of the key document."""
     raw_keys = {key.id: key.raw for key in keys.keys}
     revisions: dict[object, object] = {key.id: key.revision for key in keys.keys}
-    return encode(to_plain(KeysDocument(keys.primary, raw_keys, revisions, keys.removed)))
+    document = KeysDocument(
+        keys.primary,
+        raw_keys,
+        revisions,
+        keys.removed,
+        keys.expulsion_id,
+        keys.expelled,
+        keys.roster,
+        keys.is_exposed,
+    )
+    return encode(to_plain(document))
 
 
 def build_usage_fact(keyring: Keyring) -> dict[str, bytes]:
@@ -210,6 +236,9 @@ def build_startup_keyring(
         if key.id not in document_ids and key.id not in removed_ids
     ]
     document_primary = document.get(document.primary) if document is not None else None
+    if document is not None and document_primary is not None and document.expulsion_id:
+        # The expelled member may have any older key.
+        local_keys = [key for key in local_keys if key.revision > document_primary.revision]
     primary = document_primary
     if local_keys:
         newest_local = local_keys[0]
@@ -233,9 +262,9 @@ def is_manually_imported(keyring: Keyring, document: RingKeys | None) -> bool:
 def apply_document(keyring: Keyring, record: Record) -> Keyring:
     """Return the keyring that results from applying the key document.
 
-    The result has the document's keys and primary key, plus as many unlisted local keys as fit. An
-    unencrypted ring never acquires keys this way. Raise FormatError or LimitError if the document
-    is invalid.
+    The result has the document's keys and primary key, plus as many unlisted local keys as fit,
+    unless a member has been expelled. An unencrypted ring never acquires keys this way. Raise
+    FormatError or LimitError if the document is invalid.
     """
     if keyring.primary is None or record.body is None:
         return keyring
@@ -244,6 +273,8 @@ def apply_document(keyring: Keyring, record: Record) -> Keyring:
     assert issued is not None
     document_keys = [key.raw for key in document.keys]
     local_keys = [raw for raw in keyring.keys if key_id(raw) not in document.removed]
+    if document.expulsion_id:
+        local_keys = []
     return Keyring(
         keyring.ring, issued.raw, _select_secondary_keys(issued, [*document_keys, *local_keys])
     )

@@ -70,6 +70,11 @@ def key_id(raw: bytes) -> bytes:
     return blake2b(raw, digest_size=8, person=b"stead ring key").digest()
 
 
+def read_key_id(message: bytes) -> bytes:
+    """Return the ID of the key that a message's header names."""
+    return message[HEADER_SIZE - 8 : HEADER_SIZE]
+
+
 def ring_id(name: str) -> bytes:
     """Return the 8-byte ID for a ring name."""
     return blake2b(name.encode(), digest_size=8, person=b"stead ring").digest()

@@ -26,12 +26,13 @@ document may advance by at most RING_REVISION_STEP at a time. Members that follo
 reach either limit.
 
 This module performs no I/O and does not interpret record bodies. See membership/broadcast_queue.py
-and push_pull.py for replication, and disk_store.py for persistence.
+and push_pull.py for replication, disk_store.py for persistence, and concurrency/ for what happens
+to a write that loses.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -58,6 +59,7 @@ from supervisor.gossip.keys.identity import (
 )
 from supervisor.gossip.messages import MemberId, Record, RecordVersion
 from supervisor.gossip.record_types import (
+    CONFLICT,
     DEPARTED_KEY_PREFIX,
     FLOOR,
     FUTURE_TYPE,
@@ -78,6 +80,8 @@ RING_DOCUMENT_KEYS: Final = 8000
 # The bytes charged per record in addition to its key and body, so that a flood of empty records
 # also counts against the quota.
 RING_RECORD_OVERHEAD: Final = 256
+# The lineage of a deletion by an older version never arrives, so the wait for it must be limited.
+UNDECIDED_MAX: Final = 32
 NO_REVISION = 0  # The revision of a document that has never been written.
 
 
@@ -231,6 +235,10 @@ class Records:
         self._buckets: dict[int, dict[bytes, RecordSlot]] = {}
         self._member_records: dict[MemberId, _MemberRecords] = {}
         self._document_key_set: dict[str, None] = {}  # The keys that are not bound to a member.
+        self._conflict_keys: set[str] = set()  # The keys of the live conflict records.
+        self._displaced: list[Record] = []  # The documents that are no longer current.
+        # Pairs of a displaced document and the deletion whose lineage has not arrived.
+        self.undecided: deque[tuple[Record, Record]] = deque(maxlen=UNDECIDED_MAX)
         self._document_usage = QuotaUsage()
         self._facts_size = 0
         self._set_digest = SetDigest()
@@ -284,6 +292,9 @@ class Records:
     def document_keys(self, prefix: str) -> list[str]:
         """Return the keys of the documents that begin with a prefix, including deleted ones."""
         return sorted(key for key in self._document_key_set if key.startswith(prefix))
+
+    def list_conflict_records(self) -> list[Record]:
+        return [self._slots[key].versions[0].record for key in sorted(self._conflict_keys)]
 
     def find_members_with_fact(self, fact: str) -> set[MemberId]:
         """Return the members that have a live fact with this name."""
@@ -345,10 +356,8 @@ class Records:
         retained = merge_versions((new_entry, *previous), key_info.record_type.versions_kept)
         if new_entry not in retained:
             return False  # The record is older than all retained versions.
-        if not key_info.record_type.is_fact:
-            current_revision = previous[0].version.major if previous else None
-            if record.version.major > _get_max_next_revision(current_revision):
-                return self._refuse(Refusal.STEP)
+        if not key_info.record_type.is_fact and record.version.major > _get_max_next(previous):
+            return self._refuse(Refusal.STEP)
         key_hash = slot.key_hash if slot is not None else hash16(record.key.encode())
         new_slot = RecordSlot(key_info, key_hash, retained)
         if not self._fits_quota(slot, new_slot):
@@ -357,9 +366,34 @@ class Records:
         if not verify_record(record, self.ring, self._verify):
             return self._refuse(Refusal.SIGNATURE)
         self._replace_slot(record.key, slot, new_slot)
-        if key_info.record_type.name == FLOOR:
+        if key_info.member is None:
+            self._track_document(new_slot, previous)
+        elif key_info.record_type.name == FLOOR:
             self._raise_floor(key_info, record.version)
         return True
+
+    def is_superseded(self, record: Record) -> bool:
+        """Return whether a higher version of the record's key is stored."""
+        slot = self._slots.get(record.key)
+        return slot is not None and slot.versions[0][:2] > (record.version, content_hash(record))
+
+    def add_displaced(self, record: Record) -> None:
+        """Treat a document that was superseded on arrival as if it had been current."""
+        self._displaced.append(record)
+
+    def take_displaced(self) -> list[Record]:
+        """Return the documents that have been replaced since the last call."""
+        displaced, self._displaced = self._displaced, []
+        return displaced
+
+    def _track_document(self, slot: RecordSlot, previous: tuple[StoredVersion, ...]) -> None:
+        key = slot.versions[0].record.key
+        if slot.key_info.record_type.name == CONFLICT:
+            self._conflict_keys.discard(key)
+            if slot.is_live:
+                self._conflict_keys.add(key)
+        elif previous and previous[0] != slot.versions[0]:
+            self._displaced.append(previous[0].record)
 
     def drop_member(self, member: MemberId) -> None:
         """Remove all records that are bound to a member."""
@@ -636,13 +670,13 @@ def _is_valid_version(version: RecordVersion, record_type: RecordType) -> bool:
     return version.minor == 0
 
 
-def _get_max_next_revision(current: int | None) -> int:
+def _get_max_next(stored: tuple[StoredVersion, ...]) -> int:
     """Return the highest revision that may follow the current one.
 
     If the document is unknown, the bound is high enough to accept whatever revision the peers have
     reached, but still far below the maximum.
     """
-    return RING_GENERATION_MAX // 2 if current is None else current + RING_REVISION_STEP
+    return stored[0].version.major + RING_REVISION_STEP if stored else RING_GENERATION_MAX // 2
 
 
 def _has_valid_types(record: Record) -> bool:

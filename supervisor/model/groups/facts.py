@@ -69,7 +69,14 @@ DURATION_MAX_S: Final = 10_000_000.0  # About four months.
 # This feature token means that the host can read the format of rollout/core/packed_document.py.
 # Other versions of Stead look for it, so never change it.
 LARGE_ROLLOUTS_FEATURE: Final = "large rollouts"
-SUPPORTED_FEATURES: Final = (*NEWER_SETTINGS, LARGE_ROLLOUTS_FEATURE, RESTORES_FEATURE)
+# This feature token means that the host confirms revocations and fetches keys after an expulsion.
+INTEGRITY_FEATURE: Final = "integrity"
+SUPPORTED_FEATURES: Final = (
+    *NEWER_SETTINGS,
+    LARGE_ROLLOUTS_FEATURE,
+    RESTORES_FEATURE,
+    INTEGRITY_FEATURE,
+)
 TIMESTAMP_MAX: Final = 1 << 36  # A Unix time in the year 4147.
 
 

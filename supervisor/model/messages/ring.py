@@ -5,6 +5,8 @@ by any member). An `omitted_count` or `left_out` field is the number of rows tha
 a long list.
 """
 
+from typing import Literal
+
 from msgspec import UNSET, Struct, UnsetType, field
 
 from supervisor.base.control.messages import Duration, OperatorRole, Request
@@ -114,6 +116,7 @@ class RingStatus(Struct, kw_only=True):
     records: RecordCounts
     counters: dict[str, int]
     limits: list[LimitWarning] | UnsetType = UNSET
+    conflicts: list[str] = []  # A description of each open conflict.
     members: list[MemberRow] | UnsetType = UNSET
 
 
@@ -164,6 +167,30 @@ class DepartRing(Request[MemberDeparted], tag="ring depart"):
     required_role = OperatorRole.ADMINISTER
     member: str = ""  # The default is the supervisor's own host.
     reason: str = field(name="why", default="")
+
+
+class ConflictRow(Struct, kw_only=True):
+    """A change that lost to a concurrent one."""
+
+    id: str
+    document: str
+    change: str  # Either write or deletion.
+    version: int
+    host: str  # The host that wrote the displaced version.
+    keys: list[str]  # The parts of the document that are affected, if they are known.
+    can_apply: bool  # Whether `--keep displaced` is possible.
+    values: str | UnsetType = UNSET  # The displaced configuration values, as TOML.
+
+
+class ListConflicts(Request[list[ConflictRow]], tag="ring conflicts"):
+    required_role = OperatorRole.VIEW
+    reveal: bool = False
+
+
+class ResolveConflict(Request[ConflictRow], tag="ring resolve"):
+    required_role = OperatorRole.ADMINISTER
+    id: str
+    keep: Literal["current", "displaced"]
 
 
 class SnapshotSaved(Struct, kw_only=True):

@@ -21,7 +21,7 @@ This module performs no I/O other than generating random numbers.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from hashlib import blake2b
 
@@ -42,7 +42,7 @@ from steadlib.limits import GROUP_AUTHOR_MAX, RING_FILE_MAX
 from steadlib.wire import decode, decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line
 from supervisor.gossip.keys.identity import MemberKey, member_id, seal_for
-from supervisor.gossip.messages import MemberId
+from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.records.records import Records
 
 KEY_BYTES, NONCE_BYTES = 32, 24
@@ -190,6 +190,18 @@ def list_secret_names(records: Records, group: str) -> list[str]:
         key.removeprefix(make_secret_prefix(group))
         for key in records.keys(make_secret_prefix(group))
     ]
+
+
+def iter_secrets(records: Records) -> Iterator[tuple[str, str, Record, SealedSecret]]:
+    """Yield the group, name, record and content of each valid secret in the ring."""
+    for record in filter(None, map(records.get, records.keys("group/"))):
+        match record.key.split("/"):
+            case [_, group, "secret", name] if record.body is not None:
+                try:
+                    secret = parse(record.body)
+                except InputError:
+                    continue
+                yield group, name, record, secret
 
 
 def change_readers(

@@ -26,7 +26,10 @@ from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.failed_joins import check_joins
 from supervisor.monitoring.incidents.project_checks import check_projects
 from supervisor.monitoring.incidents.service_watch import ServiceWatch
-from supervisor.monitoring.incidents.unapplied_changes import check_unapplied_changes
+from supervisor.monitoring.incidents.unapplied_changes import (
+    check_conflicts,
+    check_unapplied_changes,
+)
 
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
@@ -63,6 +66,7 @@ class SymptomWatch(HostPart):
             symptoms = await check_projects(host)
             symptoms += check_certificates(host)
             symptoms += check_unapplied_changes(host)
+            symptoms += check_conflicts(host)
             # The services that the host's bootstrap loads matter only if a load has failed.
             if host.load_errors:
                 bootstrap_services = await asyncio.to_thread(read_announced_services, host.root.sup)

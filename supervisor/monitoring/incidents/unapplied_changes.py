@@ -1,4 +1,4 @@
-"""Find the services on this host that cannot take on their group's current state."""
+"""Find the changes that were accepted, but are not in effect."""
 
 from __future__ import annotations
 
@@ -6,11 +6,31 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from supervisor.base import clock
+from supervisor.gossip.concurrency.conflicts import list_open_conflicts
 from supervisor.model.groups.census import ServiceFailure
-from supervisor.monitoring.incidents.core.incidents import UNHEALTHY_DELAY_S, IncidentKind, Symptom
+from supervisor.monitoring.incidents.core.incidents import (
+    RING_GROUP,
+    UNHEALTHY_DELAY_S,
+    IncidentKind,
+    Symptom,
+)
+from supervisor.ring.conflict_notices import NEXT_STEP, describe_conflict
 
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
+
+
+def check_conflicts(host: ServicesHost) -> Iterator[Symptom]:
+    """Yield a `Symptom` for each change that lost to a concurrent one."""
+    for conflict in list_open_conflicts(host.records):
+        yield Symptom(
+            kind=IncidentKind.DEGRADED,
+            group=conflict.group or RING_GROUP,
+            topic=f"conflict {conflict.id[:8]}",
+            failure=ServiceFailure(reason=describe_conflict(conflict), since=round(clock.wall())),
+            next_step=NEXT_STEP,
+            report_after_s=UNHEALTHY_DELAY_S,  # Most conflicts are settled automatically by then.
+        )
 
 
 def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:

@@ -33,7 +33,7 @@ from supervisor.model.cloud import Clouds
 from supervisor.ring.admission.core import handshake, rules, tokens
 from supervisor.ring.admission.core.rules import JoinRules
 from supervisor.ring.admission.core.tokens import DOCUMENT, JoinDocument
-from supervisor.ring.admission.frames import receive, send
+from supervisor.ring.frames import receive, send
 from supervisor.ring.keyfiles import get_primary_key, is_being_replaced_manually
 from supervisor.ring.member import Ring
 

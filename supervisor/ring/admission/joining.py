@@ -35,7 +35,7 @@ from supervisor.gossip.discovery.source import LogCallback, PeerSource
 from supervisor.gossip.messages import Address
 from supervisor.model.settings import format_listen_address
 from supervisor.ring.admission.core import handshake
-from supervisor.ring.admission.frames import receive, send
+from supervisor.ring.frames import receive, send
 
 # A function that creates the proof for a given session binding.
 Prove = Callable[[bytes], Awaitable[dict[str, object]]]

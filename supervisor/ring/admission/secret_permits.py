@@ -37,6 +37,7 @@ from supervisor.gossip.records.records import Records
 from supervisor.model.cloud import Clouds
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.reader import Secrets
+from supervisor.model.secrets.removed_readers import get_removed_readers
 from supervisor.ring.admission.core.rules import JoinRules, read_rules
 from supervisor.ring.member import Ring
 
@@ -237,6 +238,8 @@ class SecretPermits(HostPart):
                 for name, secret in grantable.items()
                 if public_key_of_host not in secret.readers
             }
+            if public_key_of_host in get_removed_readers(records, group):
+                continue
             if missing and self._is_due(group, str(proof.get("signature")), missing):
                 self._last_tried_at[group, str(proof.get("signature"))] = clock.now()
                 with self._log_errors(
@@ -286,7 +289,7 @@ class SecretPermits(HostPart):
         for name, secret in missing.items():
             current = records.get(sealed.record_key(group, name))
             # Skip a secret that was changed while AWS was verifying the proof.
-            if current is not None and current.body == secret.encode_body():
+            if current is not None and sealed.get_stored_secret(records, group, name) == secret:
                 shared = sealed.change_readers(
                     secret, group, name, member_key, add=[public_key_of_host]
                 )

@@ -1,4 +1,4 @@
-"""Dispatch join handshakes and remote commands that arrive on the ring's TCP port."""
+"""Dispatch join handshakes, key fetches and remote commands that arrive on the ring's TCP port."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from supervisor.gossip.messages import Address
 from supervisor.model.cloud import Clouds
 from supervisor.ring.admission.admission import Admission
 from supervisor.ring.admission.core.handshake import MAGIC
+from supervisor.ring.key_fetch import messages
+from supervisor.ring.key_fetch.server import KeyServer
 from supervisor.ring.member import Ring
 from supervisor.ring.remote_commands.conversation import is_command_frame
 
@@ -33,6 +35,7 @@ class ConnectionDispatcher:
     ) -> None:
         self._ring, self._serve_remote_command = ring, serve_member
         self._admission = Admission(ring, cache, clouds, say)
+        self._key_server = KeyServer(ring)
 
     def dispatch(
         self, first_frame: bytes, peer_address: Address, reader: StreamReader, writer: StreamWriter
@@ -42,6 +45,8 @@ class ConnectionDispatcher:
             return None
         if is_command_frame(first_frame):
             return self._serve_remote_command(first_frame, reader, writer)
+        if first_frame.startswith(messages.MAGIC):
+            return self._key_server.serve(first_frame, writer)
         return (
             self._serve_join_handshake(first_frame, peer_address, reader, writer)
             if first_frame.startswith(MAGIC)

@@ -78,7 +78,7 @@ def parse_group_and_names(
 
 async def put_document(host: Host, key: str, body: bytes | None) -> None:
     """Write a ring document regardless of its current version. A body of None deletes it."""
-    await host.ring.put(key, body, expect=None)
+    await host.ring.put(key, body, expect=None, requested=True)
     host.sync.notify_services_soon()
 
 

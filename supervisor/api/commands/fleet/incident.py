@@ -54,7 +54,6 @@ from supervisor.monitoring.notifications.core.incident_rules import (
     warn_about_unused_exclusions,
 )
 from supervisor.monitoring.notifications.message import validate_webhook_url
-from supervisor.ring.confirmed_write import write_and_confirm
 from supervisor.ring.write_retry import retry_on_stale_write
 
 SILENCES_MAX: Final = 40  # The limit per ring. All silences and their matchers share one document.
@@ -74,26 +73,15 @@ def read_current_rules(host: Host) -> IncidentRules:
     )
 
 
+@retry_on_stale_write
 async def update_rules(host: Host, transform: Callable[[IncidentRules], IncidentRules]) -> None:
-    """Apply `transform` to the incident rules and store the result in the ring.
-
-    `transform` must be idempotent, because applying it again is how the write is confirmed.
-    """
-
-    @retry_on_stale_write
-    async def write() -> None:
-        record = host.records.get(RECORD_KEY)
-        await host.ring.put(
-            RECORD_KEY,
-            transform(read_current_rules(host)).body(),
-            expect=record.version.major if record is not None else 0,
-        )
-
-    def is_applied(_: object) -> bool:
-        rules = read_current_rules(host)
-        return transform(rules) == rules
-
-    await write_and_confirm(host.ring, "incident silences and rules", write, is_applied)
+    """Apply `transform` to the incident rules and store the result in the ring."""
+    record = host.records.get(RECORD_KEY)
+    await host.ring.put(
+        RECORD_KEY,
+        transform(read_current_rules(host)).body(),
+        expect=record.version.major if record is not None else 0,
+    )
 
 
 @handler()
@@ -199,14 +187,7 @@ async def add_silence(host: Host, request: AddSilence, say: ProgressCallback) ->
     new_silence = Silence(
         id=silence_id, matchers=matchers, until=clock.wall() + duration_s, by=author, why=reason
     )
-
-    def with_new_silence(rules: IncidentRules) -> IncidentRules:
-        is_redundant = clock.wall() >= new_silence.until or any(
-            existing.id == new_silence.id for existing in rules.silences
-        )
-        return rules if is_redundant else replace(rules, silences=(*rules.silences, new_silence))
-
-    await update_rules(host, with_new_silence)
+    await update_rules(host, lambda rules: replace(rules, silences=(*rules.silences, new_silence)))
     if not any(row.silence for row in list_incidents(host).incidents):
         say("no current incident matches; the silence will apply to future incidents")
     return describe_silence(new_silence)

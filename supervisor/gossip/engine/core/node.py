@@ -37,7 +37,7 @@ from supervisor.gossip.engine.core.streams import REFUSED_STREAM, Streams
 from supervisor.gossip.formulas import push_pull_scale
 from supervisor.gossip.keys import identity
 from supervisor.gossip.keys.identity import MemberKey, Verify
-from supervisor.gossip.keys.keyring import Reason, Refused
+from supervisor.gossip.keys.keyring import Reason, Refused, read_key_id
 from supervisor.gossip.membership.broadcast_queue import BroadcastQueue
 from supervisor.gossip.membership.failure_detector import FailureDetector
 from supervisor.gossip.membership.gossip_rounds import GossipRounds
@@ -59,6 +59,7 @@ from supervisor.gossip.messages import (
     MessageKind,
     Packet,
     Record,
+    UnknownKey,
 )
 from supervisor.gossip.presets import Preset
 from supervisor.gossip.records.records import Records
@@ -221,6 +222,7 @@ class Node:
         self._sync_at = now + self._choose_sync_interval()
         self._retry_at = now + preset.retry_dead_s * rng.random()
         self._record_exchange.apply_stored_departures(now)
+        self._record_exchange.reconcile(now)
         self._joins.retry_previous_peers(self._detector.next_seq)
         return self._finish_call(now)
 
@@ -379,7 +381,7 @@ class Node:
             packet = self._decode(data)
         except Refused as refused:
             self._counts[f"refused {refused.reason}"] += 1
-            return []
+            return [UnknownKey(source, read_key_id(data))] if refused.reason is Reason.KEY else []
         # One unpacking is cheaper than many attribute reads on this hot path.
         (
             sender,
@@ -694,7 +696,16 @@ class Node:
 
     def adopt(self, record: Record, now: float) -> list[Effect]:
         """Apply and broadcast a locally drafted document after it has been persisted."""
+        return [*self.merge_document(record, now), *self.flush(now)]
+
+    def merge_document(self, record: Record, now: float) -> list[Effect]:
+        """Apply a document without sending anything. Call `flush()` after executing the effects."""
         self._record_exchange.merge(record, now, self.members.me)
+        self._record_exchange.reconcile(now, record.key)
+        return self._packet_sender.take_effects()
+
+    def flush(self, now: float) -> list[Effect]:
+        """Begin to broadcast the pending changes."""
         return self._finish_call(now)
 
     # --- Streams

@@ -9,8 +9,8 @@ A `ring/departed/…` document removes one generation of a member from the ring.
 a fact that the local member published before its restart but no longer publishes, the fact is
 withdrawn.
 
-See records/records.py for conflict resolution, and records/fact_tombstones.py for the tombstones of
-local facts.
+See records/records.py for the version that wins, concurrency/ for the one that loses, and
+records/fact_tombstones.py for the tombstones of local facts.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from steadlib.errors import FormatError, InputError, LimitError, NotFoundError, 
 from steadlib.limits import RING_FACTS
 from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode, encode
+from supervisor.gossip.concurrency.reconciler import Reconciler
 from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.membership.broadcast_queue import BroadcastQueue, Urgency
 from supervisor.gossip.membership.member_state import MemberStates
@@ -76,6 +77,7 @@ class RecordExchange:
         self._ring = ring
         self._members = members
         self._records = records
+        self._reconciler = Reconciler(records)
         self._broadcasts = broadcasts
         self._states = states
         self._packet_sender = packet_sender
@@ -100,6 +102,11 @@ class RecordExchange:
             if record is not None:
                 self._receive_departure(record, now)
 
+    def reconcile(self, now: float, changed_key: str = "") -> None:
+        """Merge the records that follow from a changed document, or from the loaded ones."""
+        for derived in self._reconciler.derive(changed_key):
+            self.merge(derived, now, self._members.me)
+
     # --- Records from other members
 
     def receive(self, records: Iterable[Record], now: float, sender: RingMember | None) -> None:
@@ -111,6 +118,9 @@ class RecordExchange:
         """Merge one record, and broadcast it if it is new."""
         if not self._records.merge(record):
             return
+        if not record.key.startswith("member/"):
+            # This comes first, so that a displaced version is saved before its replacement.
+            self.reconcile(now, record.key)
         self._broadcast(record)
         self._packet_sender.effects.append(RecordAccepted(record))
         if record.key.startswith(DEPARTURE_PREFIX):

@@ -1,4 +1,4 @@
-"""Send and receive join handshake messages, using gossip framing with a lower size limit."""
+"""Exchange messages with hosts that lack the ring key, in gossip frames with a lower limit."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ async def send(writer: StreamWriter, data: bytes) -> None:
     await writer.drain()
 
 
-async def receive(reader: StreamReader) -> bytes:
+async def receive(reader: StreamReader, size_max: int = JOIN_FRAME_MAX) -> bytes:
     """Read one frame. Raise FormatError if it is too long and EOFError at end of stream."""
     (size,) = LENGTH_PREFIX.unpack(await reader.readexactly(LENGTH_PREFIX.size))
-    if size > JOIN_FRAME_MAX:
+    if size > size_max:
         raise FormatError("join handshake", "received a message that is too long")
     return await reader.readexactly(size)

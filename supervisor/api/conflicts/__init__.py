@@ -1,0 +1,1 @@
+"""Show, settle and resolve conflicts between concurrent changes."""

@@ -1,0 +1,1 @@
+"""Decide whether concurrent changes can be combined. These modules perform no I/O."""

@@ -1,0 +1,133 @@
+"""Merge two concurrent versions of a group's configuration, key by key."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from hart.config.secret_reference import is_reference
+from steadlib.errors import InputError
+from supervisor.gossip.concurrency.lineage import parse_version
+from supervisor.gossip.messages import Record
+from supervisor.gossip.records.records import content_hash
+from supervisor.model.groups.config import parse_record
+from supervisor.model.groups.config_diff import values_equal
+from supervisor.model.spec.spec import ServiceGroup
+
+KeyPath = tuple[str, ...]
+Table = Mapping[str, Any]
+Changes = dict[KeyPath, Any]
+REMOVED: Final = None  # The value of a removed key in `Changes`. TOML has no null.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Fork:
+    """The changes on both sides since their common ancestor.
+
+    `versions` holds the version numbers that either side has used since then.
+    """
+
+    displaced: Changes
+    current: Changes
+    versions: frozenset[int]
+    has_current_request: bool  # False if only hosts have written on the current side.
+
+    @property
+    def contested_keys(self) -> list[KeyPath]:
+        """The keys that the two sides have changed in different ways."""
+        if not self.has_current_request:
+            return []
+        return sorted(
+            path
+            for path, value in self.displaced.items()
+            if any(
+                _contradict(path, value, other_path, other_value)
+                for other_path, other_value in self.current.items()
+            )
+        )
+
+
+def find_fork(group: ServiceGroup, displaced: Record, history: Sequence[Record]) -> Fork | None:
+    """Compare a displaced version with the newest one in `history`.
+
+    Return None if a version is unreadable or the common ancestor is no longer stored.
+    """
+    current = parse_version(history[0])
+    lost = ancestor = parse_version(displaced)
+    ancestor_record: Record | None = displaced
+    while ancestor_record is not None and not current.lineage.covers(ancestor.lineage):
+        if not (parent := ancestor.lineage.parent):
+            ancestor_record = None  # The group had no configuration.
+            break
+        earlier = (record for record in history if record.version < ancestor.record.version)
+        ancestor_record = next((r for r in earlier if content_hash(r).startswith(parent)), None)
+        if ancestor_record is None:
+            return None
+        ancestor = parse_version(ancestor_record)
+    try:
+        base, displaced_table, current_table = (
+            parse_record(record).parse_table(group) if record is not None else {}
+            for record in (ancestor_record, displaced, current.record)
+        )
+    except InputError:
+        return None
+    forked_at = ancestor.revision if ancestor_record is not None else 0
+    return Fork(
+        displaced=find_changes(base, displaced_table),
+        current=find_changes(base, current_table),
+        versions=frozenset(
+            record.version.major
+            for record in (displaced, *history)
+            if record.version.major > forked_at
+        ),
+        has_current_request=current.known_lineage is None
+        or not lost.lineage.covers(current.lineage),
+    )
+
+
+def find_changes(before: Table, after: Table) -> Changes:
+    old, new = dict(_flatten(before)), dict(_flatten(after))
+    removed = dict.fromkeys(old.keys() - new.keys(), REMOVED)
+    return removed | {
+        path: value for path, value in new.items() if not values_equal(old.get(path), value)
+    }
+
+
+def apply_changes(table: Table, *all_changes: Changes) -> dict[str, Any]:
+    """Return a table with changes applied in order."""
+    values = dict(_flatten(table))
+    for changes in all_changes:
+        for path, value in changes.items():
+            if value is REMOVED:
+                values.pop(path, None)
+                continue
+            for other in [other for other in values if other != path and _overlap(path, other)]:
+                del values[other]
+            values[path] = value
+    result: dict[str, Any] = {}
+    for (*parents, name), value in values.items():
+        nested = result
+        for parent in parents:
+            nested = nested.setdefault(parent, {})
+        nested[name] = value
+    return result
+
+
+def _contradict(path: KeyPath, value: Any, other_path: KeyPath, other_value: Any) -> bool:
+    if path == other_path:
+        return not values_equal(value, other_value)
+    return _overlap(path, other_path) and value is not REMOVED and other_value is not REMOVED
+
+
+def _overlap(path: KeyPath, other: KeyPath) -> bool:
+    return path[: len(other)] == other[: len(path)]
+
+
+def _flatten(table: Table, prefix: KeyPath = ()) -> Iterator[tuple[KeyPath, Any]]:
+    """Yield the values of a table. A reference to a secret and an empty table count as one."""
+    for name, value in table.items():
+        if isinstance(value, Mapping) and value and not is_reference(value):
+            yield from _flatten(value, (*prefix, name))
+        else:
+            yield (*prefix, name), value

@@ -1,0 +1,1 @@
+"""The `stead ring conflicts`, `resolve` and `expel` commands."""

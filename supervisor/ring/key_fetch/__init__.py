@@ -1,0 +1,1 @@
+"""Deliver the new ring key to the remaining members after an expulsion."""

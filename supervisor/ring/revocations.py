@@ -1,0 +1,43 @@
+"""Find out which members have stored all revocations (see gossip/concurrency/tables.py).
+
+Each member publishes a digest of the revocations on its disk as the fact `revocations`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from supervisor.gossip.concurrency import tables
+from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.membership.members import Members, RingMember
+from supervisor.gossip.messages import Record
+from supervisor.gossip.record_types import departed_key, fact_prefix
+from supervisor.gossip.records.digest import hash16
+from supervisor.gossip.records.records import Records
+
+FACT: Final = "revocations"
+
+
+def build_confirmation(revocations: Record | None) -> dict[str, bytes]:
+    """Return the fact that confirms a version of the revocations, by name."""
+    revoked_ids = sorted(tables.read_table(revocations))
+    return {FACT: hash16(*revoked_ids)} if revoked_ids else {}
+
+
+def list_unconfirmed_members(records: Records, members: Members) -> list[RingMember]:
+    """Return the other members that have not confirmed the revocations in `records`."""
+    digest = build_confirmation(records.get(tables.REVOKED_KEY)).get(FACT)
+    if digest is None:
+        return []
+
+    def has_confirmed(member: RingMember) -> bool:
+        fact = records.get(f"{fact_prefix(member.id)}{FACT}")
+        return fact is not None and fact.body == digest
+
+    return [
+        member
+        for member in members
+        if member is not members.me
+        and not has_confirmed(member)
+        and not has_left(records.get(departed_key(member.id)), member.generation)
+    ]

@@ -1,0 +1,183 @@
+"""Changes that are made on both sides of a partition are combined, or shown as a conflict."""
+
+import json
+
+import pytest
+
+from steadlib.errors import DeniedError
+from supervisor.model.secrets import sealed
+from tests.sim.fleet import simulated_fleet
+
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+GROUP = "web.default"
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        yield fleet
+
+
+def run(host, *arguments, stdin=""):
+    result = host.stead(*arguments, stdin=stdin)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def start_web(fleet, strategy="none", count=2):
+    fleet.publish("t/web/1")
+    fleet.load("t/web", strategy=strategy)
+    hosts = fleet.add_hosts(count)
+    fleet.until_serving()
+    return hosts
+
+
+def configure(host, text):
+    host.ask("config apply", group=GROUP, body=text.encode(), wait_s=0)
+
+
+def list_conflicts(host):
+    return json.loads(run(host, "ring", "conflicts", "--json"))
+
+
+def list_incidents(host):
+    return [row["event"] for row in host.ask("incident list")["incidents"]]
+
+
+def set_password(host, value, *options):
+    run(host, "config", "apply", "--secret", GROUP, "password", "--no-wait", *options, stdin=value)
+
+
+def list_readers(host):
+    (row,) = host.ask("config secret-readers", group=GROUP)["rows"]
+    return [name.split()[0] for name in row["hosts"]]
+
+
+@pytest.mark.parametrize("strategy", ["none", "rolling"])
+@pytest.mark.parametrize("partition_s", [0, 120])
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_changes_to_different_keys_both_take_effect(tmp_path, strategy, partition_s, seed):
+    with simulated_fleet(tmp_path, seed=seed) as fleet:
+        a, b = start_web(fleet, strategy)
+        fleet.partition([a], [b])
+        configure(a, 'word = "from a"')
+        configure(b, 'password = "from b"')
+        fleet.wait(partition_s)
+        fleet.heal()
+        fleet.until_serving(word="from a", password="from b")
+        fleet.wait(60)
+        assert list_conflicts(a) == list_conflicts(b) == []
+        fleet.until_serving(word="from a", password="from b")
+
+
+@pytest.mark.parametrize("keep", ["current", "displaced"])
+def test_changes_to_one_key_are_a_conflict_until_an_operator_resolves_it(fleet, keep):
+    a, b = start_web(fleet)
+    fleet.partition([a], [b])
+    configure(a, 'word = "from a"')
+    configure(b, 'word = "draft"')
+    configure(b, 'word = "from b"')
+    fleet.heal()
+    fleet.until_serving(word="from b")
+    fleet.until("it is an incident", lambda: "degraded" in list_incidents(b))
+    configure(a, 'password = "unrelated"')
+    a.restart()
+    fleet.wait(60)
+    (row,) = list_conflicts(a)
+    assert (row["keys"], row["host"].split()[0], "values" in row) == (["word"], "h1", False)
+    assert "from a" in run(b, "ring", "conflicts", "--reveal")
+    assert row["id"] in run(b, "ring", "status")
+    assert row["id"] in b.stead("svc", "status").stderr
+
+    run(b, "ring", "resolve", row["id"], "--keep", keep)
+    fleet.until_serving(word="from b" if keep == "current" else "from a", password="unrelated")
+    fleet.until("the incident ends", lambda: "degraded" not in list_incidents(a))
+    fleet.add_host()
+    fleet.wait(60)
+    assert [list_conflicts(host) for host in fleet.hosts] == [[], [], []]
+
+
+def test_a_release_that_lost_to_another_one_is_a_conflict(fleet):
+    a, b = start_web(fleet, "rolling")
+    releases = [fleet.publish(f"t/web/{number}", channel="other") for number in (2, 3)]
+    fleet.partition([a], [b])
+    for host, release in zip((a, b), releases, strict=True):
+        run(host, "rollout", "start", GROUP, "--release", release, "--wait=0")
+    fleet.wait(1200)
+    fleet.heal()
+    fleet.wait(600)
+    assert [row["document"] for row in list_conflicts(a)] == [f"group/{GROUP}/change"]
+
+
+def test_the_same_file_on_both_sides_is_no_conflict_but_a_different_one_is(fleet):
+    a, b = start_web(fleet)
+    fleet.partition([a], [b])
+    for host in (a, b):
+        host.ask("file upload", group=GROUP, name="same", data=b"same", wait_s=0)
+        host.ask("file upload", group=GROUP, name="own", data=host.name.encode(), wait_s=0)
+    fleet.heal()
+    fleet.wait(90)
+    (row,) = list_conflicts(a)
+    assert row["document"] == f"group/{GROUP}/file/own"
+    run(a, "ring", "resolve", row["id"], "--keep", "displaced")
+    expected = row["host"].split()[0].encode()
+    for host in (a, b):
+        path = host.root.path / "svc/web/files/own"
+        fleet.until("the file is replaced", lambda path=path: path.read_bytes() == expected)
+
+
+def test_a_revocation_is_final_and_names_the_hosts_that_lack_it(fleet):
+    a, b, c = fleet.add_hosts(3)
+    fleet.wait(10)
+    started_at = fleet.now
+    first, second = (a.ask("sup token create", name=name)["token"] for name in ("one", "two"))
+    assert fleet.now - started_at < 0.1
+    assert a.ask("sup token revoke", id=first)["unconfirmed"] == []
+    assert fleet.now - started_at < 2
+    assert not any(host.inside.remote.is_operator(first) for host in (b, c))
+
+    fleet.isolate(c)
+    (unconfirmed,) = a.ask("sup token revoke", id=second)["unconfirmed"]
+    assert unconfirmed.startswith("h3")
+    late = [c.ask("sup token create", name="late")["token"] for _ in range(3)]
+    fleet.heal()
+    fleet.wait(90)
+    for host in fleet.hosts:
+        assert [row["name"] for row in host.ask("sup token list")] == ["late"] * len(late)
+
+
+def test_a_removed_reader_does_not_return_with_a_concurrent_value(fleet):
+    a, b, c = fleet.add_hosts(3)
+    fleet.wait(10)
+    set_password(a, "old", "--for", "h1,h2,h3")
+    fleet.wait(5)
+    fleet.partition([a], [b, c])
+    a.ask("config secret-readers", group=GROUP, remove=["h3"])
+    set_password(b, "new")
+    fleet.heal()
+    fleet.wait(90)
+    assert (list_readers(b), list_conflicts(b)) == (["h1", "h2"], [])
+    assert read_password(a) == "new"
+    with pytest.raises(DeniedError):
+        read_password(c)
+
+    a.ask("config secret-readers", group=GROUP, add=["h3"])
+    fleet.wait(60)
+    assert read_password(c) == "new"
+
+
+def test_readers_that_are_added_concurrently_are_all_kept(fleet):
+    a, b, _, _ = fleet.add_hosts(4)
+    fleet.wait(10)
+    set_password(a, "old", "--for", "h1,h2")
+    fleet.wait(5)
+    fleet.isolate(a)
+    a.ask("config secret-readers", group=GROUP, add=["h3"])
+    b.ask("config secret-readers", group=GROUP, add=["h4"])
+    fleet.heal()
+    fleet.wait(90)
+    assert (list_readers(b), list_conflicts(b)) == (["h1", "h2", "h3", "h4"], [])
+
+
+def read_password(host):
+    return sealed.read(host.inside.records, host.inside.ring.identity.key, f"{GROUP}/password")

@@ -1,0 +1,157 @@
+"""An expelled host is locked out of the ring, and every other host follows without help."""
+
+import json
+
+import pytest
+
+from steadlib.errors import ConflictError
+from supervisor.api.snapshot.content import decrypt
+from supervisor.gossip.messages import MemberHealth
+from supervisor.model.secrets import sealed
+from tests.sim.fleet import simulated_fleet
+from tests.sim.test_concurrent_changes import GROUP, configure, list_readers, run, set_password
+
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path, auto_scaling=False) as fleet:
+        yield fleet
+
+
+def get_keys(host):
+    return set(host.inside.ring.keyring.keys)
+
+
+def assert_locked_out(fleet, expelled, remaining):
+    fleet.until(
+        "the remaining hosts see each other",
+        lambda: all(len(host.inside.ring.list_peers()) == len(remaining) - 1 for host in remaining),
+        within_s=120,
+    )
+    assert len(set().union(*map(get_keys, remaining))) == 1
+    for host in expelled:
+        assert get_keys(host).isdisjoint(get_keys(remaining[0]))
+        stored = b"".join(record.body or b"" for record in host.inside.records.iter_all())
+        assert not any(key in stored for key in get_keys(remaining[0]))
+
+
+def test_the_host_loses_its_access_and_the_services_are_not_disturbed(fleet):
+    fleet.publish("t/web/1")
+    fleet.load("t/web")
+    a, b, c, stolen = fleet.add_hosts(4)
+    fleet.until_serving()
+    set_password(a, "old", "--for", "h1,h2,h3,h4")
+    fleet.until_serving(password="old")
+    stolen.ask("sup token create", name="back-door", role="administer")
+    stolen.ask("ring token create")
+    fleet.wait(30)
+    process_count = len(fleet.processes)
+
+    reply = json.loads(run(a, "ring", "expel", "h4", "--json"))
+    assert (len(reply["members"]), reply["waiting_for"], reply["absent"]) == (3, [], [])
+    assert [(secret["group"], secret["key"]) for secret in reply["secrets"]] == [
+        (GROUP, "password")
+    ]
+    configure(stolen, 'word = "evil"')
+    stolen.restart()
+    fleet.wait(120)
+    assert_locked_out(fleet, [stolen], [a, b, c])
+    assert [
+        process.host for process in fleet.processes[process_count:] if process.host != "h4"
+    ] == []
+    assert b.ask("sup token list") == b.ask("ring token list")["rows"] == []
+    assert list_readers(c) == ["h1", "h2", "h3"]
+    assert not any(host.serves(word="evil") for host in (a, b, c))
+
+
+@pytest.mark.parametrize("absence", ["power cut", "partition", "shutdown"])
+def test_a_host_that_missed_two_expulsions_catches_up(fleet, absence):
+    a, b, absent, first, second = fleet.add_hosts(5)
+    fleet.wait(30)
+    {"power cut": absent.power_off, "shutdown": absent.shut_down}.get(
+        absence, lambda: fleet.isolate(absent)
+    )()
+    fleet.wait(3900 if absence == "shutdown" else 60)  # A stopped member is forgotten in an hour.
+    a.restart()
+    fleet.wait(30)
+    assert [name.split()[0] for name in a.ask("ring expel", member="h4")["absent"]] == ["h3"]
+    b.ask("ring expel", member="h5")
+    fleet.heal() if absence == "partition" else absent.power_on()
+    fleet.wait(5)
+    assert_locked_out(fleet, [first, second], [a, b, absent])
+    absent.restart()
+    assert_locked_out(fleet, [first, second], [a, b, absent])
+
+
+@pytest.mark.parametrize("partition_s", [0, 60])
+def test_concurrent_expulsions_lock_out_both_hosts(fleet, partition_s):
+    a, x, b, y = fleet.add_hosts(4)
+    fleet.wait(30)
+    fleet.partition([a, x], [b, y])
+    a.ask("ring expel", member="h4", wait_s=0)
+    b.ask("ring expel", member="h2", wait_s=0)
+    fleet.wait(partition_s)
+    fleet.heal()
+    fleet.wait(180)
+    assert_locked_out(fleet, [x, y], [a, b])
+
+
+def test_an_expelled_host_cannot_make_the_others_adopt_its_own_key(fleet):
+    a, b, stolen = fleet.add_hosts(3)
+    fleet.wait(30)
+    a.ask("ring expel", member="h3")
+    keys = get_keys(a)
+    stolen.ask("ring expel", member="h1", wait_s=0)
+    fleet.wait(180)
+    assert get_keys(a) == get_keys(b) == keys
+    assert_locked_out(fleet, [stolen], [a, b])
+
+
+def test_a_host_cannot_expel_itself(fleet):
+    with pytest.raises(ConflictError):
+        fleet.add_host().ask("ring expel", member="h1")
+
+
+def test_both_copies_of_a_generated_password_are_rotated(fleet):
+    a, _ = fleet.add_hosts(2)
+    fleet.wait(10)
+    copies = [("shop.default", "redis.password"), ("shop-redis.default", "password")]
+    for group, key in (*copies, ("shop.default", "api_key")):
+        run(
+            a, "config", "apply", "--secret", group, key, "--no-wait", "--for", "h1,h2", stdin="old"
+        )
+    run(a, "ring", "expel", "h2", "--rotate")
+
+    def read(group, key):
+        return sealed.read(a.inside.records, a.inside.ring.identity.key, f"{group}/{key}")
+
+    assert read(*copies[0]) == read(*copies[1]) != read("shop.default", "api_key") == "old"
+    assert len(sealed.get_stored_secret(a.inside.records, *copies[0]).readers) == 1
+
+
+def test_the_snapshot_is_saved_again_with_the_new_key(tmp_path):
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        a, _, stolen = fleet.add_hosts(3)
+        fleet.wait(90)
+        configure(a, 'word = "kept"')
+        fleet.wait(30)
+        fleet.lose_host(stolen)
+        a.ask("ring expel", member="h3")
+        fleet.wait(60)
+        assert GROUP in decrypt(fleet.aws.snapshot, a.inside.ring.keyring, thing="").groups
+
+
+@pytest.mark.timeout(900)
+def test_one_of_300_hosts_is_expelled_within_ten_seconds(fleet):
+    hosts = fleet.add_hosts(300)
+    fleet.until("all have met", lambda: all(len(h.inside.ring.list_peers()) == 299 for h in hosts))
+    fleet.wait(10)
+    started_at = fleet.now
+    reply = hosts[0].ask("ring expel", member="h300")
+    print(f"expelled in {fleet.now - started_at:.1f} s")
+    assert (len(reply["members"]), fleet.now - started_at <= 10) == (299, True)
+    fleet.wait(10)
+    assert_locked_out(fleet, hosts[-1:], hosts[:-1])
+    assert not any(member.health is MemberHealth.DEAD for member in hosts[1].inside.ring.members)

@@ -1,0 +1,92 @@
+"""A host's records with the production rules for writing and merging, but without a network."""
+
+from functools import cache
+
+from steadlib.wire import encode
+from supervisor.gossip.concurrency import tables
+from supervisor.gossip.concurrency.conflicts import Stage, list_open_conflicts
+from supervisor.gossip.concurrency.lineage import parse_version
+from supervisor.gossip.concurrency.reconciler import Reconciler
+from supervisor.gossip.concurrency.writes import draft_write
+from supervisor.gossip.keys.identity import MemberKey
+from supervisor.gossip.records.records import Records
+
+
+@cache
+def make_key(name):
+    return MemberKey(name.encode().ljust(32))
+
+
+class Replica:
+    def __init__(self, name):
+        self.key = make_key(name)
+        self.records = Records(bytes(8), lambda *_: True)
+        self.reconciler = Reconciler(self.records)
+        self.fallbacks = {}  # A disk also keeps the version before the current one.
+
+    def merge(self, record):
+        before = self.records.get(record.key)
+        if self.records.merge(record):
+            if before is not None and before != self.records.get(record.key):
+                self.fallbacks[record.key] = before
+            for derived in self.reconciler.derive(record.key):
+                self.merge(derived)
+
+    def restart(self):
+        stored = [*self.fallbacks.values(), *self.records.iter_all()]
+        self.records = Records(bytes(8), lambda *_: True)
+        self.reconciler = Reconciler(self.records)
+        for record in stored:
+            self.records.merge(record)
+        for derived in self.reconciler.derive():
+            self.merge(derived)
+
+    def read(self, key):
+        record = self.records.get(key)
+        return parse_version(record).fields if record is not None else None
+
+    def write(self, key, fields, *, requested=True):
+        body = fields if isinstance(fields, bytes | None) else encode(fields)
+        for record in draft_write(
+            self.records, self.key, key, body, expect=None, requested=requested
+        ):
+            self.merge(record)
+        return record
+
+    def write_as_older_version(self, key, fields):
+        body = None if fields is None else encode(fields)
+        self.merge(self.records.draft_document(key, body, expect=None, author=self.key))
+
+    def revoke(self, key, token_id):
+        fields = self.read(key)
+        del fields["tokens"][token_id]
+        self.write(key, fields)
+        rows = tables.build_revocations(key, [token_id])
+        current = self.records.get(tables.REVOKED_KEY)
+        self.write(tables.REVOKED_KEY, tables.add_rows(tables.REVOKED_KEY, current, rows))
+
+    def resolve(self, conflict):
+        assert self.records.get(conflict.record_key).version.major == Stage.OPEN
+        self.write(conflict.record_key, conflict.encode_resolution())
+
+    @property
+    def conflicts(self):
+        return list_open_conflicts(self.records)
+
+    def pull(self, other, rng=None):
+        records = list(other.records.iter_all())
+        if rng is not None:
+            rng.shuffle(records)
+        for record in records:
+            self.merge(record)
+
+
+def converge(*replicas, rng=None):
+    for _ in range(10):
+        if len({replica.records.digest for replica in replicas}) == 1:
+            return
+        for replica in replicas:
+            for other in replicas:
+                if other is not replica:
+                    replica.pull(other, rng)
+    raise AssertionError("the replicas do not converge")

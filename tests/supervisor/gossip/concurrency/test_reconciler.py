@@ -1,0 +1,254 @@
+"""The merge laws, and particular histories that the random ones do not reach."""
+
+from dataclasses import replace
+from functools import reduce
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from steadlib.limits import RING_CONFIG_MAX
+from steadlib.wire import decode_map
+from supervisor.gossip.concurrency import sets, tables
+from supervisor.gossip.concurrency.lineage import (
+    SLOTS_MAX,
+    Lineage,
+    Version,
+    combine,
+    parse_version,
+)
+from supervisor.gossip.keys import expulsion, key_rotation
+from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY, IssuedKey, RingKeys
+from tests.supervisor.gossip.concurrency.replica import Replica, converge
+
+FILE, TOKENS, JOIN = "group/web.default/file/a", "ring/operators", "ring/join"
+RULES = "ring/incident-rules"
+few_examples = settings(max_examples=30, deadline=None, derandomize=True)
+short_bytes = st.binary(min_size=1, max_size=1)
+lineages = st.builds(Lineage, st.dictionaries(short_bytes, st.integers(1, 9)), st.integers(0, 9))
+table_values = st.dictionaries(short_bytes, st.tuples(st.integers(0, 3), short_bytes))
+edits = st.lists(st.tuples(st.sampled_from("abcd"), st.sampled_from([None, 1, 2])), max_size=4)
+
+
+def fork(key, fields, count=2):
+    replicas = [Replica(f"h{number}") for number in range(count)]
+    replicas[0].write(key, fields)
+    converge(*replicas)
+    return replicas
+
+
+def assert_laws(merge, a, b, c):
+    assert merge(a, b) == merge(b, a)
+    assert merge(merge(a, b), c) == merge(a, merge(b, c))
+    assert merge(merge(a, b), b) == merge(a, b)
+
+
+@few_examples
+@given(lineages, lineages, lineages)
+def test_lineages_form_a_semilattice(a, b, c):
+    assert_laws(combine, a, b, c)
+    assert combine(a, b).covers(a)
+
+
+@few_examples
+@given(table_values, table_values, table_values)
+def test_tables_form_a_semilattice(a, b, c):
+    def merge(*values):
+        rows = decode_map(tables.encode_table(tables.REVOKED_KEY, *values), subject="")["rows"]
+        return {row_id: tuple(row) for row_id, row in rows.items()}
+
+    assert_laws(merge, a, b, c)
+
+
+@few_examples
+@given(st.tuples(edits, edits, edits))
+def test_sets_form_a_semilattice(all_edits):
+    replicas = fork(TOKENS, {"tokens": {"a": {}, "b": {}}, "setting": 0}, 3)
+    for number, (replica, own_edits) in enumerate(zip(replicas, all_edits, strict=True)):
+        for name, value in own_edits:
+            fields = replica.read(TOKENS)
+            if value is None:
+                fields["tokens"].pop(name, None)
+            elif name == "a":
+                fields["setting"] = value
+            else:
+                fields["tokens"][f"{name}{number}"] = {}
+            replica.write(TOKENS, fields)
+    versions = [parse_version(replica.records.get(TOKENS)) for replica in replicas]
+
+    def merge(first, second):
+        merged = sets.merge_sets(first, second)
+        return Version(versions[0].record, merged.fields, merged.lineage)
+
+    assert_laws(merge, *versions)
+
+
+def test_hosts_that_detect_the_same_conflict_derive_the_same_record():
+    a, b, c = fork(FILE, {"data": 0}, 3)
+    a.write(FILE, {"data": 1})
+    b.pull(a)
+    c.write(FILE, {"data": 2})
+    c.write(FILE, {"data": 3})
+    a.pull(c)
+    b.pull(c)
+    assert len(a.conflicts) == 1
+    assert a.records.digest == b.records.digest
+
+
+def test_a_resolved_conflict_stays_closed_when_a_host_with_the_displaced_write_returns():
+    a, b, late = fork(FILE, {"data": 0}, 3)
+    a.write(FILE, {"data": 1})
+    late.pull(a)
+    a.write(FILE, {"data": 2})
+    for value in (3, 4, 5):
+        b.write(FILE, {"data": value})
+    converge(a, b)
+    b.resolve(b.conflicts[0])
+    b.write(FILE, {"data": 6})
+    assert b.records.list_conflict_records() == []
+    converge(a, b, late)
+    assert (late.conflicts, late.read(FILE)) == ([], {"data": 6})
+
+
+def test_a_request_wins_against_what_a_host_wrote_on_its_own():
+    a, b = fork(FILE, {"data": "old"})
+    a.write(FILE, {"data": "new"})
+    for _ in range(3):
+        b.write(FILE, {"data": "old"}, requested=False)
+    converge(a, b)
+    assert (b.read(FILE), b.conflicts) == ({"data": "new"}, [])
+
+
+def test_many_writers_in_turn_cause_no_conflict():
+    first, offline = fork(FILE, {"data": 0})
+    for number in range(SLOTS_MAX + 2):
+        writer = Replica(f"writer{number}")
+        writer.pull(first)
+        writer.write(FILE, {"data": number})
+        first.pull(writer)
+    converge(first, offline)
+    assert (offline.read(FILE), offline.conflicts) == ({"data": SLOTS_MAX + 1}, [])
+
+
+def test_an_older_host_causes_no_conflict_and_does_not_hide_one():
+    a, b, old = fork(FILE, {"data": 0}, 3)
+    old.write_as_older_version(FILE, None)
+    old.write_as_older_version(FILE, {"data": 1})
+    converge(a, b, old)
+    assert a.conflicts == []
+    a.write(FILE, {"data": 2})
+    b.write(FILE, {"data": 3})
+    converge(a, b, old)
+    old.write_as_older_version(FILE, {"data": 4})
+    converge(a, b, old)
+    assert len(a.conflicts) == 1
+
+
+def test_an_older_host_cannot_bring_back_a_revoked_token_or_its_sessions():
+    a, old = fork(TOKENS, {"tokens": {"leaver": {}, "reader": {}}})
+    a.revoke(TOKENS, "leaver")
+    stale = {"leaver": {}, "reader": {}, "s1": {"of": "leaver"}, "s2": {"of": "reader"}}
+    for _ in range(3):
+        old.write_as_older_version(TOKENS, {"tokens": stale})
+    a.pull(old)
+    assert set(a.read(TOKENS)["tokens"]) == {"reader", "s2"}
+
+
+def test_a_token_that_an_older_host_has_revoked_is_not_restored():
+    for name in "abcdef":  # The name decides which write wins the tie.
+        a, old = fork(TOKENS, {"tokens": {"leaver": {}}})
+        a.write(TOKENS, {"tokens": {"leaver": {}, name: {}}})
+        old.write_as_older_version(TOKENS, {"tokens": {}})
+        has_old_won = old.records.is_superseded(a.records.get(TOKENS))
+        converge(a, old)
+        assert set(a.read(TOKENS)["tokens"]) == ({name} if has_old_won else {"leaver", name})
+
+
+def test_concurrent_uses_of_a_join_token_are_counted_up_to_its_limit():
+    replicas = fork(JOIN, {"tokens": {b"t": {"uses": 3, "used": [b"first"]}}}, 4)
+    for number, replica in enumerate(replicas):
+        replica.write(JOIN, {"tokens": {b"t": {"uses": 3, "used": [b"first", bytes([number])]}}})
+    converge(*replicas)
+    used = replicas[0].read(JOIN)["tokens"][b"t"]["used"]
+    assert (used[0], len(set(used)), replicas[0].conflicts) == (b"first", 3, [])
+
+
+def test_settings_merge_by_field_and_only_the_same_field_conflicts():
+    a, b = fork(RULES, {"silences": [], "pages": "", "inhibit": True, "group_by": "group"})
+    a.write(RULES, {"silences": [{"id": "1"}], "pages": "a", "inhibit": False, "group_by": "group"})
+    b.write(RULES, {"silences": [{"id": "2"}], "pages": "b", "inhibit": True, "group_by": "host"})
+    converge(a, b)
+    rules = a.read(RULES)
+    assert (len(rules["silences"]), rules["inhibit"], rules["group_by"]) == (2, False, "host")
+    assert [conflict.field for conflict in a.conflicts] == ["pages"]
+
+
+def test_a_union_that_is_too_large_keeps_the_tokens_that_expire_last():
+    a, b = fork(TOKENS, {"tokens": {}})
+    for replica, start in ((a, 0), (b, 100)):
+        tokens = {f"t{n}": {"until": n, "name": "x" * 500} for n in range(start, start + 100)}
+        replica.write(TOKENS, {"tokens": tokens})
+    converge(a, b)
+    assert len(a.records.get(TOKENS).body) <= RING_CONFIG_MAX
+    assert {"t199", "t99"} <= a.read(TOKENS)["tokens"].keys()
+
+
+def test_malformed_documents_raise_nothing():
+    values = [
+        b"",
+        b"\x01",
+        {"lineage": 1},
+        {"lineage": {"seen": {b"x": -1}}},
+        {"tokens": [1]},
+        None,
+    ]
+    for key in (FILE, TOKENS, DOCUMENT_KEY, tables.REVOKED_KEY, "ring/conflict/a"):
+        a, b = Replica("a"), Replica("b")
+        for value in values:
+            a.write(key, value)
+            b.write(key, {"rows": 1, "tokens": {"a": 1}, "key": 2})
+            converge(a, b)
+
+
+def make_ring_key(number):
+    return IssuedKey(f"{number:014}", bytes([number]) * 32)
+
+
+def merge_key_changes(*changes):
+    first = make_ring_key(1)
+    keys = RingKeys(first.id, (first,))
+    replicas = fork(DOCUMENT_KEY, key_rotation.encode_document(keys), len(changes))
+    for replica, steps in zip(replicas, changes, strict=True):
+        for count in range(1, len(steps) + 1):
+            changed = reduce(lambda current, step: step(current), steps[:count], keys)
+            replica.write(DOCUMENT_KEY, key_rotation.encode_document(changed))
+    converge(*replicas)
+    return key_rotation.parse_document(replicas[0].records.get(DOCUMENT_KEY).body)
+
+
+def add_key(number):
+    return lambda keys: key_rotation.add(keys, make_ring_key(number))
+
+
+def use_key(number):
+    return lambda keys: replace(keys, primary=make_ring_key(number).id)
+
+
+def expel(number, member):
+    remaining = {b"x" * 16, b"y" * 16, b"z" * 16} - {member * 16}
+    return lambda keys: expulsion.expel(keys, make_ring_key(number), [member * 16], remaining)
+
+
+def test_concurrently_added_keys_are_all_kept():
+    keys = merge_key_changes([add_key(2), use_key(2)], [add_key(3), add_key(4), add_key(5)])
+    assert (len(keys.keys), keys.primary) == (5, make_ring_key(2).id)
+
+
+def test_a_key_that_the_expelled_member_may_have_seen_does_not_survive():
+    keys = merge_key_changes([expel(2, b"x")], [add_key(3), use_key(3)])
+    assert (keys.keys, keys.is_exposed) == ((make_ring_key(2),), False)
+    assert make_ring_key(3).id in keys.removed
+
+
+def test_concurrent_expulsions_exclude_both_members_and_call_for_another_key():
+    keys = merge_key_changes([expel(2, b"x")], [expel(3, b"y")])
+    assert (len(keys.keys), keys.is_exposed, keys.roster) == (1, True, b"z" * 12)
