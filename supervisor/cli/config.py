@@ -223,6 +223,7 @@ def config_apply(
             key=key,
             body=sealed_secret.body,
             revision=sealed_secret.revision,
+            has_default_readers=sealed_secret.has_default_readers,
             policy=policy,
         )
         submit_config_change(secret_request, root, **options)

@@ -50,7 +50,11 @@ def build_secret_request(
     secret = sealed.seal(group, key, get_value(), readers, by=get_login_name(), at=clock.wall())
     say(f"{key} is encrypted for {', '.join(recipients.hosts)}")
     return StoreSecret(
-        group=group, key=key, body=secret.encode_body(), revision=recipients.revision
+        group=group,
+        key=key,
+        body=secret.encode_body(),
+        revision=recipients.revision,
+        has_default_readers=not hosts,
     )
 
 

@@ -1,51 +1,83 @@
 """Remember the members that are switched off, for longer than the member table does.
 
 The table forgets a stopped member after an hour and a dead one after three days. Such a host may
-still return, so an expulsion must not lock it out.
+still return, so an expulsion must not lock it out. A host that was locked out before must stay
+locked out, so each entry has the ID of the key that the host last used.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from steadlib.errors import SteadError
 from steadlib.messages import from_plain
-from supervisor.gossip.membership.members import RingMember
-from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.gossip.keys import key_rotation
+from supervisor.gossip.keys.identity import member_id
+from supervisor.gossip.keys.key_rotation import RingKeys
+from supervisor.gossip.membership.members import Members
+from supervisor.gossip.messages import Announcement, MemberHealth, MemberId
 from supervisor.gossip.records import checksummed_file
+from supervisor.gossip.records.records import Records
+from supervisor.ring.keyfiles import read_key_document
 
-ABSENT_MAX: Final = 500  # The members that have been absent for the longest time are forgotten.
+ABSENT_MAX: Final = 2000  # The members that have been absent for the longest time are forgotten.
+
+
+class AbsentMember(NamedTuple):
+    id: MemberId
+    name: str
+    key_id: bytes
 
 
 class AbsentMembers:
-    """The names of the absent members by ID, in the order in which they disappeared."""
+    """The absent members by ID, in the order in which they disappeared."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         try:
             rows = from_plain(
-                checksummed_file.read(path) or [], list[tuple[MemberId, str]], thing=str(path)
+                checksummed_file.read(path) or [], list[AbsentMember], thing=str(path)
             )
         except (checksummed_file.Damaged, SteadError):
             rows = []
-        self.names: dict[MemberId, str] = dict(rows)
-        self._saved = self.names
+        self.by_id = {row.id: row for row in rows}
+        self._saved = self.by_id
 
-    def update(self, members: Iterable[RingMember]) -> bool:
+    def add_saved_peers(self, peers: Iterable[Announcement], key_id: bytes) -> None:
+        """Count the peers of the previous run as absent until they respond."""
+        rows = (AbsentMember(member_id(peer.public_key), peer.name, key_id) for peer in peers)
+        self.by_id = self.by_id | {row.id: row for row in rows if row.id not in self.by_id}
+
+    def update(self, members: Members, records: Records) -> bool:
         """Take note of the members' health, and return whether there is something to save."""
-        names = dict(self.names)
+        rows = dict(self.by_id)
         for member in members:
-            if member.health in (MemberHealth.DEAD, MemberHealth.DEPARTED):
-                names[member.id] = member.announcement.name
-            else:
-                names.pop(member.id, None)
-        self.names = dict(list(names.items())[-ABSENT_MAX:])
-        return self.names != self._saved
+            if member.health in (MemberHealth.ALIVE, MemberHealth.SUSPECT):
+                rows.pop(member.id, None)
+            elif (fact := records.get(key_rotation.fact_key(member.id))) is not None:
+                for uses in key_rotation.collect_key_usage([(member.id, fact.body)]).values():
+                    rows[member.id] = AbsentMember(
+                        member.id, member.announcement.name, uses.primary
+                    )
+        keys = read_key_document(records)
+        for expelled in keys.expelled if keys is not None else ():
+            rows.pop(expelled, None)
+        self.by_id = dict(list(rows.items())[-ABSENT_MAX:])
+        return self.by_id != self._saved
+
+    def select_eligible(self, keys: RingKeys) -> dict[MemberId, AbsentMember]:
+        """Return the absent members that nothing but an expulsion of others has cut off."""
+        key_ids = {*keys.replaced, *(key.id for key in keys.keys)}
+        return {
+            row.id: row
+            for row in self.by_id.values()
+            if row.key_id in key_ids and row.id not in keys.expelled
+        }
 
     def save(self) -> None:
         """Write the list to disk. This method blocks, and raises StorageError on failure."""
-        names = self.names
-        checksummed_file.write(self._path, list(names.items()))
-        self._saved = names
+        rows = self.by_id
+        checksummed_file.write(self._path, [list(row) for row in rows.values()])
+        self._saved = rows

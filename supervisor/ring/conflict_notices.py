@@ -11,6 +11,11 @@ NEXT_STEP: Final = "stead ring conflicts"
 
 
 def describe_conflict(conflict: Conflict) -> str:
+    if (conflict.key, conflict.field) == ("ring/join", "seed"):
+        return (
+            "two hosts gave the ring a new fingerprint at once, so recent join tokens may not work "
+            f"and should be created again (conflict {conflict.id[:8]})"
+        )
     return (
         f"a change to {conflict.key} is not in effect, because a concurrent change displaced it "
         f"(conflict {conflict.id[:8]})"

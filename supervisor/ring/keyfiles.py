@@ -10,6 +10,8 @@ disk contain the same keys.
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 from hart.keys.cache import KeyCache, KeyKind, KeyName, RingKey
 from steadlib.errors import InputError, SteadError
 from steadlib.files import translate_os_errors
@@ -22,6 +24,7 @@ from supervisor.gossip.keys.key_rotation import (
     parse_document,
 )
 from supervisor.gossip.keys.keyring import Keyring, key_id
+from supervisor.gossip.messages import Record
 from supervisor.gossip.records.records import Records
 
 
@@ -54,6 +57,19 @@ def read_key_document(records: Records) -> RingKeys | None:
         return get_key_document(records)
     except InputError:  # The error was reported when the document arrived.
         return None
+
+
+def get_access_epoch(records: Records) -> bytes:
+    """Return the value that valid tokens and join rules contain, or b"" if all are valid."""
+    return _read_access_epoch(records.get(DOCUMENT_KEY))
+
+
+@lru_cache(maxsize=1)
+def _read_access_epoch(document: Record | None) -> bytes:
+    try:
+        return parse_document(document.body).access_epoch if document and document.body else b""
+    except InputError:
+        return b""
 
 
 def load_initial_keyring(cache: KeyCache, ring: str, records: Records) -> tuple[Keyring, str]:

@@ -83,7 +83,8 @@ from supervisor.ring.absent_members import AbsentMembers
 from supervisor.ring.disk_queue import Backlog
 from supervisor.ring.explain import explain
 from supervisor.ring.keychain import Keychain
-from supervisor.ring.keyfiles import read_key_document
+from supervisor.ring.keyfiles import is_being_replaced_manually, read_key_document
+from supervisor.ring.older_members import has_older_reader
 from supervisor.ring.own_address import HostAddress, bind_gossip_sockets
 from supervisor.ring.revocations import build_confirmation
 from supervisor.ring.sources import NO_RING, create_sources
@@ -195,6 +196,8 @@ class Ring:
         self._saved_at = float("-inf")  # When the member list was last saved.
         self._has_seen_member = False
         self.absent_members = AbsentMembers(settings.ring_state_dir / "absent")
+        if not is_being_replaced_manually(keyring, records):
+            self.absent_members.add_saved_peers(saved.announcements, keyring.primary_id)
         # The reason for each member's latest health change.
         self.health_change_reasons: dict[MemberId, str] = {}
         # Set when a member first responds after startup, or when the wait times out.
@@ -490,7 +493,13 @@ class Ring:
         """
         self._check_write(key)
         draft = partial(
-            draft_write, key=key, body=body, expect=expect, revision=revision, requested=requested
+            draft_write,
+            key=key,
+            body=body,
+            expect=expect,
+            revision=revision,
+            requested=requested,
+            omits_lineage=has_older_reader(self.records, key, body),
         )
         record, is_superseded = await self._commit(
             key, lambda: draft(self.records, self.identity.key)
@@ -559,6 +568,11 @@ class Ring:
         """Send join requests to these addresses."""
         if self.driver is not None:
             self._execute_effects(self.node.join(addresses, clock.now()))
+
+    def sync_with(self, members: Iterable[MemberId]) -> None:
+        """Compare all records with these members now."""
+        if self.driver is not None:
+            self._execute_effects(self.node.sync_with(members, clock.now()))
 
     async def rejoin(self) -> None:
         """Rejoin the ring after a departure, as a new generation of the same member."""
@@ -750,7 +764,7 @@ class Ring:
             if not has_first_peer and clock.now() - self._saved_at < save_interval_s:
                 continue
             self._saved_at = clock.now()
-            if self.absent_members.update(self.members):
+            if self.absent_members.update(self.members, self.records):
                 save = self.absent_members.save
                 self._record_disk_result(await asyncio.to_thread(capture_storage_error, save))
             if (announcements := self._members_to_contact()) is not None:

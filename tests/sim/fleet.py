@@ -115,6 +115,14 @@ class Fleet:
     def add_hosts(self, count: int, **options: Any) -> list[FleetHost]:
         return [self.add_host(**options) for _ in range(count)]
 
+    def launch_hosts(self, count: int) -> list[FleetHost]:
+        """Launch hosts at the same time, without loading services."""
+        hosts = [self._create_host({}) for _ in range(count)]
+        for host in hosts:
+            host.power_on()
+        self.until("all hosts are up", lambda: all(host.is_up for host in hosts))
+        return hosts
+
     def _create_host(self, overrides: Mapping[str, Any]) -> FleetHost:
         number = len(self._machines) + 1
         name, address = f"h{number}", f"10.0.{number >> 8}.{number & 255}"

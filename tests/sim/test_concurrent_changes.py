@@ -109,6 +109,23 @@ def test_a_release_that_lost_to_another_one_is_a_conflict(fleet):
     assert [row["document"] for row in list_conflicts(a)] == [f"group/{GROUP}/change"]
 
 
+def test_a_release_is_not_forgotten_behind_a_later_change_of_its_side(fleet):
+    a, b = start_web(fleet, "rolling")
+    release = fleet.publish("t/web/2", channel="other")
+    fleet.isolate(a)
+    fleet.wait(60)
+    run(a, "rollout", "start", GROUP, "--release", release, "--wait=0")
+    fleet.wait(1200)
+    configure(a, 'word = "from a"')
+    for number in range(4):
+        configure(b, f'password = "{number}"')
+        fleet.wait(600)
+    fleet.heal()
+    fleet.wait(600)
+    assert not b.serves(release=release)
+    assert [row["document"] for row in list_conflicts(a)] == [f"group/{GROUP}/change"]
+
+
 def test_the_same_file_on_both_sides_is_no_conflict_but_a_different_one_is(fleet):
     a, b = start_web(fleet)
     fleet.partition([a], [b])

@@ -76,7 +76,7 @@ def test_a_host_that_missed_two_expulsions_catches_up(fleet, absence):
     fleet.wait(3900 if absence == "shutdown" else 60)  # A stopped member is forgotten in an hour.
     a.restart()
     fleet.wait(30)
-    assert [name.split()[0] for name in a.ask("ring expel", member="h4")["absent"]] == ["h3"]
+    assert a.ask("ring expel", member="h4")["absent"] == ["h3"]
     b.ask("ring expel", member="h5")
     fleet.heal() if absence == "partition" else absent.power_on()
     fleet.wait(5)
@@ -109,6 +109,56 @@ def test_an_expelled_host_cannot_make_the_others_adopt_its_own_key(fleet):
     assert_locked_out(fleet, [stolen], [a, b])
 
 
+def test_a_host_that_stopped_before_the_expelling_host_joined_catches_up(fleet):
+    a, absent, stolen = fleet.add_hosts(3)
+    fleet.wait(30)
+    absent.shut_down()
+    fleet.wait(3900)
+    new = fleet.add_host()
+    fleet.wait(30)
+    new.ask("ring expel", member="h3")
+    absent.power_on()
+    fleet.wait(5)
+    assert_locked_out(fleet, [stolen], [a, new, absent])
+
+
+@pytest.mark.parametrize("is_excluded_first", [True, False])
+def test_a_host_that_was_excluded_by_hand_cannot_fetch_the_key(fleet, is_excluded_first):
+    a, b, excluded, stolen = fleet.add_hosts(4)
+    fleet.wait(30)
+    excluded.power_off()
+    fleet.wait(60)
+    if not is_excluded_first:
+        a.ask("ring expel", member="h4")
+    old = a.inside.ring.keyring.primary_id.hex()
+    a.ask("ring key use", key=a.ask("ring key add")["key"])
+    a.ask("ring key remove", key=old, exclude=True)
+    if is_excluded_first:
+        a.ask("ring expel", member="h4")
+    excluded.power_on()
+    fleet.wait(120)
+    assert_locked_out(fleet, [excluded, stolen], [a, b])
+
+
+def test_tokens_that_the_host_gave_to_a_cut_off_member_never_become_valid(fleet):
+    a, cut_off, stolen = fleet.add_hosts(3)
+    fleet.wait(30)
+    fleet.isolate(a)
+    a.ask("ring expel", member="h3", wait_s=0)
+    token = stolen.ask("sup token create", name="back-door", role="administer")["token"]
+    stolen.ask("ring token create")
+    fleet.until("the token arrives", lambda: cut_off.inside.remote.is_operator(token))
+    own_token = a.ask("sup token create", name="ann")["token"]
+    fleet.heal()
+    fleet.step_until("the key arrives", lambda: get_keys(cut_off) == get_keys(a))
+    for _ in range(2):
+        for host in (a, cut_off):
+            assert not host.inside.remote.is_operator(token)
+            assert host.ask("ring token list")["rows"] == []
+        fleet.wait(60)
+    assert cut_off.inside.remote.is_operator(own_token)
+
+
 def test_a_host_cannot_expel_itself(fleet):
     with pytest.raises(ConflictError):
         fleet.add_host().ask("ring expel", member="h1")
@@ -138,14 +188,16 @@ def test_the_snapshot_is_saved_again_with_the_new_key(tmp_path):
         configure(a, 'word = "kept"')
         fleet.wait(30)
         fleet.lose_host(stolen)
-        a.ask("ring expel", member="h3")
-        fleet.wait(60)
+        a.ask("ring expel", member="h3", wait_s=0)
+        for host in fleet.hosts:
+            host.kill_supervisor()
+        fleet.wait(120)
         assert GROUP in decrypt(fleet.aws.snapshot, a.inside.ring.keyring, thing="").groups
 
 
 @pytest.mark.timeout(900)
 def test_one_of_300_hosts_is_expelled_within_ten_seconds(fleet):
-    hosts = fleet.add_hosts(300)
+    hosts = fleet.launch_hosts(300)
     fleet.until("all have met", lambda: all(len(h.inside.ring.list_peers()) == 299 for h in hosts))
     fleet.wait(10)
     started_at = fleet.now

@@ -59,8 +59,8 @@ from supervisor.monitoring.notifications import message
 # The ring needs a few seconds to notice that a host is lost.
 FAILURE_DETECTION_TIMEOUT_S: Final = 30.0
 RING_KEY_WARNING: Final = (
-    "the host still has the ring key; if its disk may be compromised, run `stead ring expel` on "
-    "another host"
+    "the host still has the ring key; if its disk may be compromised, run this on another host: "
+    "stead ring expel"
 )
 
 
@@ -283,7 +283,7 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
             if is_forgotten and not other_projects:
                 expel(hosts, member.member_id, member.login)
             else:
-                warn(f"{member.login}: {RING_KEY_WARNING}")
+                warn(f"{member.login}: {RING_KEY_WARNING} {member.member_id}")
         other_members = {
             other: entry for other, entry in hosts.project_record.hosts.items() if other != host_id
         }
@@ -302,7 +302,7 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
 
 
 def expel(hosts: Hosts, member_id: str, label: str) -> None:
-    """Replace the ring key, which a former host knows. The removal succeeds even if that fails."""
+    """Replace the ring key, which a former host knows. Only warn if the ring refuses."""
     try:
         reply = hosts.configured[0].send(ExpelMember(member=member_id, keeps_tokens=True))
     except (ConflictError, LimitError, NotFoundError) as error:
@@ -342,8 +342,6 @@ def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None
         host = hosts.leaving[0]
         host.say(f"draining and stopping {hosts.project.service}")
         is_unused = remove(hosts, host)
-        if is_unused and hosts.configured:
-            expel(hosts, host.member_id, host.label)
         warn_about_exposed_secrets(hosts, host.label)
         if host.label in labels_to_purge:
             purge(hosts, host, is_unused=is_unused)
@@ -386,6 +384,8 @@ def remove(hosts: Hosts, host: Host) -> bool:
     if is_unused:
         host.send(DepartRing())
         host.call(StopSupervisor())
+        if hosts.configured and host.id in hosts.project_record.hosts:
+            expel(hosts, host.member_id, host.label)
     hosts.leaving.remove(host)
     hosts.update_record(
         hosts={

@@ -33,8 +33,13 @@ def read_ring_keys(hosts: Hosts) -> tuple[Host, dict[Host, set[str]]]:
     key_names_by_host = dict(
         zip(hosts.connected, map_concurrently(hosts.connected, list_ring_keys), strict=True)
     )
-    key_source = next(
-        (host for host in hosts.connected if key_names_by_host[host]), hosts.configured[0]
+    keyed_hosts = [host for host in hosts.connected if key_names_by_host[host]]
+    members = [host for host in keyed_hosts if host.id in hosts.project_record.hosts]
+    # A host that was expelled, or has missed an expulsion, has only older keys.
+    key_source = max(
+        members,
+        key=lambda host: max(key_names_by_host[host]),
+        default=next(iter(keyed_hosts), hosts.configured[0]),
     )
     for host in hosts.connected:
         if key_names_by_host[host] and not key_names_by_host[host] & key_names_by_host[key_source]:

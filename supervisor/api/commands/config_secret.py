@@ -158,6 +158,14 @@ async def store(host: Host, request: StoreSecret, _: ProgressCallback) -> None:
 async def store_value(host: Host, request: StoreSecret | ApplySecret) -> None:
     group, name = parse_secret_name(host, request)
     secret = sealed.parse(request.body)
+    removed = removed_readers.get_removed_readers(host.records, group).intersection(secret.readers)
+    if removed and request.has_default_readers and len(secret.readers) > 1:
+        raise ConflictError(
+            f"secret {name} of {group}",
+            f"is encrypted for {', '.join(format_readers(host, removed))}, which has just been "
+            "removed from the readers",
+            next="run the command again",
+        )
     if not request.dry_run:
         revision = request.revision
         if revision is None:

@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Iterator
+from dataclasses import replace
+from secrets import token_bytes
 from typing import Final
 
 from hart.keys.cache import generate_ring_key
@@ -17,6 +19,7 @@ from steadlib.errors import ConflictError, LimitError, NotFoundError
 from supervisor.api.backing_services.sharing import get_backing_group
 from supervisor.api.commands import ring_key, ring_token, sup_token
 from supervisor.api.commands.config import format_author
+from supervisor.api.commands.fleet.revocation import wait_for_members
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -30,11 +33,11 @@ from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.keys.key_rotation import IssuedKey
 from supervisor.gossip.messages import MemberId
 from supervisor.gossip.record_types import departed_key
-from supervisor.model.groups.facts import INTEGRITY_FEATURE
 from supervisor.model.messages.access import ExpelMember, ExposedSecret, MemberExpelled
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lookup import find_member
+from supervisor.ring.older_members import is_older_member
 from supervisor.ring.write_retry import retry_on_stale_write
 
 MEMBER_ID_PATTERN: Final = re.compile(r"[0-9a-f]{32}")
@@ -47,12 +50,12 @@ async def expel(host: Host, request: ExpelMember, say: ProgressCallback) -> Memb
     member, name = find_target(host, request.member)
     require_expellable(host, member, name)
     secrets = list(list_exposed_secrets(host, member))
-    # The new key comes first, so that the member cannot undo the other steps.
-    key = await replace_keys(host, expelled=[member])
+    # This one write locks the member out and invalidates the tokens. The rest only cleans up.
+    key = await replace_keys(host, expelled=[member], revokes_access=not request.keeps_tokens)
     host.journal.write("ring", f"member {name}", "expelled", by=format_author(host, request))
     if not request.keeps_tokens:
         await ring_token.revoke_join_access(host)
-        await sup_token.revoke_all(host)
+        await sup_token.update_tokens(host, dict)
         say("revoked all operator tokens, join tokens and join rules")
     await remove_from_readers(host, member)
     if ring.members.get(member) is not None:
@@ -64,10 +67,7 @@ async def expel(host: Host, request: ExpelMember, say: ProgressCallback) -> Memb
 
     live_before = set(ring_key.list_live_members(host)) - {member}
     wait_s = ring_key.RING_KEYS_WAIT_S if request.wait_s is None else request.wait_s
-    await host.changed.wait_until(lambda: not list_pending(), wait_s)
-    if not request.keeps_tokens:  # The member could write to the others until they had switched.
-        await ring_token.revoke_join_access(host)
-        await sup_token.revoke_all(host)
+    await wait_for_members(host, list_pending, wait_s)
     if host.settings.auto_scaling or host.settings.ring_snapshot:
         say(
             progress.warning(
@@ -79,13 +79,14 @@ async def expel(host: Host, request: ExpelMember, say: ProgressCallback) -> Memb
     unconfirmed = key_rotation.find_members_without_key(
         key.id, ring_key.get_key_usage(host), live_before
     )
+    absent = ring.absent_members.select_eligible(ring_key.get_current_keys(host))
     return MemberExpelled(
         member=member.hex(),
         name=name,
         key=key.id.hex(),
         members=ring_key.get_member_names(host, live_before.difference(unconfirmed)),
         waiting_for=ring_key.get_member_names(host, unconfirmed),
-        absent=list_absent_names(host, exclude={member, *live_before}),
+        absent=sorted(row.name for row in absent.values()),
         secrets=secrets,
     )
 
@@ -95,10 +96,10 @@ def find_target(host: Host, query: str) -> tuple[MemberId, str]:
     try:
         member = find_member(host.ring, query)
     except NotFoundError:
-        names = host.ring.absent_members.names
-        matches = [absent for absent, name in names.items() if query in (name, absent.hex())]
+        absent = host.ring.absent_members.by_id.values()
+        matches = [row for row in absent if query in (row.name, row.id.hex())]
         if len(matches) == 1:
-            return matches[0], names[matches[0]]
+            return matches[0].id, matches[0].name
         if MEMBER_ID_PATTERN.fullmatch(query):
             return bytes.fromhex(query), query[:8]
         raise
@@ -118,8 +119,7 @@ def require_expellable(host: Host, member: MemberId, name: str) -> None:
         for other in ring.members
         if other.id != member
         and not has_left(host.records.get(departed_key(other.id)), other.generation)
-        and (version := host.rollouts.get_supervisor_version(other.id)) is not None
-        and INTEGRITY_FEATURE not in version.supported_features
+        and is_older_member(host.records, other.id)
     ]
     if outdated:
         raise ConflictError(
@@ -131,16 +131,13 @@ def require_expellable(host: Host, member: MemberId, name: str) -> None:
 
 
 @retry_on_stale_write
-async def replace_keys(host: Host, *, expelled: Collection[MemberId]) -> IssuedKey:
+async def replace_keys(
+    host: Host, *, expelled: Collection[MemberId], revokes_access: bool = False
+) -> IssuedKey:
     """Replace all keys with a new one, which every known member but the expelled ones can fetch."""
     ring = host.ring
     keys = ring_key.get_current_keys(host)
     live = set(ring_key.list_live_members(host))
-    others = {
-        *(member.id for member in ring.members),
-        *(member_id(saved.public_key) for saved in ring.saved_announcements),
-        *ring.absent_members.names,
-    }
     # A member that was expelled earlier is a member again if it was given the key by hand.
     readmitted = {
         member
@@ -148,7 +145,9 @@ async def replace_keys(host: Host, *, expelled: Collection[MemberId]) -> IssuedK
         if member in live and uses.primary == keys.primary and not keys.is_exposed
     }
     excluded = {*keys.expelled} - readmitted | {*expelled}
-    remaining = [*sorted(live - excluded), *sorted(others - live - excluded)]
+    ring.absent_members.update(ring.members, host.records)
+    absent = ring.absent_members.select_eligible(keys).keys() - live - excluded
+    remaining = [*sorted(live - excluded), *sorted(absent)]
     if len(live) > expulsion.ROSTER_MAX:
         raise LimitError(
             "the ring",
@@ -158,21 +157,11 @@ async def replace_keys(host: Host, *, expelled: Collection[MemberId]) -> IssuedK
     cache = ring_key.get_key_cache(host)
     revision = key_rotation.next_revision(keys, cache.free_revision(ring.name, clock.wall()))
     key = IssuedKey(revision, generate_ring_key(ring.name, revision).raw)
-    await ring_key.store_keys(
-        host, expulsion.expel(keys, key, expelled, remaining[: expulsion.ROSTER_MAX])
-    )
+    keys = expulsion.expel(keys, key, expelled, remaining[: expulsion.ROSTER_MAX])
+    if revokes_access:
+        keys = replace(keys, access_epoch=token_bytes(expulsion.EPOCH_SIZE))
+    await ring_key.store_keys(host, keys)
     return key
-
-
-def list_absent_names(host: Host, *, exclude: Collection[MemberId]) -> list[str]:
-    """Return the names of the members that will fetch the new key when they return."""
-    keys = ring_key.get_current_keys(host)
-    names = host.ring.absent_members.names | {
-        member.id: member.display_name for member in host.ring.members
-    }
-    return sorted(
-        name for member, name in names.items() if member not in {*exclude, *keys.expelled}
-    )
 
 
 async def remove_from_readers(host: Host, member: MemberId) -> None:

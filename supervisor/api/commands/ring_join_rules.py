@@ -23,6 +23,7 @@ from supervisor.ring.admission.admission import read_join_document, read_rules_t
 from supervisor.ring.admission.core.handshake import fingerprint
 from supervisor.ring.admission.core.rules import DOCUMENT, read_rules
 from supervisor.ring.admission.core.tokens import JoinDocument
+from supervisor.ring.keyfiles import get_access_epoch
 from supervisor.ring.write_retry import retry_on_stale_write
 
 
@@ -42,7 +43,14 @@ async def apply(host: Host, request: ApplyJoinRules, _: ProgressCallback) -> Joi
     join_document = await ensure_join_document()
     await host.ring.put(
         DOCUMENT,
-        encode({"text": text, "by": request.by, "at": clock.wall()}),
+        encode(
+            {
+                "text": text,
+                "by": request.by,
+                "at": clock.wall(),
+                "epoch": get_access_epoch(host.records),
+            }
+        ),
         expect=None,
         requested=True,
     )

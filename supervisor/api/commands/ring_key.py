@@ -187,6 +187,7 @@ async def remove(host: Host, request: RemoveRingKey, say: ProgressCallback) -> R
         await ring_token.revoke_join_access(host)
         # Another command may have changed the keys in the meantime.
         chosen_key, updated_keys = plan_removal(host, request)
+        updated_keys = key_rotation.end_key_fetches(updated_keys)
     await store_keys(host, updated_keys)
     if request.revoke_join_access:
         # Also revoke anything that an excluded host has written in the meantime.

@@ -30,6 +30,7 @@ from supervisor.model.messages.access import (
     OperatorTokenRow,
     RevokeOperatorToken,
 )
+from supervisor.ring.keyfiles import get_access_epoch
 from supervisor.ring.remote_commands import operators
 from supervisor.ring.remote_commands.operators import (
     DOCUMENT,
@@ -66,6 +67,7 @@ async def create(
         role=OperatorRole(role),
         digest=parsed_token.digest,
         expires_at=round(clock.wall() + lifetime_s),
+        epoch=get_access_epoch(host.records),
     )
     await update_tokens(
         host, lambda tokens: operators.add(tokens, parsed_token, token, clock.wall())
@@ -115,12 +117,6 @@ async def revoke(
         sessions=len(before) - len(after) - 1,  # One of the removed entries is the token itself.
         unconfirmed=await wait_for_confirmations(host, say),
     )
-
-
-async def revoke_all(host: Host) -> None:
-    if get_tokens(host):
-        before, _ = await update_tokens(host, lambda _: {})
-        await record_revocation(host, DOCUMENT, before)
 
 
 def get_tokens(host: Host) -> Operators:

@@ -5,6 +5,7 @@ A conflict is a write that lost to a concurrent one (see gossip/concurrency/conf
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from hart.toml import dumps
@@ -12,6 +13,7 @@ from steadlib.errors import ConflictError, SteadError
 from supervisor.api.commands.config import apply_change
 from supervisor.api.commands.config_change import ConfigEdit, read_table_or_empty
 from supervisor.api.conflicts.core import config_merge
+from supervisor.api.conflicts.core.ancestry import find_branch
 from supervisor.api.conflicts.core.rollouts import is_request_met, is_reverting
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback, ignore
@@ -149,8 +151,11 @@ def _is_rollout_request_met(host: Host, conflict: Conflict) -> bool:
     group = ServiceGroup.parse(conflict.group)
     displaced, _ = document.read_or_none(conflict.displaced, group)
     current = host.rollouts.get_rollout(group)
-    if displaced is None or current is None:
+    branch = find_branch(conflict.displaced, host.records.history(conflict.key))
+    first, _ = document.read_or_none(branch.first if branch is not None else None, group)
+    if displaced is None or current is None or first is None:
         return False
+    displaced = replace(displaced, base=first.base)
     tables = {
         stored.version: read_table_or_empty(stored, group)
         for stored in host.group_configs.documents(group)

@@ -71,7 +71,7 @@ class ConflictSettler(HostPart):
         self._found_at = {subject: self._found_at.get(subject, clock.now()) for subject in repairs}
         self._retry_at = {subject: self._retry_at.get(subject, 0.0) for subject in repairs}
         self._logged_errors = {subject: self._logged_errors.get(subject, "") for subject in repairs}
-        for subject, repair in repairs.items():
+        for subject, repair in sorted(repairs.items(), key=lambda item: self._retry_at[item[0]]):
             if clock.now() < self._retry_at[subject] or not self._is_own_turn(repair):
                 continue
             self._retry_at[subject] = clock.now() + RETRY_S

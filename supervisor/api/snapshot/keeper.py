@@ -50,10 +50,11 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.base.text import summarize_names
-from supervisor.gossip.keys.keyring import NONCE, Keyring, read_key_id
+from supervisor.gossip.keys.keyring import NONCE, read_key_id
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.monitoring.incidents.core.incidents import RING_GROUP, IncidentKind, Symptom
+from supervisor.ring.keyfiles import read_key_document
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
@@ -90,7 +91,6 @@ class SnapshotKeeper(HostPart):
         cloud = host.clouds.get_provider(Feature.SNAPSHOTS, scheme)
         self._stored_object = cloud.stored_object(url)
         self._lock = asyncio.Lock()
-        self._last_keyring = host.ring.keyring  # The keys at the time of the last sync.
         self._restore_pending_file = host.settings.ring_state_dir / "RESTORE_PENDING"
         # A host is new until it has completed its first restore.
         self._is_new = self._restore_pending_file.exists() or not select_records(host.records)
@@ -279,10 +279,8 @@ class SnapshotKeeper(HostPart):
         data, version = await self._read_object()
         keyring = host.ring.keyring
         stored = Snapshot()
-        if version:
-            stored = await asyncio.to_thread(
-                decrypt, data, self._choose_keyring(data), thing=self._url
-            )
+        if version and not self._predates_expulsion(data):
+            stored = await asyncio.to_thread(decrypt, data, keyring, thing=self._url)
             await self._restore(stored, force=force)
         current = transfer.take_snapshot(host, stored)
         current = replace(current, hosts=current.hosts | {host.ring.identity.key.public_key})
@@ -299,22 +297,17 @@ class SnapshotKeeper(HostPart):
             current = replace(current, records=current.records | {lineage})
         # An unchanged snapshot is still rewritten after the ring key has been rotated.
         if current == stored and keyring.uses_primary(data):
-            self._last_keyring = keyring
             return True
         data = await asyncio.to_thread(encrypt, current, keyring, secrets.token_bytes(NONCE))
         if not await self._stored_object.write(data, replacing=version):
             return False
-        self._last_keyring = keyring
         await transfer.restore_records(host, current)  # This publishes a new lineage record.
         return True
 
-    def _choose_keyring(self, data: bytes) -> Keyring:
-        """Return the keys for reading the snapshot.
-
-        An expulsion removes the snapshot's key, which is needed until the snapshot is rewritten.
-        """
-        keyring = self._host.ring.keyring
-        return keyring if read_key_id(data) in keyring.key_ids else self._last_keyring
+    def _predates_expulsion(self, data: bytes) -> bool:
+        """Return whether an expelled host has the snapshot's key, and so may have written it."""
+        keys = read_key_document(self._host.records)
+        return keys is not None and read_key_id(data) in keys.replaced and not self._is_new
 
     async def _read_object(self) -> tuple[bytes, str]:
         """Return the object's content and version. The version is empty if it does not exist."""

@@ -21,7 +21,12 @@ def store_secret(
         send(
             root,
             ApplySecret(
-                group=sealed.group, key=key, body=sealed.body, revision=sealed.revision, wait_s=0
+                group=sealed.group,
+                key=key,
+                body=sealed.body,
+                revision=sealed.revision,
+                has_default_readers=sealed.has_default_readers,
+                wait_s=0,
             ),
             shown=False,
         )

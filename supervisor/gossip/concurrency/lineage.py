@@ -31,12 +31,14 @@ class Lineage(Struct, frozen=True, omit_defaults=True):
     """The writes that a version of a document has seen.
 
     `seen` maps each slot to its latest revision. Writes up to the revision `horizon` are assumed to
-    have been seen, because nothing is known about them. `parent` is a prefix of the content hash of
-    the version that this one replaced. In a set, `stamps` names the last write of each entry.
+    have been seen, because nothing is known about them. Writes up to the revision `gap` may have
+    been seen without being listed. `parent` is a prefix of the content hash of the version that
+    this one replaced. In a set, `stamps` names the last write of each entry.
     """
 
     seen: dict[bytes, Counter] = {}
     horizon: Counter = 0
+    gap: Counter = 0
     parent: bytes = b""
     stamps: dict[bytes, Stamp] = {}
 
@@ -62,7 +64,8 @@ def combine(*lineages: Lineage) -> Lineage:
     newest_first = sorted(seen.items(), key=lambda stamp: (stamp[1], stamp[0]), reverse=True)
     horizons = [lineage.horizon for lineage in lineages]
     horizons += [revision for _, revision in newest_first[SLOTS_MAX:]]
-    return Lineage(dict(newest_first[:SLOTS_MAX]), max(horizons))
+    gap = max(lineage.gap for lineage in lineages)
+    return Lineage(dict(newest_first[:SLOTS_MAX]), max(horizons), gap)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,9 +92,11 @@ class Version:
     @property
     def inherited_lineage(self) -> Lineage:
         """The lineage of a successor that contains no new request."""
+        if self.known_lineage is not None:
+            return combine(self.known_lineage)
         # A deletion's lineage may only be late, so a horizon could hide a concurrent write.
-        horizon = 0 if self.record.body is None else self.revision
-        return combine(self.known_lineage or Lineage(horizon=horizon))
+        is_deletion = self.record.body is None
+        return Lineage(gap=self.revision) if is_deletion else Lineage(horizon=self.revision)
 
 
 def parse_version(record: Record) -> Version:
@@ -115,7 +120,7 @@ def parse_lineage(value: object) -> Lineage | None:
 
 def encode_body(fields: Mapping[Any, Any], lineage: Lineage, limit: int) -> bytes:
     """Encode a document with as much of its lineage as fits in `limit` bytes."""
-    for candidate in (lineage, Lineage(lineage.seen, lineage.horizon)):
+    for candidate in (lineage, combine(lineage)):
         if len(body := encode({**fields, FIELD: to_plain(candidate)})) <= limit:
             return body
     return encode({name: value for name, value in fields.items() if name != FIELD})

@@ -35,7 +35,8 @@ from supervisor.gossip.records.records import Records
 DERIVED_AUTHOR: Final = MemberKey(b"stead derived record".ljust(32))  # This key is not a secret.
 # In these documents, a request is simply repeated if it loses to what a host wrote on its own.
 REPEATABLE_KEYS: Final = re.compile(
-    r"ring/(freeze|restore)|group/[^/]+/(freeze|certificates|(file|secret|certificate)/.+)"
+    r"ring/(freeze|restore)|group/[^/]+/(freeze|certificates|(file|certificate)/.+)"
+    r"|group/[^/]+/secret/(?!certificate[.-]).+"  # Hosts give new values only to certificates.
 )
 
 
@@ -98,6 +99,7 @@ class Reconciler:
 
     def _reconcile_value(self, displaced: Version, current: Version) -> Iterator[Record]:
         key = displaced.record.key
+        yield from self._end_wait_for_lineage(displaced.record, current)
         if current.lineage.covers(displaced.lineage):
             if current.record.body is None and current.known_lineage is None:
                 self._records.undecided.append((displaced.record, current.record))
@@ -108,12 +110,27 @@ class Reconciler:
         has_other_request = current.known_lineage is None or not displaced.lineage.covers(
             current.lineage
         )
-        is_repeatable = REPEATABLE_KEYS.fullmatch(key) and current.fields is not None
+        is_repeatable = (
+            REPEATABLE_KEYS.fullmatch(key)
+            and current.fields is not None
+            and displaced.revision > current.lineage.gap
+        )
         if is_repeatable and displaced.fields is not None and not has_other_request:
             lineage = combine(displaced.lineage, current.lineage)
             yield self._replace(current, displaced.fields, lineage)
         else:
             yield self._open(preserve(displaced))
+
+    def _end_wait_for_lineage(self, deletion: Record, current: Version) -> Iterator[Record]:
+        """Preserve what a deletion has displaced, because the disk is about to drop it."""
+        records = self._records
+        for pair in [pair for pair in records.undecided if pair[1] == deletion]:
+            records.undecided.remove(pair)
+            displaced = read_version(records, pair[0])
+            if not current.lineage.covers(displaced.lineage):
+                yield self._open(preserve(displaced))
+            elif current.record.body is None and current.known_lineage is None:
+                records.undecided.append((displaced.record, current.record))
 
     def _reconcile_set(self, displaced: Version, current: Version) -> Iterator[Record]:
         is_concurrent = not current.lineage.covers(displaced.lineage)

@@ -1,24 +1,38 @@
 """Expel a member by replacing all ring keys, and merge concurrent changes to the keys.
 
-An expulsion is identified by the ID of the key that it introduced. The key document lists the
-remaining members in a roster, and only they can fetch the new key (see ring/key_fetch/). This
-module performs no I/O.
+The key document describes the latest expulsion in these fields:
+
+    expulsion_id   the ID of the key that it introduced
+    roster         the remaining members, which can fetch the key (see ring/key_fetch/)
+    expelled       the members that it and earlier expulsions have locked out
+    replaced       the IDs of the keys that they have removed
+    access_epoch   a random value; tokens and join rules that do not contain it are invalid
+    is_exposed     whether a concurrent expulsion has given the key to an expelled member
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
+from hashlib import blake2b
 from typing import Final
 
 from steadlib.limits import RING_KEYS_MAX
-from supervisor.gossip.keys.key_rotation import REMOVED_KEY_IDS_MAX, IssuedKey, RingKeys
+from supervisor.gossip.keys.key_rotation import (
+    REMOVED_KEY_IDS_MAX,
+    IssuedKey,
+    RingKeys,
+    end_key_fetches,
+)
 from supervisor.gossip.messages import MemberId
 
 # The roster holds a prefix of each member's ID, so that 5,000 members fit in the document.
 ROSTER_ID_SIZE: Final = 12
 ROSTER_MAX: Final = 5000
 EXPELLED_MAX: Final = 128
+EPOCH_SIZE: Final = 8
 
 
 def expel(
@@ -36,6 +50,10 @@ def expel(
         expulsion_id=new_key.id,
         expelled=_take_distinct([*expelled, *still_expelled], EXPELLED_MAX),
         roster=b"".join(sorted(roster)),
+        replaced=_take_distinct(
+            [*(key.id for key in keys.keys), *keys.replaced], REMOVED_KEY_IDS_MAX
+        ),
+        access_epoch=keys.access_epoch,
     )
 
 
@@ -86,7 +104,14 @@ def merge_keys(first: RingKeys, second: RingKeys, *, primary: bytes) -> RingKeys
         expelled=expelled,
         roster=b"".join(sorted(roster)[:ROSTER_MAX]),
         is_exposed=True,
+        replaced=_take_distinct([*kept.replaced, *dropped.replaced], REMOVED_KEY_IDS_MAX),
+        access_epoch=_merge_epochs(kept.access_epoch, dropped.access_epoch),
     )
+
+
+def _merge_epochs(first: bytes, second: bytes) -> bytes:
+    """Return an epoch that invalidates what either of the two has invalidated."""
+    return first if first == second else blake2b(first + second, digest_size=EPOCH_SIZE).digest()
 
 
 def _unite(older: RingKeys, newer: RingKeys, primary: bytes) -> RingKeys:
@@ -98,6 +123,8 @@ def _unite(older: RingKeys, newer: RingKeys, primary: bytes) -> RingKeys:
     others = [key for key in keys if key != chosen][: RING_KEYS_MAX - 1]
     # Only a merge marks a document as exposed, and that version has the longer list of expelled.
     base = max(newer, older, key=lambda keys: (keys.is_exposed, len(keys.expelled)))
+    if older.expulsion_id == newer.expulsion_id and not (older.roster and newer.roster):
+        base = end_key_fetches(base)
     return replace(
         base,
         primary=chosen.id,

@@ -97,6 +97,8 @@ class RingKeys:
     expelled: tuple[MemberId, ...] = ()
     roster: bytes = b""
     is_exposed: bool = False
+    replaced: tuple[bytes, ...] = ()
+    access_epoch: bytes = b""
 
     def get(self, target_id: bytes) -> IssuedKey | None:
         return next((key for key in self.keys if key.id == target_id), None)
@@ -113,6 +115,8 @@ class KeysDocument(Struct, omit_defaults=True):
     expelled: tuple[MemberId, ...] = ()
     roster: bytes = b""
     is_exposed: bool = False
+    replaced: tuple[bytes, ...] = ()
+    access_epoch: bytes = b""
 
 
 class Uses(Struct, frozen=True):
@@ -158,6 +162,8 @@ def parse_document(body: bytes) -> RingKeys:
         document.expelled,
         document.roster,
         document.is_exposed,
+        document.replaced,
+        document.access_epoch,
     )
 
 
@@ -174,6 +180,8 @@ def encode_document(keys: RingKeys) -> bytes:
         keys.expelled,
         keys.roster,
         keys.is_exposed,
+        keys.replaced,
+        keys.access_epoch,
     )
     return encode(to_plain(document))
 
@@ -317,10 +325,15 @@ def include_imported_key(
         return document
     imported_key = IssuedKey(revisions.get(keyring.primary, _OLDEST_REVISION), keyring.primary)
     return replace(
-        document,
+        end_key_fetches(document),
         primary=imported_key.id,
         keys=_sort_newest_first([imported_key, *document.keys[: RING_KEYS_MAX - 1]]),
     )
+
+
+def end_key_fetches(keys: RingKeys) -> RingKeys:
+    """Stop giving the keys to the members that an earlier expulsion left in the ring."""
+    return replace(keys, roster=b"", replaced=())
 
 
 def add(keys: RingKeys, new_key: IssuedKey) -> RingKeys:

@@ -167,6 +167,7 @@ class StoreSecret(GroupRequest[None], tag="config secret store"):
     body: bytes
     revision: Revision | None = None
     dry_run: bool = False
+    has_default_readers: bool = False  # Whether the operator has not named the readers.
 
 
 class ApplySecret(ConfigChange, tag="config secret apply"):
@@ -174,6 +175,7 @@ class ApplySecret(ConfigChange, tag="config secret apply"):
     key: str
     body: bytes
     revision: Revision | None = None
+    has_default_readers: bool = False
 
 
 class ChangeSecretReaders(GroupRequest[SecretReaders], tag="config secret-readers"):

@@ -34,7 +34,7 @@ from supervisor.ring.admission.core import handshake, rules, tokens
 from supervisor.ring.admission.core.rules import JoinRules
 from supervisor.ring.admission.core.tokens import DOCUMENT, JoinDocument
 from supervisor.ring.frames import receive, send
-from supervisor.ring.keyfiles import get_primary_key, is_being_replaced_manually
+from supervisor.ring.keyfiles import get_access_epoch, get_primary_key, is_being_replaced_manually
 from supervisor.ring.member import Ring
 
 JOIN_HANDSHAKES_MAX: Final = 32  # The maximum number of concurrent handshakes.
@@ -61,9 +61,12 @@ def read_join_document(ring: Ring) -> JoinDocument | None:
     if record is None or record.body is None:
         return None
     try:
-        return tokens.decode_document(record.body)
+        document = tokens.decode_document(record.body)
     except InputError:
         return None
+    epoch = get_access_epoch(ring.records)
+    outdated = [key for key, entry in document.tokens.items() if epoch not in (b"", entry.epoch)]
+    return tokens.revoke(document, outdated)
 
 
 def read_rules_text(ring: Ring) -> str:
@@ -74,7 +77,10 @@ def read_rules_text(ring: Ring) -> str:
     record = ring.records.get(rules.DOCUMENT)
     if record is None or record.body is None:
         return ""
-    text = decode_map(record.body, subject=rules.DOCUMENT, limit=RING_CONFIG_MAX).get("text")
+    fields = decode_map(record.body, subject=rules.DOCUMENT, limit=RING_CONFIG_MAX)
+    if get_access_epoch(ring.records) not in (b"", fields.get("epoch")):
+        return ""
+    text = fields.get("text")
     if not isinstance(text, str):
         raise FormatError(rules.DOCUMENT, "has no text field with the join rules")
     return text
@@ -125,6 +131,7 @@ class Admission:
     ) -> None:
         document = self._require_open_document()
         ring_id = self._ring.keyring.ring_id
+        epoch = get_access_epoch(self._ring.records)
         if (host_key := handshake.parse_request(first_frame, ring_id)) is None:
             raise DeniedError("host", "requested the key of a different ring")
         response, session = handshake.build_offer(
@@ -139,12 +146,17 @@ class Admission:
             key = await asyncio.to_thread(
                 get_primary_key, self._cache, self._ring.keyring, self._ring.records
             )
+            self._require_epoch(epoch)
         except SteadError as error:
             self._log_rejection(peer_ip, str(error))
             await send(writer, session.seal("refused", REFUSAL_MESSAGE))
         else:
             await send(writer, session.seal("key", key.text()))
             self._log(f"sent the ring key to {peer_ip}: {identity}")
+
+    def _require_epoch(self, epoch: bytes) -> None:
+        if get_access_epoch(self._ring.records) != epoch:
+            raise DeniedError("ring", "has expelled a host since the handshake began")
 
     def _require_open_document(self) -> JoinDocument:
         """Return the join document, or raise DeniedError if no host can be admitted now."""

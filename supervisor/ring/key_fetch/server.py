@@ -47,6 +47,9 @@ class KeyServer:
         keys, document = read_key_document(records), records.get(DOCUMENT_KEY)
         if keys is None or document is None or keys.expulsion_id == request.expulsion_id:
             return b""
-        if not is_in_roster(keys, member_id(request.public_key)):
+        # The host that wrote the roster may have joined after the requester was switched off.
+        member = member_id(request.public_key)
+        absent = self._ring.absent_members.select_eligible(keys) if keys.roster else {}
+        if not is_in_roster(keys, member) and member not in absent:
             return b""
         return messages.build_response(self._ring.identity.key, request, document)

@@ -34,6 +34,7 @@ from supervisor.base.part import HostPart
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.membership.members import RingMember
 from supervisor.model.messages.remote import CallOutcome, RemoteCall
+from supervisor.ring.keyfiles import get_access_epoch
 from supervisor.ring.lookup import find_member
 from supervisor.ring.remote_commands import operators, permissions
 from supervisor.ring.remote_commands.calls import JOURNAL_KIND, Call, Calls
@@ -88,7 +89,9 @@ class RemoteControl(HostPart):
         has_ring_key = self._ring.keyring.primary is not None
         if not has_ring_key and member_id(record.author) != self._ring.members.me.id:
             return {}
-        return operators.decode_tokens(record.body)
+        epoch = get_access_epoch(self._ring.records)
+        tokens = operators.decode_tokens(record.body)
+        return {key: token for key, token in tokens.items() if epoch in (b"", token.epoch)}
 
     async def handle_raw_call(
         self, call: Mapping[str, object], on_progress: ProgressCallback

@@ -41,7 +41,8 @@ class OperatorToken:
     """A stored operator token or browser session.
 
     `name` identifies the operator in histories and journals. `expires_at` is a Unix time. For a
-    session, `parent_id` is the ID of the token from which it was created.
+    session, `parent_id` is the ID of the token from which it was created. For `epoch`, see
+    gossip/keys/expulsion.py.
     """
 
     name: str
@@ -49,6 +50,7 @@ class OperatorToken:
     digest: bytes = field(repr=False)
     expires_at: int
     parent_id: str = ""
+    epoch: bytes = b""
 
 
 Operators = Mapping[str, OperatorToken]
@@ -79,6 +81,7 @@ def _parse_token(value: Any) -> OperatorToken:
                 digest=digest,
                 expires_at=until,
                 parent_id=parent_id,
+                epoch=epoch if isinstance(epoch := value.get("epoch"), bytes) else b"",
             )
         case _:
             raise FormatError(DOCUMENT, "contains an invalid token")
@@ -92,6 +95,7 @@ def encode_tokens(operators: Operators) -> bytes:
             "digest": token.digest,
             "until": token.expires_at,
             "of": token.parent_id,
+            **({"epoch": token.epoch} if token.epoch else {}),
         }
         for public_id, token in operators.items()
     }

@@ -21,6 +21,7 @@ from supervisor.base import clock
 from supervisor.cluster.certificates.core import documents
 from supervisor.cluster.certificates.core.documents import Authority, CertificateRequest, Stage
 from supervisor.cluster.rollout.core.document import Mode, key_of
+from supervisor.gossip.concurrency.lineage import decode_fields, parse_version
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.groups import config
 from supervisor.model.secrets import sealed
@@ -229,7 +230,7 @@ def test_a_certificate_that_was_given_or_removed_meanwhile_is_not_renewed(made, 
         pytest.raises(ConflictError if own else NotFoundError),
     ):
         host.ask("certificate renew", group=GROUP, names=["a.example.com"], wait_s=0)
-    assert host.inside.records.get(key).body == body
+    assert parse_version(host.inside.records.get(key)).fields == decode_fields(body)
 
 
 @pytest.mark.asyncio

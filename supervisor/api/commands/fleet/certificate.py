@@ -92,7 +92,9 @@ async def store_certificate_request(
     key = documents.request_key(group, name)
     record = host.records.get(key)
     body = documents.encode_request(schedule.mark_pending(previous_request, clock.wall()))
-    await host.ring.put(key, body, expect=record.version.major if record is not None else 0)
+    await host.ring.put(
+        key, body, expect=record.version.major if record is not None else 0, requested=True
+    )
     host.sync.notify_services_soon()
 
 

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from supervisor.api.host import Host
+from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import summarize_names
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.membership.members import RingMember
-from supervisor.gossip.messages import MemberHealth
-from supervisor.model.groups.facts import INTEGRITY_FEATURE
+from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.ring.older_members import is_older_member
 from supervisor.ring.revocations import list_unconfirmed_members
 
 CONFIRMATION_WAIT_S: Final = 10.0  # Two rounds of gossip normally take less than a second.
+SYNC_S: Final = 1.0
+SYNCS_MAX: Final = 4  # The number of members that are asked in each interval.
 
 
 async def record_revocation(host: Host, key: str, token_ids: Iterable[object]) -> None:
@@ -23,20 +26,32 @@ async def record_revocation(host: Host, key: str, token_ids: Iterable[object]) -
     await host.ring.add_rows(tables.REVOKED_KEY, tables.build_revocations(key, token_ids))
 
 
+async def wait_for_members(
+    host: Host, list_pending: Callable[[], Sequence[MemberId]], timeout_s: float
+) -> None:
+    """Wait until no member is pending.
+
+    When all members confirm at once, gossip drops some confirmations, so those are fetched.
+    """
+    deadline = clock.now() + timeout_s
+    while (remaining_s := deadline - clock.now()) > 0:
+        if await host.changed.wait_until(lambda: not list_pending(), min(remaining_s, SYNC_S)):
+            return
+        pending = list_pending()
+        host.ring.sync_with(host.random_source.sample(pending, min(len(pending), SYNCS_MAX)))
+
+
 async def wait_for_confirmations(host: Host, say: ProgressCallback) -> list[str]:
     """Wait until the reachable members have all revocations, and return those that do not."""
-
-    def can_confirm(member: RingMember) -> bool:
-        version = host.rollouts.get_supervisor_version(member.id)
-        is_supported = version is None or INTEGRITY_FEATURE in version.supported_features
-        return member.health is MemberHealth.ALIVE and is_supported
 
     def list_unconfirmed() -> list[RingMember]:
         return list_unconfirmed_members(host.records, host.ring.members)
 
-    await host.changed.wait_until(
-        lambda: not any(map(can_confirm, list_unconfirmed())), CONFIRMATION_WAIT_S
-    )
+    def list_pending() -> list[MemberId]:
+        alive = (member.id for member in list_unconfirmed() if member.health is MemberHealth.ALIVE)
+        return [member for member in alive if not is_older_member(host.records, member)]
+
+    await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
     names = sorted(member.display_name for member in list_unconfirmed())
     if names:
         say(

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from hart.config.secret_reference import is_reference
 from steadlib.errors import InputError
+from supervisor.api.conflicts.core.ancestry import find_branch
 from supervisor.gossip.concurrency.lineage import parse_version
 from supervisor.gossip.messages import Record
-from supervisor.gossip.records.records import content_hash
 from supervisor.model.groups.config import parse_record
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.spec.spec import ServiceGroup
@@ -53,26 +53,17 @@ def find_fork(group: ServiceGroup, displaced: Record, history: Sequence[Record])
 
     Return None if a version is unreadable or the common ancestor is no longer stored.
     """
-    current = parse_version(history[0])
-    lost = ancestor = parse_version(displaced)
-    ancestor_record: Record | None = displaced
-    while ancestor_record is not None and not current.lineage.covers(ancestor.lineage):
-        if not (parent := ancestor.lineage.parent):
-            ancestor_record = None  # The group had no configuration.
-            break
-        earlier = (record for record in history if record.version < ancestor.record.version)
-        ancestor_record = next((r for r in earlier if content_hash(r).startswith(parent)), None)
-        if ancestor_record is None:
-            return None
-        ancestor = parse_version(ancestor_record)
+    if (branch := find_branch(displaced, history)) is None:
+        return None
+    current, lost = parse_version(history[0]), parse_version(displaced)
     try:
         base, displaced_table, current_table = (
-            parse_record(record).parse_table(group) if record is not None else {}
-            for record in (ancestor_record, displaced, current.record)
+            parse_record(record).parse_table(group) if record and record.body else {}
+            for record in (branch.ancestor, displaced, current.record)
         )
     except InputError:
         return None
-    forked_at = ancestor.revision if ancestor_record is not None else 0
+    forked_at = branch.ancestor.version.major if branch.ancestor is not None else 0
     return Fork(
         displaced=find_changes(base, displaced_table),
         current=find_changes(base, current_table),

@@ -13,7 +13,8 @@ def is_reverting(rollout: Rollout) -> bool:
 def is_request_met(displaced: Rollout, current: Rollout, *, has_config: bool) -> bool:
     """Return whether the current rollout does what the displaced one was meant to do.
 
-    `has_config` says whether the configuration changes of the displaced rollout are in effect.
+    The base of `displaced` must be the state before the first request that `current` has not seen.
+    `has_config` says whether the configuration changes since then are in effect.
     """
     release = displaced.target.release
     changes_release = release not in (None, displaced.base.release)
@@ -24,4 +25,16 @@ def is_request_met(displaced: Rollout, current: Rollout, *, has_config: bool) ->
         return is_reverting(current) or not is_target_kept
     if displaced.open and displaced.mode is Mode.PAUSED:
         return current.mode is Mode.PAUSED or is_reverting(current)
+    if displaced.id == current.id and current.open and not _has_same_commands(displaced, current):
+        return False
     return (has_release or not changes_release) and (has_config or not changes_config)
+
+
+def _has_same_commands(displaced: Rollout, current: Rollout) -> bool:
+    skipped_ids = {outcome.id for outcome in current.skipped}
+    return (
+        displaced.mode is current.mode
+        and displaced.urgent <= current.urgent
+        and displaced.attempt <= current.attempt
+        and all(outcome.id in skipped_ids for outcome in displaced.skipped)
+    )

@@ -630,6 +630,13 @@ class Node:
             self._joins.request(address, self._detector.next_seq(), now)
         return self._packet_sender.take_effects()
 
+    def sync_with(self, member_ids: Iterable[MemberId], now: float) -> list[Effect]:
+        """Start a push/pull sync with each of these members."""
+        for member in filter(None, map(self.members.get, member_ids)):
+            if member is not self.members.me:
+                self._streams.sync(member, now)
+        return self._finish_call(now)
+
     def depart(self, now: float) -> list[Effect]:
         """Announce that this member is leaving. The node keeps working until it is discarded."""
         self._is_running = False

@@ -98,7 +98,7 @@ class TokenEntry:
     `expires_at` is a Unix time, and `admitted_hosts` holds the IDs of the hosts' keys. If
     `is_identity_document` is true, the entry represents an EC2 instance identity document rather
     than a token. Such an entry is kept until it expires, so that a copy of the identity document
-    cannot admit another host.
+    cannot admit another host. For `epoch`, see gossip/keys/expulsion.py.
     """
 
     expires_at: int
@@ -106,6 +106,7 @@ class TokenEntry:
     admitted_hosts: tuple[bytes, ...] = ()
     note: str = ""
     is_identity_document: bool = False
+    epoch: bytes = b""
 
     def explain_unusable(self, now_s: float) -> str:
         """Return the reason why no more hosts can be admitted, or an empty string if they can."""
@@ -161,6 +162,7 @@ def _parse_token_entry(value: Any) -> TokenEntry:
                 admitted_hosts=tuple(_parse_id(host_id) for host_id in used),
                 note=note,
                 is_identity_document=value.get("document") is True,
+                epoch=epoch if isinstance(epoch := value.get("epoch"), bytes) else b"",
             )
         case _:
             raise FormatError(DOCUMENT, "contains an invalid token")
@@ -178,6 +180,8 @@ def encode_document(document: JoinDocument) -> bytes:
         }
         if entry.is_identity_document:
             fields["document"] = True
+        if entry.epoch:
+            fields["epoch"] = entry.epoch
         tokens[token_id] = fields
     body = encode({"seed": document.seed, "tokens": tokens})
     if len(body) > RING_CONFIG_MAX:

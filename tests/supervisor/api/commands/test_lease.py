@@ -45,7 +45,7 @@ async def test_the_first_electorate_sets_the_duration_of_leases(
     async with fake_host(tmp_path) as found:
         ring, put = found.ring, found.ring.put
 
-        async def put_document(key: str, body: bytes, *, expect: int) -> None:
+        async def put_document(key: str, body: bytes, **_) -> None:
             put(key, body)
 
         monkeypatch.setattr(ring, "put", put_document)

@@ -42,7 +42,12 @@ def in_a_group_that_goes_back(
         async with fake_host(path) as home:
 
             async def put(
-                key: str, body: bytes | None, *, expect: int | None, revision: int | None = None
+                key: str,
+                body: bytes | None,
+                *,
+                expect: int | None,
+                revision: int | None = None,
+                **_,
             ) -> None:
                 await asyncio.sleep(0)  # the disk
                 home.ring.node.adopt(

@@ -118,6 +118,15 @@ def test_a_request_wins_against_what_a_host_wrote_on_its_own():
     assert (b.read(FILE), b.conflicts) == ({"data": "new"}, [])
 
 
+def test_a_deleted_version_does_not_return_if_the_deletion_has_no_lineage():
+    a, offline, old = fork(FILE, {"data": "deleted"}, 3)
+    old.write_as_older_version(FILE, None)
+    a.pull(old)
+    a.write(FILE, {"data": "automatic"}, requested=False)
+    converge(a, offline, old)
+    assert offline.read(FILE) == {"data": "automatic"}
+
+
 def test_many_writers_in_turn_cause_no_conflict():
     first, offline = fork(FILE, {"data": 0})
     for number in range(SLOTS_MAX + 2):

@@ -191,7 +191,14 @@ def test_a_host_tells_of_itself_and_of_each_service() -> None:
     assert sorted(told(host)) == ["host", "service/api.default", "service/web.default"]
     assert decode(told(host)["host"].body or b"", thing="host") == asdict(sys_of(ME)) | {
         "services": 2,
-        "knows": ["alarms", "traffic_check", "error_counter", "large rollouts", "restores"],
+        "knows": [
+            "alarms",
+            "traffic_check",
+            "error_counter",
+            "large rollouts",
+            "restores",
+            "integrity",
+        ],
     }
     assert host.publish_errors == {}
 

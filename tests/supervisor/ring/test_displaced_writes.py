@@ -12,10 +12,12 @@ import pytest
 from hart.root import Root
 from steadlib.errors import ConflictError
 from supervisor.api.restore.core import document
+from supervisor.gossip.concurrency.writes import draft_write
+from supervisor.gossip.keys.identity import MemberKey
+from supervisor.gossip.records.records import Records
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.monitoring.notifications.core import incident_rules
 from supervisor.ring.admission.core import tokens
-from supervisor.ring.member import Ring
 from supervisor.ring.remote_commands import operators
 from tests.supervisor.api.restore.scene import scene
 from tests.supervisor.simulated_supervisor import Simulated, simulated
@@ -24,25 +26,29 @@ SILENCE = {"matchers": ["host=*"], "for_s": 600}
 
 
 @contextmanager
-def overwritten(host: Simulated, key: str, times: int = 1):
-    """Half a second after a write, the document is as it was before: as if the other host's had
-    arrived.
-    """
-    ring, put, left = host.inside.ring, host.inside.ring.put, [times]
+def overwritten(host: Simulated, key: str):
+    """Half a second after a write, another host's revision of the earlier content displaces it."""
+    ring, put, other = host.inside.ring, host.inside.ring.put, MemberKey(b"o" * 32)
+    waiting = [key]
 
-    async def arrive(body):
+    async def arrive(earlier):
         await asyncio.sleep(0.5)
-        await put(key, body, expect=None)
+        elsewhere = Records(ring.records.ring)
+        elsewhere.merge(earlier)
+        revision = ring.records.get(key).version.major + 1
+        (record,) = draft_write(elsewhere, other, key, earlier.body, expect=None, revision=revision)
+        await ring.adopt(record)
 
     async def losing(name, body, **how):
-        if name == key and left[0]:
-            left[0] -= 1
-            host.inside.tasks.create_task(arrive(host.inside.records.get(key).body))
+        if name in waiting:
+            waiting.remove(name)
+            host.inside.tasks.create_task(arrive(host.inside.records.get(key)))
         return await put(name, body, **how)
 
-    with patch.object(ring, "put", losing), patch.object(Ring, "propagation_s", 1.0):
+    with patch.object(ring, "put", losing):
         yield
         host.wait(1)
+    assert not waiting
 
 
 @pytest.fixture
@@ -99,15 +105,6 @@ def test_a_ring_has_the_fingerprint_that_the_revocation_of_all_tokens_names(
     with overwritten(host, tokens.DOCUMENT):
         named = host.ask("ring token revoke", all=True)["fingerprint"]
     assert host.ask("ring token list")["fingerprint"] == named
-
-
-def test_a_change_that_is_lost_again_and_again_is_an_error(host: Simulated) -> None:
-    made = host.ask("ring token create")
-    with (
-        overwritten(host, tokens.DOCUMENT, times=100),
-        pytest.raises(ConflictError, match="this change was overwritten"),
-    ):
-        host.ask("ring token revoke", id=made["id"])
 
 
 def test_an_undo_stays_although_another_host_has_stored_the_end_of_the_restore(
