@@ -126,5 +126,6 @@ nav:
   - Internals:
       - internals/architecture.md
       - internals/decisions.md
+      - internals/ring-integrity.md
       - internals/package-format.md
       - internals/benchmarks.md

@@ -15,7 +15,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -29,7 +29,7 @@ import builder.runtimes.included
 from benchmarks.changes.clients import RETRIED, LoadGenerator
 from benchmarks.changes.programs import Application
 from hart.installed.tree import InstalledTree
-from hart.keys.cache import KeyCache
+from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.errors import SteadError
 from supervisor.base import clock
@@ -310,6 +310,42 @@ def test_changes_of_services_and_of_the_web_server_fail_no_request(root: Root) -
         failed = sum(count for name, count in answers.items() if name not in ("shop", "blog"))
         assert failed <= len(clients.domains) * 4, answers  # those in progress
         assert not any("refused" in name for name in answers), answers
+
+
+def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path) -> None:
+    """The proxy's host runs no application, so every request depends on the ring."""
+    key, port, seed = generate_ring_key("prod", "20260101000000"), free_port(), free_port()
+    with ExitStack() as stack:
+        hosts = []
+        for number in range(10):
+            own_root = Root(tmp_path / f"h{number}") if number else root
+            KeyCache.choose(own_root, {}).store(key)
+            options = [f"--listen-gossip=127.0.0.1:{free_port() if number else seed}"]
+            options += [
+                "--own-user",
+                "--no-mdns",
+                f"--hostname=h{number}",
+                f"--peer=127.0.0.1:{seed}",
+            ]
+            hosts.append(stack.enter_context(supervised(own_root, *options)))
+        ports = f"http-port = {port}\nhttps-port = {free_port()}\n"
+        hosts[0].ask("config apply", group="web-server.default", body=ports.encode())
+        hosts[0].ask("config apply", group="shop.default", body=b'web.domains = "shop.example.org"')
+        hosts[0].load("stead/web-server")
+        for host in hosts[1:]:
+            lay_application(host.root, "shop")
+            host.load("t/shop")
+        hosts[0].until("it is served", lambda: get(port, "shop.example.org")[0] == 200)
+        with Clients(port, "shop.example.org").asking() as answers:
+            started_at = time.monotonic()
+            reply = hosts[1].ask("ring expel", member="h9")
+            elapsed_s = time.monotonic() - started_at
+            hosts[9].until(
+                "it is alone", lambda: hosts[9].ask("ring status")["counts"]["alive"] == 1
+            )
+        print(f"expelled in {elapsed_s:.1f} s; {answers}")
+        assert (len(reply["members"]), set(answers)) == (9, {"shop"})
+        assert all(host.ask("ring status")["counts"]["alive"] == 9 for host in hosts[:9])
 
 
 def test_streams_and_large_uploads_pass_as_they_come(root: Root) -> None:

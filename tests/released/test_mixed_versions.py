@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.errors import ConflictError
 from tests.ports import free_port
@@ -136,3 +137,50 @@ def test_a_request_during_a_way_back_reaches_older_members_too(
         assert [
             row["result"] for row in new.ask("deploy history", group="web.default")["rows"]
         ] == ["done", "rolled back"]
+
+
+@pytest.mark.parametrize("version", ["ef783e63", "d3c39a4f"])
+def test_tokens_and_configuration_work_on_both_versions(version: str, tmp_path: Path) -> None:
+    key, port = generate_ring_key("prod", "20260101000000"), free_port()
+    older = (python_for(code_of(version, tmp_path), tmp_path / "python"), *STEAD)
+    with ExitStack() as stack:
+
+        def start(name: str, own_port: int, stead: tuple[str, ...] = ()) -> Supervised:
+            root = Root(tmp_path / name)
+            KeyCache.choose(root, {}).store(key)
+            lay_package(root, RELEASES[0])
+            options = ["--own-user", "--no-mdns", f"--hostname={name}", f"--peer=127.0.0.1:{port}"]
+            options.append(f"--listen-gossip=127.0.0.1:{own_port}")
+            return stack.enter_context(supervised(root, *options, stead=stead))
+
+        def until_all_list(*names: str) -> None:
+            for host in (new, old):
+                host.until(
+                    f"the tokens are {names}",
+                    lambda host=host: (
+                        tuple(row["name"] for row in host.ask("sup token list")) == names
+                    ),
+                )
+
+        new, old = start("new", port), start("old", free_port(), older)
+        old.load("t/web")
+        first = new.ask("sup token create", name="ann")
+        until_all_list("ann")
+        second = old.ask("sup token create", name="bob")
+        until_all_list("ann", "bob")
+        (unconfirmed,) = new.ask("sup token revoke", id=second["id"])["unconfirmed"]
+        assert unconfirmed.startswith("old")
+        until_all_list("ann")
+        old.ask("sup token revoke", id=first["id"])
+        until_all_list()
+
+        for host, word in ((new, "one"), (old, "two"), (new, "three")):
+            host.ask("config apply", group="web.default", body=f'word = "{word}"'.encode())
+            old.until("it is applied", lambda word=word: old.notes("web")[-1] == f"start {word}")
+        new.ask("ring token create")
+        new.ask("incident silence", matchers=["host=*"], for_s=600)
+        old.until("it has both", lambda: old.ask("incident list")["silences"])
+        assert len(old.ask("ring token list")["rows"]) == 1
+        assert new.ask("ring conflicts") == []
+        with pytest.raises(ConflictError):
+            new.ask("ring expel", member="0" * 32)

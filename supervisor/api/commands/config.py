@@ -361,11 +361,10 @@ def refuse_overwritten(host: Host, edit: ConfigEdit, document: ConfigDocument) -
     ):
         cause = (
             f"your change was not applied because {stored.author} applied a different "
-            f"configuration as version {stored.version} at the same time"
+            f"configuration as version {stored.version} at the same time; it is applied in a few "
+            "seconds unless both have changed the same key"
         )
-        raise ConflictError(
-            f"configuration of {edit.group}", cause, next=RETRY_HINT.format(edit.group)
-        )
+        raise ConflictError(f"configuration of {edit.group}", cause, next="stead ring conflicts")
 
 
 def find_shared_domains(host: Host, effects: list[Effect]) -> list[str]:

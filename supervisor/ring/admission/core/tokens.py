@@ -10,8 +10,8 @@ identifies one handshake (see handshake.py). The ring stores only the ID of the 
 neither the document nor a handshake reveals enough to use the token.
 
 Each use records the key of the admitted host. This lets the same host retry if the response was
-lost. It also means that when two uses are written concurrently, the overwritten use is detected and
-counted again.
+lost. It also means that when two uses are written concurrently, both are counted, up to the
+token's limit.
 
 `seed` generates the key with which the ring authenticates itself to new hosts.
 """
