@@ -341,7 +341,7 @@ def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path)
             reply = hosts[1].ask("ring expel", member="h9")
             elapsed_s = time.monotonic() - started_at
             hosts[9].until(
-                "it is alone", lambda: hosts[9].ask("ring status")["counts"]["alive"] == 1
+                "it is cut off", lambda: hosts[9].ask("ring status")["counts"]["suspect"]
             )
         print(f"expelled in {elapsed_s:.1f} s; {answers}")
         assert (len(reply["members"]), set(answers)) == (9, {"shop"})

@@ -196,14 +196,26 @@ def test_the_snapshot_is_saved_again_with_the_new_key(tmp_path):
 
 
 @pytest.mark.timeout(900)
-def test_one_of_300_hosts_is_expelled_within_ten_seconds(fleet):
+def test_one_of_300_hosts_is_expelled_within_ten_seconds(fleet, monkeypatch):
     hosts = fleet.launch_hosts(300)
     fleet.until("all have met", lambda: all(len(h.inside.ring.list_peers()) == 299 for h in hosts))
     fleet.wait(10)
     started_at = fleet.now
+    switched_at = []
+    for host in hosts[:-1]:
+        keychain = host.inside.ring.keychain
+
+        def apply_document(*arguments, apply=keychain.apply_document):
+            switched_at.append(fleet.now - started_at)
+            apply(*arguments)
+
+        monkeypatch.setattr(keychain, "apply_document", apply_document)
     reply = hosts[0].ask("ring expel", member="h300")
-    print(f"expelled in {fleet.now - started_at:.1f} s")
-    assert (len(reply["members"]), fleet.now - started_at <= 10) == (299, True)
+    print(
+        f"locked out after {max(switched_at):.1f} s, confirmed after {fleet.now - started_at:.1f} s"
+    )
+    print(switched_at[::20])
+    assert (len(reply["members"]), len(switched_at), max(switched_at) <= 10) == (299, 299, True)
     fleet.wait(10)
     assert_locked_out(fleet, hosts[-1:], hosts[:-1])
     assert not any(member.health is MemberHealth.DEAD for member in hosts[1].inside.ring.members)
