@@ -56,7 +56,6 @@ async def expel(host: Host, request: ExpelMember, say: ProgressCallback) -> Memb
     if not request.keeps_tokens:
         await ring_token.revoke_join_access(host)
         await sup_token.update_tokens(host, dict)
-        say("revoked all operator tokens, join tokens and join rules")
     await remove_from_readers(host, member)
     if ring.members.get(member) is not None:
         await ring.remove_member(member, "expelled by an operator")
@@ -68,6 +67,9 @@ async def expel(host: Host, request: ExpelMember, say: ProgressCallback) -> Memb
     live_before = set(ring_key.list_live_members(host)) - {member}
     wait_s = ring_key.RING_KEYS_WAIT_S if request.wait_s is None else request.wait_s
     await wait_for_members(host, list_pending, wait_s)
+    # Nothing is said earlier, because a host that forwards this command needs the new key first.
+    if not request.keeps_tokens:
+        say("revoked all operator tokens, join tokens and join rules")
     if host.settings.auto_scaling or host.settings.ring_snapshot:
         say(
             progress.warning(
