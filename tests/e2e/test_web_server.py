@@ -331,6 +331,8 @@ def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path)
         ports = f"http-port = {port}\nhttps-port = {free_port()}\n"
         hosts[0].ask("config apply", group="web-server.default", body=ports.encode())
         hosts[0].ask("config apply", group="shop.default", body=b'web.domains = "shop.example.org"')
+        token = hosts[0].ask("sup token create", name="ann", role="administer")["token"]
+        request = {"command": "ring expel", "member": "h9"}
         hosts[0].load("stead/web-server")
         for host in hosts[1:]:
             lay_application(host.root, "shop")
@@ -338,7 +340,9 @@ def test_expelling_one_of_ten_hosts_fails_no_request(root: Root, tmp_path: Path)
         hosts[0].until("it is served", lambda: get(port, "shop.example.org")[0] == 200)
         with Clients(port, "shop.example.org").asking() as answers:
             started_at = time.monotonic()
-            reply = hosts[1].ask("ring expel", member="h9")
+            reply = hosts[2].ask(
+                "remote", call={"token": token, "on": "h1", "id": "0" * 32, "request": request}
+            )
             elapsed_s = time.monotonic() - started_at
             hosts[9].until(
                 "it is cut off", lambda: hosts[9].ask("ring status")["counts"]["suspect"]

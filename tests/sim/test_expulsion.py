@@ -159,16 +159,6 @@ def test_tokens_that_the_host_gave_to_a_cut_off_member_never_become_valid(fleet)
     assert cut_off.inside.remote.is_operator(own_token)
 
 
-def test_the_command_can_be_forwarded_by_another_member(fleet):
-    a, b, stolen = fleet.add_hosts(3)
-    token = a.ask("sup token create", name="ann", role="administer")["token"]
-    fleet.wait(30)
-    request = {"command": "ring expel", "member": "h3"}
-    reply = a.ask("remote", call={"token": token, "on": "h2", "id": "0" * 32, "request": request})
-    assert reply["waiting_for"] == []
-    assert_locked_out(fleet, [stolen], [a, b])
-
-
 def test_a_host_cannot_expel_itself(fleet):
     with pytest.raises(ConflictError):
         fleet.add_host().ask("ring expel", member="h1")
