@@ -56,10 +56,10 @@ MISSED_ROTATION_ERROR: Final = (
         "one of the two hosts missed a ring key rotation"
     ),
     (
-        "after stead ring expel, this is expected and needs no action; otherwise, compare stead "
-        "ring key list on both hosts; then run stead ring key export NAME on the other host and "
-        "stead ring key import on this host, and kill the supervisor process (stead sup status "
-        "shows its pid): it restarts, and services keep running"
+        "compare stead ring key list on both hosts; then run stead ring key export NAME on the "
+        "other host and stead ring key import on this host, and kill the supervisor process (stead "
+        "sup status shows its pid): it restarts, and services keep running; "
+        "do none of this if one of the hosts was expelled"
     ),
 )
 _REVISION_PATTERN: Final = re.compile(r"[0-9]{14}", re.ASCII)  # A timestamp such as 20260131120000.
