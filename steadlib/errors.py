@@ -55,6 +55,7 @@ class ErrorCode(StrEnum):
     ROLLOUT_SUPERSEDED = auto()
     ROLLOUT_UNFINISHED = auto()
     SERVICE_NOT_LOADED = auto()
+    SIGNATURE_REQUIRED = auto()
     SUPERVISOR_NOT_RUNNING = auto()
     SUPERVISOR_RESTARTING = auto()
     UNDEFINED_TEMPLATE_NAME = auto()

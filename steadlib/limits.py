@@ -249,6 +249,7 @@ RING_CONFIG_KEPT: Final = 11
 RING_FILE_MAX: Final = 130 * KIB
 # The body size of a document that records who removed a member and why.
 RING_NOTE_MAX: Final = 1 * KIB
+RING_PROOF_MAX: Final = 6 * KIB  # A document's proof holds up to two signatures by RSA keys.
 RING_DOCUMENTS_BYTES: Final = 64 * MIB  # The total size of all documents and their histories.
 # The largest allowed jump in a document's revision, so that reaching the maximum takes a billion
 # steps.

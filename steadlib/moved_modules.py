@@ -440,6 +440,7 @@ MOVED: Final[dict[str, str]] = {
     "supervisor.cluster.rollout.document": "supervisor.cluster.rollout.core.document",
     "supervisor.cluster.rollout.joining": "supervisor.cluster.rollout.core.joining",
     "supervisor.cluster.rollout.kept_request": "supervisor.cluster.rollout.queued_request",
+    "supervisor.cluster.rollout.core.packed_document": "supervisor.model.groups.packed_rollout",
     "supervisor.cluster.rollout.packed_document": "supervisor.cluster.rollout.core.packed_document",
     "supervisor.cluster.rollout.places": "supervisor.cluster.rollout.core.places",
     "supervisor.cluster.rollout.progress": "supervisor.cluster.rollout.core.progress",

@@ -381,6 +381,7 @@ def make_host(resources: HostResources) -> Host:
             journal,
             lambda request, send_progress: table.dispatch_request(host, request, send_progress),
             table.REQUIRED_ROLES,
+            partial(find_service_group, resources),
         ),
     )
     cache = KeyCache.choose(host.root, host.environ)
@@ -389,6 +390,11 @@ def make_host(resources: HostResources) -> Host:
         ring, cache, host.clouds, report, serve_member=host.remote.serve_member
     ).dispatch
     return host
+
+
+def find_service_group(host: HostResources, name: str) -> str:
+    service = host.services.get(name)
+    return str(service.spec.service_group) if service is not None else ""
 
 
 def create_lifecycle(

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -21,6 +22,7 @@ from stead.project.commit import get_deployer_name
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
 from stead.project.history import is_fork
 from stead.project.preflight import PROGRAM
+from stead.project.signing import sign_for_agent
 from stead.project.ssh_transport.connection import Agent
 from stead.project.ssh_transport.ssh import Ssh, is_interactive
 from steadlib.cli.console import warn
@@ -168,6 +170,7 @@ class Hosts(ExitStack):
         def try_start_agent(ssh: Ssh) -> Host | None:
             try:
                 host = Host(ssh)
+                host.offer_signing(partial(sign_for_agent, self.project.service))
             except SteadError as error:
                 # A plain SteadError means that the login worked, but the agent command failed.
                 is_new = type(error) is SteadError and not is_set_up(ssh)

@@ -32,6 +32,7 @@ from stead.project.steps import (
     claims,
     connect,
     data,
+    operators,
     packages,
     refresh,
     removal,
@@ -300,6 +301,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     join_ring(hosts)
     removal.save_last_hosts(hosts)
     removal.mark_lost_hosts_departed(hosts)
+    operators.apply_operators(hosts)
     application.await_rollout(hosts)
     states.record_state(hosts, command="")
     # The user has accepted any half-finished restore with --force.

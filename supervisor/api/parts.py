@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from supervisor.api import file_watch
 from supervisor.api.conflicts.settler import ConflictSettler
+from supervisor.api.lock.keeper import LockKeeper
 from supervisor.api.restore.driver import RestoreDriver
 from supervisor.api.restore.recorder import HistoryRecorder
 from supervisor.api.snapshot.keeper import SnapshotKeeper
@@ -58,6 +59,7 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield host.remote
     yield KeyFetcher(host.ring, host.random_source)
     yield ConflictSettler(host)
+    yield LockKeeper(host)
     yield FunctionPart("files", partial(file_watch.watch_files, host))
     yield FunctionPart("updates", partial(channel_updates.follow_channels, host))
     yield host.rollout_driver

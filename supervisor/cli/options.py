@@ -6,7 +6,7 @@ import getpass
 import os
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 import click
 
@@ -20,12 +20,14 @@ from supervisor.base.control import client
 from supervisor.base.control.messages import Reply, Request
 from supervisor.base.control.names import normalize_group_name
 from supervisor.base.control.not_running import add_diagnosis, find_running_roots, suggest_roots
+from supervisor.base.control.signed import Sign, send_signed
 from supervisor.cli.rollout_progress import show_progress
 from supervisor.cli.sections import OTHER_SECTION, RequestSeconds, option
 
 # Characters that are not allowed in a token name. Directory services have user names such as
 # CORP\ann.
 INVALID_NAME_CHARACTERS = re.compile(r"[^\w.@+-]+")
+_DELEGATES: list[Sign] = []
 
 
 def seconds_option(
@@ -118,6 +120,22 @@ def send(
         return send_with_callbacks(root, request, say, diagnose=explain, on_part=part)
 
 
+def delegate_signing(sign: Sign) -> None:
+    """Have another process sign this one's requests, because it has the operator's key."""
+    _DELEGATES[:] = [sign]
+
+
+def sign_locally(challenge: bytes, request: Mapping[str, object]) -> bytes:
+    """Sign a request for the supervisor's control socket."""
+    for delegate in _DELEGATES:
+        return delegate(challenge, request)
+    # Import lazily, because only a locked ring needs cryptography.
+    from supervisor.model.lock.grants import LOCAL_TARGET
+    from supervisor.ring.lock.client import sign_request
+
+    return sign_request(challenge, request, target=LOCAL_TARGET)
+
+
 def send_with_callbacks(
     root: str | None,
     request: Request[Reply],
@@ -139,7 +157,10 @@ def send_with_callbacks(
 
         return request.read_reply(run_on_host(host, fields, path, os.environ, say, on_part))
     try:
-        return request.read_reply(client.send_raw(path, fields, say, on_part))
+        reply = send_signed(
+            fields, lambda signed: client.send_raw(path, signed, say, on_part), sign_locally
+        )
+        return request.read_reply(reply)
     except UnavailableError as error:
         is_connection_lost = error.data.get("lost")
         if not diagnose or not is_connection_lost:

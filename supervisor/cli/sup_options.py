@@ -107,6 +107,14 @@ RUN_OPTIONS: Final = {
             ),
         ),
         option_spec(
+            "--operators",
+            type=EXISTING_FILE,
+            help=(
+                "Lock a new host for the operators in this file; see stead ring lock [default: "
+                "the ring's operators]."
+            ),
+        ),
+        option_spec(
             "--peer",
             "peers",
             multiple=True,

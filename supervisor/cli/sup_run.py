@@ -16,7 +16,7 @@ import click
 from steadlib.cli import declare
 from steadlib.cli.console import say, warn
 from steadlib.cli.options import root_option
-from steadlib.errors import ConflictError, ErrorCode, ServiceError, UnavailableError
+from steadlib.errors import ConflictError, ErrorCode, ServiceError, UnavailableError, UsageError
 from steadlib.files import make_dirs
 from steadlib.linux.account import can_switch_user, describe_missing_default_user
 from supervisor.api.gateway.access import check_gateway_settings
@@ -80,6 +80,8 @@ def run(ident: str | None, root: str | None, **options: Any) -> None:
     if options["url"]:
         environ["STEAD_DEPOT_URL"] = options["url"]
     make_dirs(settings.root.sup)
+    if path := supervisor_options["operators"]:
+        pin_operators(settings, str(path))
     if ident is not None:
         preload_service(settings, ident, read_load_options(options), environ)
     supervisor_command = [sys.executable, "-P", "-m", "supervisor.run", *settings.to_arguments()]
@@ -91,6 +93,16 @@ def run(ident: str | None, root: str | None, **options: Any) -> None:
         build_command(sys.executable, str(settings.root.sup), supervisor_command),
         environ,
     )
+
+
+def pin_operators(settings: Settings, path: str) -> None:
+    # Import lazily, because only a locked ring needs cryptography.
+    from supervisor.cli.ring_integrity.lock import read_operators_file
+    from supervisor.ring.lock.files import pin_initially
+
+    if not settings.ring.name:
+        raise UsageError("--operators", "needs a ring key", next="stead ring key generate NAME")
+    pin_initially(settings.ring_state_dir, read_operators_file(path))
 
 
 def check_not_running(root: str | None) -> None:

@@ -176,7 +176,8 @@ def show_status(
         for row in rows:
             for warning in row.less:
                 warn(f"{row.service}: {warning}")
-    for notice in dict.fromkeys(notice for row in rows for notice in row.conflicts or ()):
+    notices = (notice for row in rows for notice in (*(row.conflicts or ()), *(row.lock or ())))
+    for notice in dict.fromkeys(notices):
         if not as_json:
             warn(notice)
     if layout is not None and not as_json:

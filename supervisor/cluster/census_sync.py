@@ -27,6 +27,7 @@ from supervisor.model.groups.census_cache import CensusCache
 from supervisor.model.groups.facts import encode_facts
 from supervisor.model.groups.first_sync import is_sync_complete
 from supervisor.model.storage.new_ring import consume_new_ring_marker
+from supervisor.ring.lock_notices import explain_hold
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
@@ -57,7 +58,7 @@ class CensusSync(HostPart):
         self._host = host
         self.is_initial_sync_complete = False
         self._found_ring = False  # Also set when the wait for the ring times out.
-        self.hold_reason = ""  # The reason why no service may start yet.
+        self._hold_reason = ""
         self.publish_errors: dict[str, str] = {}
         self.services_notified = ChangeCondition()
         self._encoded_facts: facts.EncodedFacts = {}
@@ -90,6 +91,7 @@ class CensusSync(HostPart):
             self._host.records,
             ring.get_member_health,
             ring.members.changes,
+            ring.lock.membership if ring.lock.is_locked else None,
         )
         return self._leader_cache.with_leaders(census, self.leases.leaders)
 
@@ -182,9 +184,14 @@ class CensusSync(HostPart):
 
     def hold_services(self, reason: str) -> None:
         """Prevent services from starting, or allow them to start if `reason` is empty."""
-        if reason != self.hold_reason:
-            self.hold_reason = reason
-            self._rerender_services()
+        if reason != self._hold_reason:
+            self._hold_reason = reason
+            self.rerender_services()
+
+    @property
+    def hold_reason(self) -> str:
+        """The reason why no service may start yet."""
+        return self._hold_reason or explain_hold(self._host.ring)
 
     async def run(self) -> None:
         await self.run_initial_sync()
@@ -207,7 +214,7 @@ class CensusSync(HostPart):
         with suppress(SteadError, OSError):
             self.leases.update_leaders()
         self.refresh_render_census()
-        self._rerender_services()
+        self.rerender_services()
         if not self._found_ring:
             await self._wait_for_first_join()
 
@@ -222,9 +229,9 @@ class CensusSync(HostPart):
             lambda: not ring.list_peers() or self._is_synced(), INITIAL_SYNC_WAIT_S
         )
         self._found_ring = True
-        self._rerender_services()
+        self.rerender_services()
 
-    def _rerender_services(self) -> None:
+    def rerender_services(self) -> None:
         for service in list(self._host.services.values()):
             with service.error_boundary.guard("reading the census"):
                 service.retry_or_rerender()

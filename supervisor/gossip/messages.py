@@ -21,6 +21,7 @@ from typing import NamedTuple
 Address = tuple[str, int]  # An IP address, such as "192.0.2.7" or "2001:db8::7", and a port.
 MemberId = bytes  # The 16-byte fingerprint of a member's public key.
 ANY_RECEIVER: MemberId = b""  # A receiver ID that matches whichever member is at the address.
+SIGNATURE_SIZE = 64
 
 
 class MemberHealth(IntEnum):
@@ -89,8 +90,17 @@ class Record(NamedTuple):
     key: str  # One of "member/<id in hex>/…", "group/<name>/…" or "ring/…".
     version: RecordVersion
     author: bytes  # The author's 32-byte public key.
-    signature: bytes  # A 64-byte signature over the key, version, body and ring ID.
+    # A 64-byte signature over the key, version, body and ring ID, followed by the proof, if any.
+    signature: bytes
     body: bytes | None  # None for a tombstone, which marks a withdrawn record.
+
+    @property
+    def proof(self) -> bytes:
+        """The evidence that a locked ring permits this write (see ring/lock/core/proofs.py)."""
+        return self.signature[SIGNATURE_SIZE:]
+
+    def with_proof(self, proof: bytes) -> Record:
+        return self._replace(signature=self.signature[:SIGNATURE_SIZE] + proof)
 
 
 class RecordNotice(NamedTuple):

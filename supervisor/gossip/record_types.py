@@ -96,7 +96,9 @@ RECORD_TYPES = (  # The first matching entry applies.
     _define_type("secret-rules", f"group/{_GROUP}/secret-rules", body_max=RING_FILE_MAX),
     _define_type("certificates", f"group/{_GROUP}/certificates", body_max=RING_FILE_MAX),
     _define_type("certificate", f"group/{_GROUP}/certificate/{_SEGMENT}", body_max=RING_FILE_MAX),
-    _define_type("removed-readers", f"group/{_GROUP}/removed-readers", body_max=RING_FILE_MAX),
+    _define_type(
+        "removed-readers", f"group/{_GROUP}/removed-readers(?:/{_SEGMENT})?", body_max=RING_FILE_MAX
+    ),
     _define_type(CONFLICT, f"group/{_GROUP}/conflict/{_SEGMENT}", body_max=RING_FILE_MAX),
     _define_type(CONFLICT, f"ring/conflict/{_SEGMENT}", body_max=RING_CONFIG_MAX),
     _define_type(FUTURE_TYPE, f"group/{_GROUP}/{_SEGMENT}(?:/{_SEGMENT})?", body_max=RING_FILE_MAX),

@@ -23,7 +23,7 @@ from steadlib.limits import STOP_ALL_TIMEOUT_S
 from supervisor.base.part import HostPart
 from supervisor.gossip.discovery.source import LogCallback, PeerSource
 from supervisor.gossip.membership.members import Members, RingMember
-from supervisor.gossip.messages import MemberId, Record
+from supervisor.gossip.messages import MemberId
 from supervisor.gossip.records.records import Records
 from supervisor.model.lifecycle.registration import TargetReading
 from supervisor.model.spec.load_balancer import LoadBalancer
@@ -133,7 +133,7 @@ class RingOfInstances(Protocol):
     def members(self) -> Members: ...
     def list_peers(self) -> list[RingMember]: ...
     def publish(self) -> None: ...
-    async def remove_member(self, member: MemberId, reason: str, /) -> Record: ...
+    async def remove_terminated(self, member: MemberId, reason: str, /) -> None: ...
 
 
 class InstanceMonitor(DiscoveryRing, Protocol):

@@ -84,7 +84,10 @@ from supervisor.ring.disk_queue import Backlog
 from supervisor.ring.explain import explain
 from supervisor.ring.keychain import Keychain
 from supervisor.ring.keyfiles import is_being_replaced_manually, read_key_document
-from supervisor.ring.older_members import has_older_reader
+from supervisor.ring.lock.core import list_documents
+from supervisor.ring.lock.guard import RingLock
+from supervisor.ring.lock.prover import Prover
+from supervisor.ring.older_members import has_older_reader, remove_verifier
 from supervisor.ring.own_address import HostAddress, bind_gossip_sockets
 from supervisor.ring.revocations import build_confirmation
 from supervisor.ring.sources import NO_RING, create_sources
@@ -148,6 +151,8 @@ class Ring:
             say("ring", warning)
         # The reason why this host lost its identity. It is cleared once a new identity is on disk.
         self._identity_lost_reason = ""
+        self.lock = RingLock(settings.ring_state_dir, records, partial(say, "lock"))
+        self.prover = Prover(self.lock, records, lambda: self.identity.key)
 
         # Discovery.
         self.discovery_runner: DiscoveryRunner | None = None
@@ -185,7 +190,7 @@ class Ring:
         self._commit_lock = CriticalSection()
         self.last_disk_error = ""  # The most recent disk error.
         # The fact that confirms the revocations which this host has on its disk.
-        self._revocations_fact = build_confirmation(records.get(tables.REVOKED_KEY))
+        self._revocations_fact = build_confirmation(records)
 
         # Other members.
         self.saved_announcements = saved.announcements
@@ -489,21 +494,27 @@ class Ring:
         is the revision that the caller has read, or None to skip that check. `requested` means that
         an operator asked for the change, so a concurrent write must not replace it silently.
 
-        Raise ConflictError if another revision supersedes the document before or during the write.
+        Raise ConflictError if another revision supersedes the document before or during the write,
+        and DeniedError if a locked ring does not allow it.
         """
         self._check_write(key)
-        draft = partial(
-            draft_write,
-            key=key,
-            body=body,
-            expect=expect,
-            revision=revision,
-            requested=requested,
-            omits_lineage=has_older_reader(self.records, key, body),
-        )
-        record, is_superseded = await self._commit(
-            key, lambda: draft(self.records, self.identity.key)
-        )
+        omits_lineage = has_older_reader(self.records, key, body)
+        if omits_lineage and body is not None:
+            body = remove_verifier(body)
+
+        def draft() -> list[Record]:
+            return draft_write(
+                self.records,
+                self.identity.key,
+                key,
+                body,
+                expect=expect,
+                revision=self.prover.choose_revision(key) or revision,
+                requested=requested or self.prover.is_request(key),
+                omits_lineage=omits_lineage,
+            )
+
+        record, is_superseded = await self._commit(key, lambda: self.prover.prove(draft()))
         if is_superseded:
             current = self.records.get(key)
             assert current is not None
@@ -520,16 +531,41 @@ class Ring:
     async def add_rows(self, key: str, rows: Mapping[bytes, bytes]) -> None:
         """Add rows to one of the documents in gossip/concurrency/tables.py."""
         if rows:
-            current = self.records.get(key)
+            own_key = tables.choose_key(self.records, key, self.identity.key.id)
+            current = self.records.get(own_key)
             expect = NO_REVISION if current is None else current.version.major
-            await self.put(key, tables.add_rows(key, current, rows), expect=expect)
+            body = tables.add_rows(key, tables.read_rows(self.records, key), rows)
+            await self.put(own_key, body, expect=expect)
 
-    async def adopt(self, record: Record) -> None:
-        """Store and publish an already signed document, or merge it with a later revision."""
+    async def adopt(self, record: Record) -> bool:
+        """Store and publish an already signed document, or merge it with a later revision.
+
+        Return False if the lock rejects the document.
+        """
+        if not self.lock.admit(record):
+            return False
         _, is_superseded = await self._commit(record.key, lambda: [record])
         if is_superseded:
             self.records.add_displaced(record)
             self._apply(record)
+        if record.key.startswith(list_documents.PREFIX):
+            self.follow_lock()
+        return True
+
+    def follow_lock(self) -> None:
+        """Advance to the latest operator list, and merge the documents that have waited for it."""
+        # Any local user can join a ring without a key, and must not be able to lock it.
+        while self.encrypted and (rejected := self.lock.follow()) is not None:
+            for record in rejected:
+                self._apply(record)
+            self._notify_soon()
+
+    async def remove_from_disk(self, discarded: Record) -> None:
+        """Delete a discarded document, and return to its last valid version."""
+        for record in await asyncio.to_thread(self.store.remove, discarded):
+            self._apply(record)
+        self.documents_changed.notify_all()
+        self._notify_soon()
 
     async def _commit(self, key: str, draft: Callable[[], list[Record]]) -> tuple[Record, bool]:
         """Draft documents, write them to disk and apply them.
@@ -619,9 +655,15 @@ class Ring:
     async def remove_member(self, member: MemberId, reason: str) -> Record:
         """Publish that a member has been removed from the ring."""
         record, _ = await self._commit(
-            departed_key(member), lambda: [self.node.draft_removal(member, reason, clock.now())]
+            departed_key(member),
+            lambda: self.prover.prove([self.node.draft_removal(member, reason, clock.now())]),
         )
         return record
+
+    async def remove_terminated(self, member: MemberId, reason: str) -> None:
+        """Remove a member whose machine no longer exists, as this host has learned first-hand."""
+        self.lock.confirm_termination(member)
+        await self.remove_member(member, reason)
 
     # --- Node effects
 
@@ -678,6 +720,8 @@ class Ring:
     def _on_document(self, record: Record) -> None:
         if record.key == DOCUMENT_KEY and record == self.records.get(DOCUMENT_KEY):
             self.keychain.apply_document(record, self._describe_member(member_id(record.author)))
+        if record.key.startswith(list_documents.PREFIX):
+            asyncio.get_running_loop().call_soon(self.follow_lock)
         self._write_queue.put(record)
         self.documents_changed.notify_all()
 
@@ -735,13 +779,17 @@ class Ring:
             self._record_disk_result(disk_error)
             if disk_error:
                 self._failed_writes.put(record)
-            elif record == self.records.get(tables.REVOKED_KEY):
-                self._revocations_fact = build_confirmation(record)
+            elif record.key.startswith(tables.REVOKED_KEY) and not self._has_unsaved_revocation():
+                self._revocations_fact = build_confirmation(self.records)
                 self.publish()
             if record == self.records.get(DOCUMENT_KEY):  # This is the current ring key document.
                 has_new_fact = await self.keychain.update_cache(record, stored=not disk_error)
                 if has_new_fact:
                     self.publish()
+
+    def _has_unsaved_revocation(self) -> bool:
+        unsaved = (*self._write_queue, *self._failed_writes)
+        return any(record.key.startswith(tables.REVOKED_KEY) for record in unsaved)
 
     async def _run_checks(self) -> None:
         """Run the periodic checks and save the member list.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from steadlib.errors import InputError
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberId
@@ -11,16 +13,25 @@ from supervisor.model.groups.facts import HOST_FACT_NAME, INTEGRITY_FEATURE, rea
 from supervisor.model.secrets import sealed
 
 
-def is_older_member(records: Records, member: MemberId) -> bool:
-    """Return whether a member is known to lack lineages, confirmations and key fetches."""
+def read_features(records: Records, member: MemberId) -> frozenset[str] | None:
+    """Return the features that a member supports, or None if they are unknown."""
     fact = records.get(f"{fact_prefix(member)}{HOST_FACT_NAME}")
     if fact is None or fact.body is None:
-        return False
+        return None
     try:
-        version = read_version(fact)
+        return read_version(fact).supported_features
     except InputError:
-        return False
-    return INTEGRITY_FEATURE not in version.supported_features
+        return None
+
+
+def is_older_member(records: Records, member: MemberId) -> bool:
+    """Return whether a member is known to lack lineages, confirmations and key fetches."""
+    features = read_features(records, member)
+    return features is not None and INTEGRITY_FEATURE not in features
+
+
+def remove_verifier(secret: bytes) -> bytes:
+    return replace(sealed.parse(secret), verifier=b"").encode_body()
 
 
 def has_older_reader(records: Records, key: str, body: bytes | None) -> bool:
@@ -29,7 +40,7 @@ def has_older_reader(records: Records, key: str, body: bytes | None) -> bool:
     Such a member grants a secret to new hosts only if the record has no unknown field.
     """
     place = classify_key(key)
-    if body is None or place is None or place.record_type.name != "secret":
+    if records.is_locked or body is None or place is None or place.record_type.name != "secret":
         return False
     try:
         readers = sealed.parse(body).readers

@@ -10,7 +10,6 @@ from typing import Final
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.membership.members import Members, RingMember
-from supervisor.gossip.messages import Record
 from supervisor.gossip.record_types import departed_key, fact_prefix
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records
@@ -18,15 +17,24 @@ from supervisor.gossip.records.records import Records
 FACT: Final = "revocations"
 
 
-def build_confirmation(revocations: Record | None) -> dict[str, bytes]:
-    """Return the fact that confirms a version of the revocations, by name."""
-    revoked_ids = sorted(tables.read_table(revocations))
+def is_revoked(revocations: tables.Table, key: str, *token_ids: object) -> bool:
+    """Return whether one of these tokens has been revoked from the document `key`."""
+    return any(tables.identify_revocation(key, token_id) in revocations for token_id in token_ids)
+
+
+def read_revocations(records: Records) -> tables.Table:
+    return tables.read_rows(records, tables.REVOKED_KEY)
+
+
+def build_confirmation(records: Records) -> dict[str, bytes]:
+    """Return the fact that confirms the stored revocations, by name."""
+    revoked_ids = sorted(read_revocations(records))
     return {FACT: hash16(*revoked_ids)} if revoked_ids else {}
 
 
 def list_unconfirmed_members(records: Records, members: Members) -> list[RingMember]:
     """Return the other members that have not confirmed the revocations in `records`."""
-    digest = build_confirmation(records.get(tables.REVOKED_KEY)).get(FACT)
+    digest = build_confirmation(records).get(FACT)
     if digest is None:
         return []
 

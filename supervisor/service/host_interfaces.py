@@ -77,10 +77,11 @@ class Sync(Protocol):
     """
 
     is_initial_sync_complete: bool
-    hold_reason: str
     publish_errors: dict[str, str]
     services_notified: ChangeCondition
 
+    @property
+    def hold_reason(self) -> str: ...
     @property
     def waiting_reason(self) -> str: ...
     @property

@@ -38,6 +38,7 @@ from supervisor.model.template_rendering.release import (
     prepare_release,
 )
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError
+from supervisor.service.depot.release_check import check_release
 from supervisor.service.interfaces import ServicePart, ServicePort
 
 
@@ -256,6 +257,7 @@ class Preparation(ServicePart):
             self._retry_requested.clear()
             ident = self._choose_ident()
             try:
+                await check_release(host, spec, ident)
                 await host.depots.find_or_install(spec.url, ident, channel=spec.channel)
             except (SteadError, OSError) as error:
                 if classify_error(error) is not Recovery.PERMANENT:
@@ -329,9 +331,9 @@ class Preparation(ServicePart):
     async def _install_package(self) -> InstalledPackage:
         """Return the package to run, installing it from the depot if necessary."""
         service, spec = self._service, self._service.spec
-        package = await service.host.depots.find_or_install(
-            spec.url, self._choose_ident(), channel=spec.channel
-        )
+        ident = self._choose_ident()
+        await check_release(service.host, spec, ident)
+        package = await service.host.depots.find_or_install(spec.url, ident, channel=spec.channel)
         if release_choice.keep_matching_choice(spec, service.records.current.choice) is None:
             service.state_trial.select_release(package.ident)
         return package

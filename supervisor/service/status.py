@@ -25,6 +25,7 @@ from supervisor.model.messages.service_status import (
     RunRow,
     ServiceRow,
 )
+from supervisor.ring import lock_notices
 from supervisor.ring.conflict_notices import list_conflict_notices
 
 if TYPE_CHECKING:
@@ -71,6 +72,7 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
         containment=describe_containment(service),
         less=list_unenforced_settings(service),
         conflicts=list_conflict_notices(service.host.records, str(spec.service_group)) or UNSET,
+        lock=list_lock_notices(service) or UNSET,
         channel=spec.channel,
         strategy=str(spec.strategy),
         update=service.records.update_message or None,
@@ -212,6 +214,12 @@ def add_job_fields(row: ServiceRow, service: Service) -> None:
 
 def describe_run(run: Run) -> str:
     return f"{run.outcome} at {clock.format_timestamp(run.ended_at)}: {run.because}"
+
+
+def list_lock_notices(service: Service) -> list[str]:
+    ring, group = service.host.ring, str(service.spec.service_group)
+    own = lock_notices.list_service_notices(ring, group, service.published.last_member)
+    return [str(notice) for notice in (*own, *lock_notices.list_ring_notices(ring))]
 
 
 def describe_status(service: Service, *, brief: bool = False) -> str:

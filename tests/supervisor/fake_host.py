@@ -55,6 +55,7 @@ from supervisor.model.template_rendering.release import merge_and_validate_confi
 from supervisor.model.timeline.core.own_entries import OwnEntries
 from supervisor.monitoring.metrics.sampler import Sampler
 from supervisor.monitoring.timeline_recorder import Recorder
+from supervisor.ring.lock.guard import RingLock
 from supervisor.ring.member import Ring
 from supervisor.ring.remote_commands.control import RemoteControl
 from supervisor.service.instance import Service
@@ -265,6 +266,7 @@ class FakeRing:
             rng=Random(1),
             records=Records(self.keyring.ring_id),
         )
+        self.lock = RingLock(Path("/nonexistent"), self.records, print)
 
     async def wait_for_contact(self) -> None: ...
 

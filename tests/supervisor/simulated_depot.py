@@ -66,6 +66,9 @@ class SimulatedDepots(Depots):
         self._depot.head(release, "stable")  # This raises if the depot is unreachable.
         return str(release) in self._depot.files
 
+    async def is_in_channel(self, url: str | None, release: Ident, *, channel: str) -> bool:
+        return self._depot.head(release, channel) is not None
+
     async def check_channel(self, url: str | None, origin: str, channel: str) -> str:
         return ""
 

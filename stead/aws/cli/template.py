@@ -29,13 +29,15 @@ from stead.aws.template.terraform.module import render_module
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.cli import declare
 from steadlib.cli.console import format_json, show_rows, standard_output, warn
+from steadlib.cli.file_arguments import read_argument_text
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import TrustError, UsageError
 from steadlib.limits import KEY_TEXT_MAX
 from steadlib.text import decode_text
-from supervisor.cli.host_plan import parse
+from supervisor.cli.host_plan import DesiredHost, parse
 from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION, option_spec, with_options
 from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.model.lock.operators_file import FILE_MAX, OPEN_GROUPS_KEYWORD, parse_operators
 
 TEMPLATE_OPTIONS: Final = {
     COMMON_SECTION: (
@@ -89,6 +91,13 @@ TEMPLATE_OPTIONS: Final = {
                 "Service to load on each host. The first service receives the load balancer's "
                 "requests [default: none]."
             ),
+        ),
+        option_spec(
+            "--operators",
+            "operators_file",
+            type=click.Path(exists=True, dir_okay=False),
+            metavar="FILE",
+            help="Lock the ring for the operators in this file; see stead ring lock [default: no].",
         ),
         option_spec(
             "--file",
@@ -488,6 +497,7 @@ def build_fleet(
     file_text = (
         decode_text(host_file.read(), subject=host_file.name) if host_file is not None else ""
     )
+    operators_file = options.pop("operators_file")
     # Click passes None if --token is omitted, but Fleet expects a string.
     fleet = Fleet(**options | {"depot_token": options["depot_token"] or ""})
     # Each host applies the contents of --file, followed by one table for each --service.
@@ -506,7 +516,26 @@ def build_fleet(
     origin_keys = tuple(map(read_public_key, key_files))
     if not origin_keys:
         origin_keys = find_origin_keys(packages)
-    return replace(fleet, origin_keys=origin_keys)
+    operators = render_operators(operators_file, fleet, desired) if operators_file else ""
+    return replace(fleet, origin_keys=origin_keys, operators=operators)
+
+
+def render_operators(path: str, fleet: Fleet, desired: DesiredHost) -> str:
+    """Return the operators file for the hosts, or raise UsageError if they could not start."""
+    text = read_argument_text(path, limit=FILE_MAX)
+    parse_operators(text, path)
+    if desired.config or desired.entries:
+        raise UsageError(
+            "--operators",
+            "cannot be used with a configuration in --file, which no operator would have signed",
+            next="remove it from the file, and run stead config apply after the hosts have started",
+        )
+    lines = text.splitlines()
+    # The first hosts of a new ring have nobody who could permit them.
+    groups = sorted(str(spec.service_group) for spec in desired.services.values())
+    if groups and not fleet.fingerprint:
+        lines.append(f"{OPEN_GROUPS_KEYWORD} {' '.join(groups)}")
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _check_depot(fleet: Fleet, packages: Sequence[Ident]) -> None:

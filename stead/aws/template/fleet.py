@@ -156,6 +156,7 @@ class Fleet:
     depot_bucket: bool = False  # Whether the depot stores packages in S3.
     depot_database: bool = False  # Whether the depot stores its catalog in RDS.
     host_file: str = ""  # The contents of the file for `stead apply`.
+    operators: str = ""  # The contents of the file for `stead sup run --operators`.
     # The public keys that verify the services' packages, as text.
     origin_keys: tuple[str, ...] = ()
 

@@ -26,6 +26,7 @@ from steadlib.errors import LimitError
 
 INSTALL_SCRIPT_PATH: Final = "/usr/local/sbin/stead-install"
 HOST_FILE: Final = "/etc/stead/host.toml"
+OPERATORS_FILE: Final = "/etc/stead/operators"
 KEY_FILE: Final = "/etc/stead/keys/{}.pub"
 INSTALL_DIR: Final = "/opt/stead"
 USER_DATA_MAX: Final = 16_384  # The size limit in bytes, before base64 encoding.
@@ -111,6 +112,8 @@ def list_supervisor_options(fleet: Fleet) -> list[str]:
     options: list[str] = []
     if fleet.fingerprint:
         options.append(f"--ring-fingerprint {fleet.fingerprint} --join-with aws-sts")
+    if fleet.operators:
+        options.append(f"--operators {OPERATORS_FILE}")
     if fleet.snapshot_url:
         options.append(f"--ring-snapshot {fleet.snapshot_url}")
     if fleet.cloudwatch:
@@ -151,6 +154,8 @@ def render_host_user_data(fleet: Fleet) -> str:
     if fleet.host_file:
         # Escape `${`, so that Fn::Sub does not treat it as a placeholder.
         files[HOST_FILE] = fleet.host_file.replace("${", "${!")
+    if fleet.operators:
+        files[OPERATORS_FILE] = fleet.operators.replace("${", "${!")
     config = build_cloud_config(fleet, render_host_script(fleet), **files)
     config["write_files"] += [
         {

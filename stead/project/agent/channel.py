@@ -11,7 +11,7 @@ import select
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NoReturn
 
@@ -22,6 +22,7 @@ from stead.project.agent_protocol.protocol import (
     Call,
     Hello,
     Response,
+    SignatureRequest,
     create_unpacker,
     pack_frame,
 )
@@ -78,6 +79,10 @@ class Channel:
 
     def write(self, chunk: bytes) -> None:
         self.send(Response(chunk=chunk))
+
+    def request_signature(self, challenge: bytes, fields: Mapping[str, object]) -> bytes:
+        self.send(Response(sign=SignatureRequest(challenge, dict(fields))))
+        return self.receive().chunk or b""
 
     def _read(self, idle_timeout_s: float) -> None:
         """Queue the frames from stdin, and exit when the connection closes or stays idle."""

@@ -9,13 +9,14 @@ from collections.abc import Mapping
 
 from hart.root import DEFAULT_ROOT, Root
 from stead.project.agent.channel import Channel
-from stead.project.agent_protocol.operations import Forward
+from stead.project.agent_protocol.operations import Forward, OfferSigning
 from steadlib.errors import UnavailableError
 from steadlib.messages import to_plain
 from supervisor.base.control import client
 from supervisor.base.control.messages import Reply, Request
 from supervisor.base.control.not_running import add_diagnosis
-from supervisor.cli.options import get_login_name
+from supervisor.base.control.signed import send_signed
+from supervisor.cli.options import delegate_signing, get_login_name, sign_locally
 
 
 def forward(request: Forward, channel: Channel) -> object:
@@ -39,7 +40,11 @@ def exchange(
     deadline = time.monotonic() + startup_timeout_s
     while True:
         try:
-            return client.send_raw(root.control_socket, {"by": get_login_name(), **fields}, say)
+            return send_signed(
+                {"by": get_login_name(), **fields},
+                lambda signed: client.send_raw(root.control_socket, signed, say),
+                sign_locally,
+            )
         except UnavailableError as error:
             if time.monotonic() >= deadline:
                 if error.data.get("lost"):
@@ -48,4 +53,8 @@ def exchange(
             time.sleep(0.1)
 
 
-OPERATIONS = (forward,)
+def accept_signing(request: OfferSigning, channel: Channel) -> None:
+    delegate_signing(channel.request_signature)
+
+
+OPERATIONS = (forward, accept_signing)

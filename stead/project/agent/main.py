@@ -24,6 +24,7 @@ from stead.project.agent.dispatch import index_handlers, respond
 from stead.project.agent_protocol.protocol import (
     PROJECT_HEALTH,
     PROTOCOL_VERSION,
+    SIGNING,
     TYPED_COMMANDS,
     Hello,
 )
@@ -52,7 +53,11 @@ HANDLERS = index_handlers(function for module in MODULES for function in module.
 
 def serve(channel: Channel, host_id: str) -> None:
     channel.send(
-        Hello(protocol=PROTOCOL_VERSION, id=host_id, abilities=[TYPED_COMMANDS, PROJECT_HEALTH])
+        Hello(
+            protocol=PROTOCOL_VERSION,
+            id=host_id,
+            abilities=[TYPED_COMMANDS, PROJECT_HEALTH, SIGNING],
+        )
     )
     while True:
         channel.send(respond(channel.receive(), HANDLERS, channel))

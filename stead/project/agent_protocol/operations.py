@@ -75,6 +75,10 @@ class Uninstall(Operation[list[str]], tag="uninstall"):
     pass
 
 
+class OfferSigning(Operation[None], tag="offer_signing"):
+    """Tell the agent that this client responds to a SignatureRequest."""
+
+
 class Forward(Operation[object], tag="question"):
     """Pass a request to the supervisor unchanged, and relay its progress and its reply."""
 

@@ -7,7 +7,8 @@ stream of frames, each of which is a msgpack map:
 - The client sends a Call with an operation, followed by Calls with the operation's data chunks. It
   also sends an empty Call as a heartbeat at least every `HEARTBEAT_INTERVAL_S` seconds.
 - The agent sends Responses with progress or data chunks while it works, and a final Response with
-  the result or an error.
+  the result or an error. In a locked ring, it may ask for a signature, which the client sends as a
+  chunk.
 
 An agent exits if it receives nothing for `IDLE_TIMEOUT_S` seconds. This releases the lock of a
 disconnected client and prevents that client from making further changes. The operations are defined
@@ -32,6 +33,7 @@ GREETING: Final = b"stead-agent\n"
 TYPED_COMMANDS: Final = "typed-commands"
 # A host with this capability checks traffic, places processes, and knows claims and site rules.
 PROJECT_HEALTH: Final = "project-health"
+SIGNING: Final = "signing"  # An agent with this capability knows the operation OfferSigning.
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0
 # The chunk size in bytes. A chunk arrives within `IDLE_TIMEOUT_S` even at 70 kbit/s.
@@ -59,6 +61,13 @@ class Call(Struct, omit_defaults=True):
     chunk: bytes | None = None
 
 
+class SignatureRequest(Struct):
+    """A challenge from the supervisor of a locked ring, and the request that has caused it."""
+
+    challenge: bytes
+    fields: dict[str, object]
+
+
 class Response(Struct, omit_defaults=True):
     """A frame sent by the agent.
 
@@ -68,6 +77,7 @@ class Response(Struct, omit_defaults=True):
     say: str | None = None
     event: object = None
     chunk: bytes | None = None
+    sign: SignatureRequest | None = None
     error: object = None
     result: object = UNSET
 

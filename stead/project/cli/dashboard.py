@@ -8,7 +8,8 @@ import threading
 import time
 import webbrowser
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
+from functools import partial
 from typing import Final
 
 import click
@@ -17,13 +18,13 @@ from stead.project.cli.operate import connect_hosts, host_option
 from stead.project.cli.options import env_option
 from stead.project.dashboard_tunnel import serve_dashboard
 from stead.project.hosts import Host
-from stead.project.preflight import PROGRAM
+from stead.project.signing import sign_for_agent
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_lines
 from steadlib.cli.options import json_option
 from steadlib.errors import SteadError
 from supervisor.base.control.messages import OperatorRole
-from supervisor.model.messages.access import CreateOperatorToken
+from supervisor.model.messages.access import CreateOperatorToken, RevokeOperatorToken
 
 TOKEN_LIFETIME_S: Final = 12 * 3600.0
 CONNECTION_CHECK_S: Final = 30.0
@@ -81,6 +82,7 @@ def create_token(host: Host, user_name: str) -> Iterator[str]:
     try:
         yield created.token
     finally:
-        # Ctrl-C also ends the connection to the agent, so a new command revokes the token.
-        with suppress(SteadError):
-            host.ssh.run('"$1" sup token revoke "$2"', PROGRAM, created.id)
+        # Ctrl-C also ends the connection to the agent, so a new one revokes the token.
+        with suppress(SteadError), closing(Host(host.ssh)) as connection:
+            connection.offer_signing(partial(sign_for_agent, ""))
+            connection.send(RevokeOperatorToken(id=created.id))

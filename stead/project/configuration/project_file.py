@@ -27,6 +27,8 @@ from steadlib.fields import Fields
 from steadlib.schedules import schedule
 from steadlib.spelling import did_you_mean
 from supervisor.model.groups.web_table import parse_domain
+from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
+from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.spec.spec import JobMode
 from supervisor.model.spec.update_policy import TrafficCheck
 
@@ -54,6 +56,7 @@ ENVIRONMENT_KEYS: Final = (
     "backup-at",
     "builder",
     "depot",
+    "operators",
 )
 NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
 # Names reserved for Stead's own origins and services.
@@ -150,6 +153,7 @@ class Project:
     backup_schedule: str = ""  # A cron expression, or "never".
     builder: Login | None = None  # The machine on which packages are built.
     depot_url: str = ""  # The URL of a package server.
+    operators: OperatorList | None = None  # The ring's lock, or None to leave it as it is.
 
     @property
     def service(self) -> str:
@@ -304,7 +308,14 @@ def build_project(fields: Fields, environment: str) -> Project:
         backup_schedule=fields.text("backup-at", ""),
         builder=Login.parse(builder) if builder else None,
         depot_url=fields.text("depot", ""),
+        operators=parse_operator_lines(fields.texts("operators", None)),
     )
+
+
+def parse_operator_lines(lines: Sequence[str] | None) -> OperatorList | None:
+    if not lines:
+        return None if lines is None else NEVER_LOCKED
+    return parse_operators("\n".join(map(str.strip, lines)), f"{PROJECT_FILE}: operators")
 
 
 def parse_placement(table: Fields, hosts: Sequence[Login]) -> dict[str, tuple[Login, ...]]:

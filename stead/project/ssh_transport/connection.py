@@ -14,17 +14,20 @@ from collections.abc import Callable, Generator, Iterable
 from contextlib import suppress
 from typing import Any
 
+from stead.project.agent_protocol.operations import OfferSigning
 from stead.project.agent_protocol.protocol import (
     CHUNK_SIZE,
     GREETING,
     HEARTBEAT_INTERVAL_S,
     PROJECT_HEALTH,
     PROTOCOL_VERSION,
+    SIGNING,
     TYPED_COMMANDS,
     Call,
     Hello,
     Operation,
     Response,
+    SignatureRequest,
     create_unpacker,
     pack_frame,
 )
@@ -39,6 +42,7 @@ from supervisor.base.control.messages import Reply
 from supervisor.base.control.progress import decode_progress
 
 Sink = Callable[[bytes], object]
+SignForAgent = Callable[[Operation[Any], SignatureRequest], bytes]
 
 
 class Agent:
@@ -81,6 +85,14 @@ class Agent:
         self.id = hello.id
         self._lacks_typed_commands = TYPED_COMMANDS not in hello.abilities
         self.supports_project_health = PROJECT_HEALTH in hello.abilities
+        self._accepts_signing = SIGNING in hello.abilities
+        self._sign: SignForAgent = lambda *_: b""
+
+    def offer_signing(self, sign: SignForAgent) -> None:
+        """Let the agent ask for the operator's signature during later operations."""
+        if self._accepts_signing:
+            self._sign = sign
+            self.call(OfferSigning())
 
     def say(self, text: str) -> None:
         say(f"{self.label}: {text}")
@@ -119,12 +131,21 @@ class Agent:
                     for start in range(0, len(chunk), CHUNK_SIZE):
                         self._send(Call(chunk=chunk[start : start + CHUNK_SIZE]))
                 self._send(Call(chunk=b""))  # An empty chunk marks the end of the data.
+            signing_error: SteadError | None = None
             for frame in self._incoming_frames:
                 response = from_plain(frame, Response, thing=self.label)
                 if response.say is not None:  # The frame is a progress message.
                     on_progress(decode_progress(frame))
                 elif response.chunk is not None:
                     sink(response.chunk)
+                elif response.sign is not None:
+                    try:
+                        signature = self._sign(operation, response.sign)
+                    except SteadError as error:  # The agent must still finish the operation.
+                        signature, signing_error = b"", error
+                    self._send(Call(chunk=signature))
+                elif signing_error is not None:
+                    raise signing_error
                 else:
                     try:
                         return operation.read_reply(response)

@@ -15,6 +15,7 @@ from typing import Final
 from stead.project.agent_protocol import operations
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.steps.operators import pin_on_new_hosts
 from stead.project.steps.settings import wait_for_replication
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.model.messages.ring import JoinRing, ListMembers
@@ -82,6 +83,8 @@ def form_ring(hosts: Hosts, *, yes: bool) -> None:
             lambda host: host.call(operations.ImportKey(key)),
         )
     map_concurrently(hosts.connected, start_supervisor)
+    new_hosts = [host for host in keyless_hosts if host is not key_source]
+    pin_on_new_hosts(hosts, key_source, new_hosts)
     join_hosts(hosts.connected)
     wait_for_replication(key_source, keyless_hosts)
 

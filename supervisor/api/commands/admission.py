@@ -71,6 +71,7 @@ from supervisor.model.template_rendering.release import (
 )
 from supervisor.service.data.foreign_data import build_shared_data_error, find_foreign_data
 from supervisor.service.depot.depot_access import Depots
+from supervisor.service.depot.release_check import check_release
 
 # This is longer than the initial search for the ring.
 RING_WAIT_S: Final = FIRST_JOIN_WAIT_S + 3 * INITIAL_SYNC_WAIT_S
@@ -224,6 +225,8 @@ async def admit_member(
         is_deferred = False
         if state.release is not None and document is None:
             is_deferred = not await try_install(host, spec, state.release, say)
+        elif state.release is not None:
+            await check_release(host, spec, state.release)
         if not is_deferred:
             return await admit(
                 host,
@@ -243,6 +246,7 @@ async def try_install(host: Host, spec: ServiceSpec, release: Ident, say: Progre
         return True
     say(f"installing {release}, the desired release of {spec.service_group}")
     try:
+        await check_release(host, spec, release)
         await host.depots.install(spec.url, release, channel=spec.channel, say=say)
     except SteadError as error:
         if classify_error(error) is Recovery.PERMANENT and not isinstance(error, NotFoundError):

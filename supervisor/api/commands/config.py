@@ -87,7 +87,9 @@ from supervisor.model.template_rendering.release import (
     prepare_release,
 )
 from supervisor.model.template_rendering.rendering import render_release
+from supervisor.ring.lock.sessions import get_signer
 from supervisor.ring.write_retry import is_stale, retry_on_stale_write
+from supervisor.service.depot.release_check import check_release
 from supervisor.service.instance import Service
 from supervisor.service.logs.query import suggest_log_command
 
@@ -507,6 +509,9 @@ async def ensure_package(
     ident = release or service.release
     if ident is None:
         return None
+    signer = get_signer()
+    if signer is None or signer.release != str(ident):
+        await check_release(host, service.spec, ident)
     return host.installed_packages.find(ident) or await host.depots.install(
         service.spec.url, ident, channel=service.spec.channel
     )

@@ -55,7 +55,9 @@ from supervisor.model.messages.config import (
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.admission.secret_permits import encode_rules, read_rules_text, rules_key
+from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lookup import find_member
+from supervisor.ring.permit_secret import ensure_permit_secret
 from supervisor.service.instance import Service
 from supervisor.service.status import describe_status
 
@@ -114,7 +116,8 @@ async def get_recipients(
     group_secrets = [
         secret
         for secret_name in sealed.list_secret_names(host.records, group)
-        if (secret := sealed.get_stored_secret(host.records, group, secret_name)) is not None
+        if secret_name != PERMIT_SECRET
+        and (secret := sealed.get_stored_secret(host.records, group, secret_name)) is not None
     ]
     readers = sealed.choose_readers(
         find_public_keys(host, request.hosts),
@@ -345,7 +348,7 @@ async def change_readers(
 ) -> SecretReaders:
     """Add and remove readers of a group's secrets and return the resulting readers."""
     group = str(resolve_config_group(host, request.group))
-    if request.is_remote and (request.add or request.rules):
+    if request.is_remote and (request.add or request.rules) and not host.records.is_locked:
         raise build_remote_readers_error(host, group)
     for name in request.keys_to_delete:
         await remove_secret(host, group, name, format_author(host, request))
@@ -432,13 +435,14 @@ def build_remote_readers_error(host: Host, group: str) -> DeniedError:
 async def set_rules(host: Host, group: str, text: str, by: str) -> None:
     """Store the rules that select which hosts may become readers of a group's secrets.
 
-    The rules apply only to secrets that their author can read, so this host must be a reader.
+    Unless the ring is locked, the rules apply only to secrets that their author can read, so this
+    host must be a reader.
     """
     secrets = (
         sealed.get_stored_secret(host.records, group, name)
         for name in sealed.list_secret_names(host.records, group)
     )
-    if not any(
+    if not host.records.is_locked and not any(
         secret is not None and host.ring.identity.key.public_key in secret.readers
         for secret in secrets
     ):
@@ -449,6 +453,8 @@ async def set_rules(host: Host, group: str, text: str, by: str) -> None:
         )
     body = encode_rules(text, by, clock.wall())
     await host.ring.put(rules_key(group), body if text else None, expect=None, requested=True)
+    if text and host.records.is_locked:
+        await ensure_permit_secret(host.ring, group)
     host.journal.write("config", group, "secret reader rules changed", by=by)
 
 

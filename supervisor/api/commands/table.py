@@ -26,8 +26,11 @@ from supervisor.api.commands.handlers import HANDLERS, Handler, find_handler
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import OperatorRole
+from supervisor.model.lock.grants import LOCAL_TARGET
+from supervisor.model.lock.scopes import get_scope
+from supervisor.ring.lock.sessions import acting_as, build_signature_error, get_signer
 
-HANDLER_PACKAGES: Final = ("commands", "conflicts", "restore", "snapshot")
+HANDLER_PACKAGES: Final = ("commands", "conflicts", "lock", "restore", "snapshot")
 
 
 def import_handlers() -> None:
@@ -61,6 +64,24 @@ async def dispatch_request(host: Host, fields: Mapping[str, object], say: Progre
             next="upgrade Stead on this host",
             error_code=ErrorCode.UNKNOWN_COMMAND,
         )
+    # RemoteControl has already verified a remote request, which it marks with `unprivileged`.
+    if host.records.is_locked and "unprivileged" not in fields and get_scope(fields):
+        signer = host.ring.lock.challenges.redeem(fields, host.ring.lock.trust)
+        if signer is not None and signer.grant.target != LOCAL_TARGET:
+            raise build_signature_error(f"the command {name!r}", "is signed for another host")
+        if signer is not None:
+            fields["by"] = signer.operator.name
+        with acting_as(signer):
+            return await run_command(handler, host, fields, say)
+    return await run_command(handler, host, fields, say)
+
+
+async def run_command(
+    handler: Handler, host: Host, fields: Mapping[str, object], say: ProgressCallback
+) -> Any:
+    name = str(fields.get("command"))
+    if (signer := get_signer()) is not None and host.ring.prover.store_permits(signer):
+        host.ring.publish()
     is_read_only = REQUIRED_ROLES.get(name) is OperatorRole.VIEW
     try:
         with nullcontext() if is_read_only else events.record_command(host, fields):

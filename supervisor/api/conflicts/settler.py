@@ -97,10 +97,13 @@ class ConflictSettler(HostPart):
     def _list_repairs(self) -> Iterator[Repair]:
         records = self._host.records
         keys = read_key_document(records)
-        if keys is not None and keys.is_exposed:
+        if keys is not None and keys.is_exposed and not records.is_locked:
             yield Repair("ring keys", partial(replace_keys, self._host, expelled=()))
-        for key in filter(tables.is_table, records.keys("group/")):
-            yield from self._list_reader_removals(key.split("/")[1])
+        paths = (key.split("/") for key in records.keys("group/"))
+        for group in dict.fromkeys(path[1] for path in paths if path[2] == tables.REMOVED_READERS):
+            yield from self._list_reader_removals(group)
+        if records.is_locked:
+            return  # Only an operator may combine two changes.
         for conflict in list_open_conflicts(records):
             run = partial(self._settle, conflict)
             yield Repair(f"conflict {conflict.id}", run, first=member_id(conflict.author))
@@ -125,7 +128,14 @@ class ConflictSettler(HostPart):
         host = self._host
         record = host.records.get(sealed.record_key(group, name))
         assert record is not None
-        updated = sealed.change_readers(secret, group, name, host.ring.identity.key, remove=removed)
+        updated = sealed.change_readers(
+            secret,
+            group,
+            name,
+            host.ring.identity.key,
+            remove=removed,
+            keeps_data_key=host.records.is_locked,
+        )
         await host.ring.put(record.key, updated.encode_body(), expect=record.version.major)
         host.journal.write(
             "config",

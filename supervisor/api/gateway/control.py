@@ -35,7 +35,8 @@ async def handle_control_request(host: Host, request: web.BaseRequest) -> web.St
         raise UsageError("method", "must be POST", next="stead --on HOST COMMAND", status=405)
     require_private_connection(request)
     token = get_bearer_token(request.headers)
-    host.remote.get_operator(token)  # This raises DeniedError for an invalid token.
+    if not host.records.is_locked:  # In a locked ring, a signature can take the token's place.
+        host.remote.get_operator(token)  # This raises DeniedError for an invalid token.
     body = await read_body(request, "request")
     call = {**decode_map(body, subject="request", limit=CONTROL_FRAME_MAX), "token": token}
     response = await StreamingResponse.open(request, {"Content-Type": "application/octet-stream"})

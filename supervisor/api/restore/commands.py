@@ -38,7 +38,7 @@ from supervisor.api.restore.core.document import Restore, RestoreStep, StepState
 from supervisor.api.restore.core.history import UnknownState
 from supervisor.api.restore.core.moment import parse_moment
 from supervisor.api.restore.core.plan import GroupPlan, Verdict, compute_digest, format_names
-from supervisor.api.restore.driver import format_title, refresh_progress
+from supervisor.api.restore.driver import RestoreDriver, format_title, refresh_progress
 from supervisor.api.restore.recorder import list_job_groups
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
@@ -340,6 +340,8 @@ async def plan_and_store_restore(
     if not restore.steps and (plan.last_restore is None or not plan.last_restore.is_open):
         return plan, None
     await host.ring.put(document.RESTORE_KEY, restore.body(), expect=plan.revision, requested=True)
+    if host.records.is_locked:
+        host.parts[RestoreDriver].keep_signer(restore.id)
     return plan, restore
 
 

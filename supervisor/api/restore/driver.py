@@ -45,6 +45,7 @@ from supervisor.model.groups import acknowledgements
 from supervisor.model.groups.config import ConfigDocument, make_config_key
 from supervisor.model.spec import update_policy
 from supervisor.model.template_rendering.disclosure import Disclosure
+from supervisor.ring.lock.sessions import Signer, acting_as, get_signer
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
@@ -168,18 +169,26 @@ class RestoreDriver(HostPart):
         # Failed start attempts, keyed by restore ID and group.
         self._failure_counts = Counter[tuple[str, str]]()
         self._last_error = ""
+        self._signers: dict[str, Signer] = {}  # In a locked ring, by the ID of the restore.
+
+    def keep_signer(self, restore_id: str) -> None:
+        """Keep the authority of the running command until its restore has finished."""
+        signer = get_signer()
+        self._signers = {} if signer is None else {restore_id: signer}
 
     async def run(self) -> None:
         host = self._host
         await host.sync.wait_for_initial_sync(timeout_s=60.0)
         while True:
             while (stored := self._get_open_restore()) is None:
+                self._signers = {}
                 await host.changed.wait()
             record, _ = self._cached_restore
             pause_s = HISTORY_POLL_S
             try:
                 if record is not None and self._is_driver(record):
-                    await self._advance(stored, record)
+                    with acting_as(self._get_signer(stored)):
+                        await self._advance(stored, record)
                     pause_s = RESTORE_POLL_S
             except (SteadError, OSError) as error:
                 if str(error) != self._last_error:
@@ -200,6 +209,15 @@ class RestoreDriver(HostPart):
                 restore = None
             self._cached_restore = record, restore
         return restore
+
+    def _get_signer(self, restore: Restore) -> Signer | None:
+        if self._host.records.is_locked and restore.id not in self._signers:
+            raise ConflictError(
+                f"the {format_title(restore)}",
+                "cannot continue in a locked ring without the supervisor that started it; "
+                "start the restore again",
+            )
+        return self._signers.get(restore.id)
 
     def _is_driver(self, record: Record) -> bool:
         host = self._host

@@ -142,6 +142,8 @@ class HistoryRecorder(HostPart):
                     has_pending_work
                     and is_history_writer(self._host)
                     and not self._host.shutdown_reason
+                    # A restore must not rely on a history that any host could have written.
+                    and not self._host.records.is_locked
                 ):
                     await self._record_all(recheck=is_recheck_due)
                 has_pending_work = False

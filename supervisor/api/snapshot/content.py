@@ -32,7 +32,7 @@ LINEAGE_KEY: Final = "ring/lineage"
 # to.
 SAVED_KEYS: Final = re.compile(
     r"ring/(?:lineage|operators|join|join-rules|incident-rules|freeze|revoked|deletions)"
-    r"|ring/conflict/.+"
+    r"|ring/(?:conflict|lock|revoked|deletions)/.+"
     r"|group/[^/]+/(?!(?:electorate|lease)$).+"
 )
 
@@ -43,11 +43,13 @@ class Snapshot:
 
     `values` maps the signature of each secret's record to its plain text. `releases` holds the
     running release of each group that has never had a rollout. `hosts` holds the public keys of the
-    hosts that save this snapshot automatically.
+    hosts that save this snapshot automatically. `data_keys` is like `values`, and lets a host of a
+    locked ring become a reader.
     """
 
     records: frozenset[Record] = frozenset()
     values: Mapping[bytes, str] = field(default_factory=dict, repr=False)
+    data_keys: Mapping[bytes, bytes] = field(default_factory=dict, repr=False)
     releases: Mapping[str, str] = field(default_factory=dict)
     hosts: frozenset[bytes] = frozenset()
 
@@ -70,6 +72,7 @@ def encrypt(snapshot: Snapshot, keyring: Keyring, nonce: bytes) -> bytes:
         "format": FORMAT,
         "records": list(snapshot.records),
         "values": dict(snapshot.values),
+        "data_keys": dict(snapshot.data_keys),
         "releases": dict(snapshot.releases),
         "hosts": sorted(snapshot.hosts),
     }
@@ -107,6 +110,7 @@ def decrypt(data: bytes, keyring: Keyring, *, thing: str) -> Snapshot:
             for key, version, *rest in content["records"]
         ),
         values=content["values"],
+        data_keys=content.get("data_keys", {}),
         releases=content["releases"],
         hosts=frozenset(content["hosts"]),
     )

@@ -19,7 +19,9 @@ from supervisor.cluster.rollout.core.document import Result, Rollout
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.records import Records, content_hash
+from supervisor.model.lock.operator_list import OperatorList
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring.lock.core import list_documents
 
 RECHECK_MIN_S: Final = 10.0
 # How long a restore waits for instances that have not entered service. Hosts that are launched
@@ -139,16 +141,30 @@ def find_newer(snapshot: Snapshot, records: Records) -> list[Record]:
         if (current := records.get(record.key)) is None
         or get_sort_key(record) > get_sort_key(current)
     ]
-    # The lineage record comes first. Rollouts, whose keys end in `/change`, come last, because they
-    # refer to configuration versions that must be restored before them.
+    # The lineage record comes first, and then the lock, on which the other records depend.
+    # Rollouts, whose keys end in `/change`, come last, because they refer to configurations.
     return sorted(
         newer,
         key=lambda record: (
             record.key != LINEAGE_KEY,
+            not record.key.startswith(list_documents.LIST_PREFIX),
+            not record.key.startswith(list_documents.PAGE_PREFIX),
             record.key.endswith("/change"),
             get_sort_key(record),
         ),
     )
+
+
+def is_bookkeeping(record: Record) -> bool:
+    """Return whether a locked ring forgets such a record once it is outdated."""
+    return record.key.startswith(list_documents.PREFIX) or "/conflict/" in record.key
+
+
+def predates(snapshot: Snapshot, operators: OperatorList) -> bool:
+    """Return whether a snapshot was saved before a signed operator list took effect."""
+    lists = list_documents.read_lists(snapshot.records, operators.ring)
+    is_older = all(saved.generation < operators.generation for saved in lists)
+    return is_older and not operators.is_pin
 
 
 def get_sort_key(record: Record) -> tuple[int, bytes]:

@@ -10,10 +10,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hart.ident import Ident
-from steadlib.errors import ConflictError, SteadError
+from steadlib.errors import ConflictError, SteadError, TrustError
 from supervisor.api.snapshot import rules
 from supervisor.api.snapshot.content import Snapshot, select_records
 from supervisor.base import clock
+from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
 from supervisor.gossip.keys.identity import member_id
@@ -64,9 +65,15 @@ def take_snapshot(host: Host, previous: Snapshot) -> Snapshot:
     `previous` supplies the secrets that this host cannot decrypt.
     """
     values: dict[bytes, str] = {}
+    data_keys: dict[bytes, bytes] = {}
     readers: set[bytes] = set()
     for group, name, record, secret in sealed.iter_secrets(host.records):
         readers.update(secret.readers)
+        if host.records.is_locked and (
+            data_key := previous.data_keys.get(record.signature)
+            or sealed.open_data_key(secret, host.ring.identity.key)
+        ):
+            data_keys[record.signature] = data_key
         if record.signature in previous.values:
             values[record.signature] = previous.values[record.signature]
         else:
@@ -79,6 +86,7 @@ def take_snapshot(host: Host, previous: Snapshot) -> Snapshot:
     return Snapshot(
         records=select_records(host.records),
         values=values,
+        data_keys=data_keys,
         releases={group: release for group, release in releases.items() if group not in rolled_out},
         hosts=frozenset(
             key for key in previous.hosts if key in readers or host.ring.members.get(member_id(key))
@@ -95,11 +103,20 @@ def list_missing_secrets(host: Host, snapshot: Snapshot) -> list[str]:
 
 
 async def restore_records(host: Host, snapshot: Snapshot) -> int:
-    """Store the records that are newer than the ring's and return how many were stored."""
+    """Store the records that are newer than the ring's and return how many were stored.
+
+    Raise TrustError if the lock rejects records, unless a later operator list explains that.
+    """
     newer = rules.find_newer(snapshot, host.records)
-    for record in newer:
-        await host.ring.adopt(record)
-    return len(newer)
+    rejected = [record for record in newer if not await host.ring.adopt(record)]
+    lost = [record.key for record in rejected if not rules.is_bookkeeping(record)]
+    if lost and not rules.predates(snapshot, host.ring.lock.operators):
+        raise TrustError(
+            "the snapshot",
+            f"has changes that none of this host's operators has approved: {summarize_names(lost)}",
+            next="start the hosts without --operators, then run stead ring lock FILE",
+        )
+    return len(newer) - len(rejected)
 
 
 async def restore_secrets(
@@ -124,9 +141,13 @@ async def restore_secrets(
         role_rules = host.records.get(rules_key(group))
         if role_rules and role_rules.author in secret.readers:
             readers.add(role_rules.author)  # The rules apply only while their author is a reader.
-        resealed = sealed.seal(
-            group, name, snapshot.values[record.signature], readers, by=secret.by, at=secret.at
-        )
+        if not host.records.is_locked:
+            value = snapshot.values[record.signature]
+            resealed = sealed.seal(group, name, value, readers, by=secret.by, at=secret.at)
+        elif record.signature in snapshot.data_keys:
+            resealed = sealed.share(secret, snapshot.data_keys[record.signature], readers)
+        else:
+            continue
         with suppress(ConflictError):  # Another host has changed the secret meanwhile.
             await host.ring.put(record.key, resealed.encode_body(), expect=record.version.major)
             count += 1

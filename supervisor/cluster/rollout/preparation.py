@@ -30,6 +30,7 @@ from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.spec.spec import describe_rejection
 from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import prepare_release
+from supervisor.service.depot.release_check import check_release
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
@@ -139,6 +140,7 @@ class RolloutPreparation:
             raise NotFoundError(f"service {service.name}", "has no release yet")
         if host.installed_packages.find(release) is None:
             self.waiting_for = f"downloading {release}"
+        await check_release(host, service.spec, release)
         package = await host.depots.find_or_install(
             service.spec.url, release, channel=service.spec.channel
         )

@@ -361,6 +361,13 @@ class Proposer:
             )
 
         previous = self.observed.get_if_rolling_back(group)
+        if previous is not None and self.host.records.is_locked:
+            # The operator's signature would be gone by the time that the request starts.
+            raise ConflictError(
+                f"rollout of {group}",
+                "is rolling back, and a locked ring cannot queue a request",
+                next=f"run the command again when stead rollout status {group} shows the end",
+            )
         if renew is not None and (previous is not None or is_repeat):
             target = replace(target, config=await renew())
         if previous is not None:

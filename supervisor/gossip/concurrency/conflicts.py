@@ -101,9 +101,20 @@ def preserve(version: Version) -> Conflict:
     )
 
 
+def is_outdated(records: Records, conflict: Conflict) -> bool:
+    """Return whether a later request has seen the displaced write.
+
+    It is not enough that the displaced version is current here. It may still lose, and a deleted
+    conflict cannot be opened again.
+    """
+    current = read_current(records, conflict.key)
+    lineage = current.lineage if current is not None else Lineage()
+    return lineage.includes(conflict.lineage) and not conflict.lineage.includes(lineage)
+
+
 def list_conflicts(records: Records, key: str | None = None) -> list[Conflict]:
     """Return the stored conflicts of one or all documents, including the resolved ones."""
-    conflicts = map(_parse_conflict, records.list_conflict_records())
+    conflicts = map(parse_conflict, records.list_conflict_records())
     return [conflict for conflict in conflicts if conflict and key in (None, conflict.key)]
 
 
@@ -121,7 +132,7 @@ def list_open_conflicts(records: Records) -> list[Conflict]:
 
 
 @lru_cache(maxsize=64)
-def _parse_conflict(record: Record) -> Conflict | None:
+def parse_conflict(record: Record) -> Conflict | None:
     try:
         conflict = from_plain(decode_fields(record.body), Conflict, thing=record.key)
     except InputError:

@@ -1,7 +1,10 @@
 """Derive the records that keep a displaced version from being lost.
 
 The result depends only on the stored records, and is signed with a key that every host has. All
-hosts that hold the same versions therefore derive the same record. This module performs no I/O.
+hosts that hold the same versions therefore derive the same record.
+
+A locked ring accepts no merged version, because no operator has approved it. There, every displaced
+request becomes a conflict. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -15,7 +18,13 @@ from msgspec.structs import replace
 from steadlib.errors import InputError
 from steadlib.wire import decode_map, encode
 from supervisor.gossip.concurrency import sets, tables
-from supervisor.gossip.concurrency.conflicts import Conflict, Stage, list_conflicts, preserve
+from supervisor.gossip.concurrency.conflicts import (
+    Conflict,
+    Stage,
+    is_outdated,
+    list_conflicts,
+    preserve,
+)
 from supervisor.gossip.concurrency.lineage import (
     SLOT_SIZE,
     Fields,
@@ -51,12 +60,14 @@ class Reconciler:
 
         The caller must merge each record before it asks for the next one.
         """
+        if changed_key.startswith(f"{tables.DELETIONS_KEY}/"):
+            changed_key = tables.DELETIONS_KEY
         for record in self._records.take_displaced():
             yield from self._reconcile(record)
         if changed_key == tables.DELETIONS_KEY:
             yield from self._decide_deletions()
         for key in sets.ELEMENT_FIELDS:
-            if changed_key in ("", key, tables.REVOKED_KEY):
+            if changed_key in ("", key, tables.REVOKED_KEY) and not self._records.is_locked:
                 yield from self._drop_revoked(key)
         for conflict in list_conflicts(self._records):
             if changed_key in ("", conflict.key, conflict.record_key, tables.DELETIONS_KEY):
@@ -73,14 +84,12 @@ class Reconciler:
                     yield self._open(preserve(displaced))
 
     def _close_if_outdated(self, conflict: Conflict) -> Iterator[Record]:
-        """Delete a conflict once a later request has seen the displaced write.
-
-        It is not enough that the displaced version is current here. It may still lose, and a
-        deleted conflict cannot be opened again.
-        """
-        current = read_current(self._records, conflict.key)
-        lineage = current.lineage if current is not None else Lineage()
-        if lineage.includes(conflict.lineage) and not conflict.lineage.includes(lineage):
+        stored = self._records.get(conflict.record_key)
+        if stored is None or not is_outdated(self._records, conflict):
+            return
+        if self._records.is_locked:  # Any member could sign the tombstone, so each host decides.
+            self._records.discard(stored)
+        else:
             yield self._sign(conflict.record_key, Stage.CLOSED, None)
 
     def _reconcile(self, record: Record) -> Iterator[Record]:
@@ -92,7 +101,7 @@ class Reconciler:
                 yield self._sign(key, table.version.major + 1, body)
         elif has_lineage(key) and (current := read_current(self._records, key)) is not None:
             displaced = read_version(self._records, record)
-            if key not in sets.ELEMENT_FIELDS:
+            if key not in sets.ELEMENT_FIELDS or self._records.is_locked:
                 yield from self._reconcile_value(displaced, current)
             elif displaced.fields is not None and current.fields is not None:
                 yield from self._reconcile_set(displaced, current)
@@ -112,6 +121,7 @@ class Reconciler:
         )
         is_repeatable = (
             REPEATABLE_KEYS.fullmatch(key)
+            and not self._records.is_locked
             and current.fields is not None
             and displaced.revision > current.lineage.gap
         )
@@ -147,7 +157,7 @@ class Reconciler:
             yield self._open(replace(preserve(version), lineage=lineage, field=name, body=None))
 
     def _drop_revoked(self, key: str) -> Iterator[Record]:
-        revoked = tables.read_table(self._records.get(tables.REVOKED_KEY))
+        revoked = tables.read_rows(self._records, tables.REVOKED_KEY)
         if (
             not revoked
             or (current := read_current(self._records, key)) is None

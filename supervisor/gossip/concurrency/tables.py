@@ -1,8 +1,10 @@
 """Documents that only grow: revocations, the lineages of deletions, and removed readers.
 
 A table maps an ID to a sequence number and some data. Two versions merge by keeping the higher row
-of each ID, so no lineage is needed. A full table evicts its oldest rows. This module performs no
-I/O.
+of each ID, so no lineage is needed. A full table evicts its oldest rows.
+
+No host may merge versions in a locked ring. There, each host writes to its own *shard*, such as
+`ring/revoked/3f9c0a12`, and readers combine the shards. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -14,8 +16,9 @@ from steadlib.errors import InputError
 from steadlib.messages import from_plain
 from steadlib.wire import encode
 from supervisor.gossip.concurrency.lineage import Counter, decode_fields
-from supervisor.gossip.messages import Record
+from supervisor.gossip.messages import SIGNATURE_SIZE, MemberId, Record
 from supervisor.gossip.records.digest import hash16
+from supervisor.gossip.records.records import Records
 
 Table = dict[bytes, tuple[Counter, bytes]]
 
@@ -30,6 +33,16 @@ def is_table(key: str) -> bool:
     return key in (REVOKED_KEY, DELETIONS_KEY) or key.split("/")[2:] == [REMOVED_READERS]
 
 
+def choose_key(records: Records, key: str, writer: MemberId) -> str:
+    """Return the key of the document to which a member adds a table's rows."""
+    return f"{key}/{writer.hex()[:8]}" if records.is_locked else key
+
+
+def read_rows(records: Records, key: str) -> Table:
+    """Return the rows of a table and all of its shards."""
+    return _unite(read_table(records.get(name)) for name in (key, *records.keys(f"{key}/")))
+
+
 def read_table(record: Record | None) -> Table:
     """Return a table's rows. A missing or invalid table has none."""
     fields = decode_fields(record.body) if record is not None else None
@@ -41,17 +54,21 @@ def read_table(record: Record | None) -> Table:
 
 def encode_table(key: str, *tables: Table) -> bytes:
     """Merge tables and encode the result. The same rows always give the same bytes."""
-    rows: Table = {}
-    for table in tables:
-        for row_id, row in table.items():
-            rows[row_id] = max(row, rows.get(row_id, row))
+    rows = _unite(tables)
     newest_first = sorted(rows.items(), key=lambda item: (item[1][0], item[0]), reverse=True)
     return encode({"rows": dict(newest_first[: CAPACITIES[key.rpartition("/")[2]]])})
 
 
-def add_rows(key: str, current: Record | None, rows: Mapping[bytes, bytes]) -> bytes:
+def _unite(tables: Iterable[Table]) -> Table:
+    rows: Table = {}
+    for table in tables:
+        for row_id, row in table.items():
+            rows[row_id] = max(row, rows.get(row_id, row))
+    return rows
+
+
+def add_rows(key: str, table: Table, rows: Mapping[bytes, bytes]) -> bytes:
     """Return the body of a table with rows added or replaced."""
-    table = read_table(current)
     sequence = 1 + max((number for number, _ in table.values()), default=0)
     return encode_table(key, table, {row_id: (sequence, data) for row_id, data in rows.items()})
 
@@ -66,4 +83,4 @@ def build_revocations(key: str, element_ids: Iterable[object]) -> dict[bytes, by
 
 
 def identify_deletion(tombstone: Record) -> bytes:
-    return hash16(tombstone.signature)[:8]
+    return hash16(tombstone.signature[:SIGNATURE_SIZE])[:8]

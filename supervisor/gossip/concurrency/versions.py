@@ -17,7 +17,7 @@ def read_version(records: Records, record: Record) -> Version:
     """Decode a record, and look up its lineage if it is a deletion."""
     if record.body is not None:
         return parse_version(record)
-    deletions = tables.read_table(records.get(tables.DELETIONS_KEY))
+    deletions = tables.read_rows(records, tables.DELETIONS_KEY)
     _, data = deletions.get(tables.identify_deletion(record), (0, None))
     return Version(record, None, parse_lineage(decode_fields(data)))
 

@@ -62,7 +62,8 @@ def draft_write(
     """Return the records to store for a write, in order. The last one is the document.
 
     `requested` means that an operator asked for the change, so that it must not be lost silently.
-    That is always assumed for a set. Raise the errors of `Records.draft_document`.
+    That is assumed for a set unless the ring is locked. Raise the errors of
+    `Records.draft_document`.
     """
     plain = records.draft_document(key, body, expect=expect, author=author, revision=revision)
     fields = decode_fields(body)
@@ -79,7 +80,7 @@ def draft_write(
         if record.key == key
     ]
     stamp = (_choose_slot(author.id, combine(lineage, *resolved), displaced), plain.version.major)
-    if requested or key in sets.ELEMENT_FIELDS:
+    if requested or (key in sets.ELEMENT_FIELDS and not records.is_locked):
         lineage = combine(lineage, *resolved, Lineage(dict([stamp])))
     if fields is None:
         return [*_draft_deletion_row(records, author, plain, lineage), plain]
@@ -110,7 +111,8 @@ def _draft_deletion_row(
     key = tables.DELETIONS_KEY
     row = {tables.identify_deletion(tombstone): encode(to_plain(lineage))}
     try:
-        body = tables.add_rows(key, records.get(key), row)
-        return [records.draft_document(key, body, expect=None, author=author)]
+        body = tables.add_rows(key, tables.read_rows(records, key), row)
+        own_key = tables.choose_key(records, key, author.id)
+        return [records.draft_document(own_key, body, expect=None, author=author)]
     except LimitError:  # A full ring must still accept deletions.
         return []

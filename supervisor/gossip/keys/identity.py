@@ -27,9 +27,8 @@ from nacl.exceptions import CryptoError
 
 from steadlib.limits import RING_GENERATION_MAX, RING_NAME_MAX
 from steadlib.wire import encode
-from supervisor.gossip.messages import Announcement, MemberId, Record, RecordVersion
+from supervisor.gossip.messages import SIGNATURE_SIZE, Announcement, MemberId, Record, RecordVersion
 
-SIGNATURE_SIZE = 64
 PUBLIC_KEY_SIZE = 32
 SESSION_ID_SIZE = 8
 # The arguments are the public key, the message and the signature.
@@ -144,10 +143,11 @@ def verify_record(record: Record, ring_id: bytes, verify: Verify = verify) -> bo
 
     The author's permission to write the record is checked in records/records.py.
     """
+    signature = record.signature[:SIGNATURE_SIZE]
     return (
         len(record.author) == PUBLIC_KEY_SIZE
-        and len(record.signature) == SIGNATURE_SIZE
-        and verify(record.author, _encode_record_for_signing(record, ring_id), record.signature)
+        and len(signature) == SIGNATURE_SIZE
+        and verify(record.author, _encode_record_for_signing(record, ring_id), signature)
     )
 
 

@@ -37,6 +37,7 @@ from __future__ import annotations
 import secrets
 import threading
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -267,18 +268,34 @@ class RingStore:
         assert key_info is not None, record.key
         if key_info.member is not None:
             return
-        directory = self.path / "documents" / hash16(record.key.encode()).hex()
-        tombstone_suffix = ".gone" if record.body is None else ""
-        # The revision is padded with zeros so that the file names sort by revision.
-        name = f"{record.version.major:019}-{content_hash(record).hex()}{tombstone_suffix}"
+        path = self._get_document_path(record)
+        directory = path.parent
         value = [record.key, list(record.version), record.author, record.signature, record.body]
         with self._lock, translate_disk_errors(directory):
-            if _file_contains(directory / name, value):
+            if _file_contains(path, value):
                 return
-            checksummed_file.write(directory / name, value)
+            checksummed_file.write(path, value)
             file_names = [file.name for file in directory.iterdir()]
             for old in find_obsolete_versions(file_names, key_info.record_type.versions_kept):
                 (directory / old).unlink(missing_ok=True)
+
+    def remove(self, record: Record) -> list[Record]:
+        """Delete one version of a document, and return the versions that remain."""
+        path = self._get_document_path(record)
+        remaining = []
+        with self._lock, translate_disk_errors(path):
+            path.unlink(missing_ok=True)
+            for file in self._list_directory(path.parent):
+                with suppress(Damaged):
+                    value = checksummed_file.read(file, most=RING_STATE_MAX)
+                    remaining.append(_parse_document(value, file))
+        return remaining
+
+    def _get_document_path(self, record: Record) -> Path:
+        tombstone_suffix = ".gone" if record.body is None else ""
+        # The revision is padded with zeros so that the file names sort by revision.
+        name = f"{record.version.major:019}-{content_hash(record).hex()}{tombstone_suffix}"
+        return self.path / "documents" / hash16(record.key.encode()).hex() / name
 
     def _load_members(self, warnings: list[str]) -> list[Announcement]:
         for name, consequence in (

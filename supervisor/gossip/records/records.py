@@ -13,8 +13,9 @@ records received, not on their order or on duplicates. Members that have seen th
 the same state, and a key never reverts to an older version.
 
 A record is accepted only if its key has a type in record_types.py, its author may write that key
-and has signed the record, and the member to which it is bound is known. Other records are rejected
-and counted by reason. A received record never raises an exception.
+and has signed the record, and the member to which it is bound is known. In a locked ring, the guard
+must also accept each document. Other records are rejected and counted by reason. A received record
+never raises an exception.
 
 The floor exists because withdrawn facts must be remembered, or an outdated peer would reintroduce
 them. A member with many tombstones republishes its live facts and then publishes a floor below
@@ -36,7 +37,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from steadlib.errors import ConflictError, FormatError, LimitError
 from steadlib.limits import (
@@ -46,6 +47,7 @@ from steadlib.limits import (
     RING_FACTS,
     RING_FACTS_BYTES,
     RING_GENERATION_MAX,
+    RING_PROOF_MAX,
     RING_REVISION_STEP,
 )
 from supervisor.gossip.change_log import ChangeLog
@@ -57,7 +59,7 @@ from supervisor.gossip.keys.identity import (
     verify,
     verify_record,
 )
-from supervisor.gossip.messages import MemberId, Record, RecordVersion
+from supervisor.gossip.messages import SIGNATURE_SIZE, MemberId, Record, RecordVersion
 from supervisor.gossip.record_types import (
     CONFLICT,
     DEPARTED_KEY_PREFIX,
@@ -97,6 +99,15 @@ class Refusal(StrEnum):
     STEP = "step"  # The revision is too far ahead of the current one.
     FULL = "full"  # A quota would be exceeded.
     SIGNATURE = "signature"
+    UNAPPROVED = "unapproved"  # The ring is locked, and no operator has permitted the write.
+
+
+class Guard(Protocol):
+    """The component that decides which documents a locked ring accepts (see ring/lock/)."""
+
+    @property
+    def is_locked(self) -> bool: ...
+    def admit(self, record: Record, /) -> bool: ...
 
 
 class RecordEntry(NamedTuple):
@@ -189,7 +200,7 @@ def content_hash(record: Record) -> bytes:
 
 def quota_size(record: Record) -> int:
     """Return the number of bytes that a record counts against quotas."""
-    return RING_RECORD_OVERHEAD + len(record.key) + len(record.body or b"")
+    return RING_RECORD_OVERHEAD + len(record.key) + len(record.body or b"") + len(record.proof)
 
 
 def merge_versions(
@@ -230,6 +241,8 @@ class Records:
         self.refusal_counts: Counter[str] = Counter()  # Rejection counts by `Refusal` value.
         self.changes = ChangeLog[str]()  # The keys whose stored versions have changed.
         self._verify = verify
+        self._guard: Guard | None = None
+        self._discarded: list[Record] = []
         self._slots: dict[str, RecordSlot] = {}
         # The same slots by bucket number (see digest.py) and key hash.
         self._buckets: dict[int, dict[bytes, RecordSlot]] = {}
@@ -251,6 +264,13 @@ class Records:
     def facts_size(self) -> int:
         """The size in bytes of all members' facts, as counted against the quota."""
         return self._facts_size
+
+    @property
+    def is_locked(self) -> bool:
+        return self._guard is not None and self._guard.is_locked
+
+    def set_guard(self, guard: Guard) -> None:
+        self._guard = guard
 
     # --- Queries
 
@@ -362,9 +382,9 @@ class Records:
         new_slot = RecordSlot(key_info, key_hash, retained)
         if not self._fits_quota(slot, new_slot):
             return self._refuse(Refusal.FULL)
-        # Verify the signature last because it is the most expensive check.
-        if not verify_record(record, self.ring, self._verify):
-            return self._refuse(Refusal.SIGNATURE)
+        # Verify the signatures last because that is the most expensive check.
+        if (refusal := self._check_signatures(record, key_info)) is not None:
+            return self._refuse(refusal)
         self._replace_slot(record.key, slot, new_slot)
         if key_info.member is None:
             self._track_document(new_slot, previous)
@@ -385,6 +405,20 @@ class Records:
         """Return the documents that have been replaced since the last call."""
         displaced, self._displaced = self._displaced, []
         return displaced
+
+    def discard(self, record: Record) -> None:
+        """Forget one version of a document, which the guard no longer accepts."""
+        slot = self._slots[record.key]
+        remaining = tuple(entry for entry in slot.versions if entry.record != record)
+        new_slot = RecordSlot(slot.key_info, slot.key_hash, remaining) if remaining else None
+        self._replace_slot(record.key, slot, new_slot)
+        self._conflict_keys.discard(record.key)
+        self._discarded.append(record)
+
+    def take_discarded(self) -> list[Record]:
+        """Return the documents that have been discarded since the last call."""
+        discarded, self._discarded = self._discarded, []
+        return discarded
 
     def _track_document(self, slot: RecordSlot, previous: tuple[StoredVersion, ...]) -> None:
         key = slot.versions[0].record.key
@@ -408,13 +442,23 @@ class Records:
         record_type = key_info.record_type
         if not _is_valid_version(record.version, record_type):
             return Refusal.VERSION
+        proof_max = 0 if record_type.is_fact else RING_PROOF_MAX
         if len(record.body or b"") > record_type.body_max:
+            return Refusal.SIZE
+        if len(record.signature) > SIGNATURE_SIZE + proof_max:
             return Refusal.SIZE
         if record_type.is_fact and member_id(record.author) != key_info.member:
             return Refusal.AUTHOR
         if key_info.member is not None and not self.is_known_member(key_info.member):
             return Refusal.UNKNOWN
         return None
+
+    def _check_signatures(self, record: Record, key_info: RecordPlace) -> Refusal | None:
+        if not verify_record(record, self.ring, self._verify):
+            return Refusal.SIGNATURE
+        if key_info.record_type.is_fact or self._guard is None or self._guard.admit(record):
+            return None
+        return Refusal.UNAPPROVED
 
     def _is_below_floor(self, record: Record, key_info: RecordPlace) -> bool:
         assert key_info.member is not None

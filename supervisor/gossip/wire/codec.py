@@ -22,6 +22,7 @@ from steadlib.limits import (
     RING_GENERATION_MAX,
     RING_KEY_TEXT_MAX,
     RING_NAME_MAX,
+    RING_PROOF_MAX,
 )
 from steadlib.wire import decode as decode_value
 from steadlib.wire import encode as encode_value
@@ -213,7 +214,8 @@ def to_record(value: Any) -> Record:
     key, version, author, signature, body = _check_fields(value, 5)
     check_str(key, RING_KEY_TEXT_MAX)
     check_bytes(author, _PUBLIC_KEY_SIZE)
-    check_bytes(signature, _SIGNATURE_SIZE)
+    if type(signature) is not bytes or not 0 <= len(signature) - _SIGNATURE_SIZE <= RING_PROOF_MAX:
+        refuse()
     if body is not None and type(body) is not bytes:
         refuse()
     return Record(key, to_version(version), author, signature, body)
@@ -242,8 +244,9 @@ def size_of(item: Announcement | MemberClaim | Record | RecordNotice) -> int:
             return 1 + 34 + 9 + 9 + 10 + 2 + len(host) + 3 + 3 + len(name.encode()) + 1 + 66
         case MemberClaim():
             return 1 + 1 + 18 + 9 + 9 + 18
-        case Record(key=key, body=body):
-            return 1 + 3 + len(key.encode()) + 19 + 34 + 66 + 5 + len(body or b"")
+        case Record(key=key, signature=signature, body=body):
+            signature_size = len(signature) + (2 if len(signature) == _SIGNATURE_SIZE else 3)
+            return 1 + 3 + len(key.encode()) + 19 + 34 + signature_size + 5 + len(body or b"")
         case RecordNotice(key=key):
             return 1 + 3 + len(key.encode()) + 19 + 18
 

@@ -56,6 +56,12 @@ class RecordReader(Protocol):
     def keys(self, prefix: str, /) -> list[str]: ...
 
 
+class MemberScreen(Protocol):
+    """The filter of a locked ring, which depends on permits and configurations."""
+
+    def screen(self, fact: Record, member: GroupMember, /) -> GroupMember | None: ...
+
+
 class CensusCache:
     """The latest census and the facts from which it was built."""
 
@@ -73,6 +79,7 @@ class CensusCache:
         self._health_change_reader = ChangeReader[MemberId]()
         self._errors: list[str] = []
         self._census = Census()
+        self._screen: MemberScreen | None = None
 
     def refresh(
         self,
@@ -81,6 +88,7 @@ class CensusCache:
         records: RecordReader,
         get_health: HealthLookup,
         health_changes: ChangeLog[MemberId] | None = None,
+        screen: MemberScreen | None = None,
     ) -> Census:
         """Update the census and return it.
 
@@ -97,13 +105,23 @@ class CensusCache:
             changes = diff_members(self._local_members, local_members)
             self._local_members = local_members
             self._local_input = tuple(own_members)
-        for host in self._changed_hosts(records, health_changes) - {own_id}:
+        changed_hosts = self._changed_hosts(records, health_changes)
+        if screen is not self._screen:
+            self._screen = screen
+            changed_hosts.update(self._facts_by_host)
+        for host in changed_hosts - {own_id}:
             health, old_facts = get_health(host), self._facts_by_host.get(host, {})
             host_members = index_members(self._read_members(host, records, health))
-            changes |= diff_members(self._remote_members.pop(host, {}), host_members)
+            old_members = self._remote_members.pop(host, {})
+            changes |= diff_members(old_members, host_members)
             if host_members:
                 self._remote_members[host] = host_members
-            rebooting = self._rebooting.pop(host, {}) | find_superseded(old_facts, records)
+            superseded = find_superseded(old_facts, records)
+            rebooting = self._rebooting.pop(host, {}) | {
+                key: member
+                for key, member in superseded.items()
+                if not screen or key in old_members
+            }
             rebooting = {key: rebooting[key] for key in rebooting if key not in host_members}
             if rebooting and health not in (None, MemberHealth.DEPARTED):
                 self._rebooting[host] = rebooting
@@ -129,6 +147,10 @@ class CensusCache:
         hosts = self._health_change_reader.read_changed_keys(health_changes)
         changed = set(self._facts_by_host) if keys is None or hosts is None else hosts
         keys_to_check = records.keys("member/") if keys is None else keys
+        if self._screen is not None and any(
+            key.endswith("/config") or "/permit/" in key for key in keys_to_check
+        ):
+            changed = changed.union(self._facts_by_host)
         authors = map(facts.parse_author, keys_to_check)
         return changed.union(author for author in authors if author)
 
@@ -151,10 +173,12 @@ class CensusCache:
             self._facts_by_host[host] = parsed
         if health is None:
             return []
+        screen = self._screen
         return [
-            apply_host_state(member, health, is_stale=records.is_stale(record, host))
+            apply_host_state(shown, health, is_stale=records.is_stale(record, host))
             for record, member in parsed.values()
             if isinstance(member, GroupMember)
+            and (shown := member if screen is None else screen.screen(record, member)) is not None
         ]
 
     def _parse_member(self, record: Record, previous: ParsedFact | None) -> GroupMember | str:

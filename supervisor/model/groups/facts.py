@@ -66,16 +66,18 @@ RESTORES_FEATURE: Final = "restores"
 # The key prefix of a dummy member, used to check whether a fact's full key would be valid.
 SAMPLE_MEMBER_PREFIX: Final = fact_prefix(bytes(16))
 DURATION_MAX_S: Final = 10_000_000.0  # About four months.
-# This feature token means that the host can read the format of rollout/core/packed_document.py.
+# This feature token means that the host can read the format of packed_rollout.py.
 # Other versions of Stead look for it, so never change it.
 LARGE_ROLLOUTS_FEATURE: Final = "large rollouts"
 # This feature token means that the host confirms revocations and fetches keys after an expulsion.
 INTEGRITY_FEATURE: Final = "integrity"
+LOCK_FEATURE: Final = "lock"  # The host can enforce the ring lock.
 SUPPORTED_FEATURES: Final = (
     *NEWER_SETTINGS,
     LARGE_ROLLOUTS_FEATURE,
     RESTORES_FEATURE,
     INTEGRITY_FEATURE,
+    LOCK_FEATURE,
 )
 TIMESTAMP_MAX: Final = 1 << 36  # A Unix time in the year 4147.
 

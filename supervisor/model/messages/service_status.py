@@ -104,6 +104,7 @@ class ServiceRow(Struct, kw_only=True):
     containment: str | None = None  # How the service's processes are grouped and limited.
     less: list[str] = []  # The resource limits that cannot be enforced.
     conflicts: list[str] | UnsetType = UNSET  # The group's changes that lost to concurrent ones.
+    lock: list[str] | UnsetType = UNSET  # What the ring lock keeps from being in effect.
     channel: str | None = None
     strategy: str | None = None
     update: str | None = None  # The latest message about updates.

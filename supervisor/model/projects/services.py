@@ -13,6 +13,8 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from supervisor.model.messages.service_status import ServiceRow
 
 WEB_SERVER: Final = "web-server"
+# The service group whose files announce the outcomes of cutovers to the other hosts.
+OUTCOMES_GROUP: Final = "stead.restores"
 
 
 def list_possible_services(service: str) -> list[str]:

@@ -41,5 +41,5 @@ def build_undo_rows(
 
 
 def _list_removals(records: Records, group: str) -> list[bytes]:
-    table = tables.read_table(records.get(make_table_key(group)))
+    table = tables.read_rows(records, make_table_key(group))
     return [row_id for row_id, (_, state) in table.items() if state != UNDONE]

@@ -3,9 +3,11 @@
 The ring is the cluster of supervisors, and it replicates its records to every host. Each secret is
 a record `group/<service.group>/secret/<key>`, which has these keys:
 
-    box       the value, encrypted with its own random key
-    readers   maps each reader's public key to that random key in a sealed box
-    by, at    the user who stored it, and the Unix time
+    box           the value, encrypted with its own random key, the *data key*
+    readers       maps each reader's public key to the data key in a sealed box
+    by, at        the user who stored it, and the Unix time
+    verifier      a public key with which a host proves that it has the data key
+    endorsement   a MAC of the readers, if they were changed without encrypting the value again
 
 - A reader is identified by its member identity key, from which its encryption key is derived.
   Having a certain name or running a certain service grants no access.
@@ -22,8 +24,9 @@ This module performs no I/O other than generating random numbers.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import blake2b
+from hmac import compare_digest
 
 from nacl.bindings import crypto_secretbox, crypto_secretbox_open
 from nacl.exceptions import CryptoError
@@ -57,6 +60,8 @@ class SealedSecret:
     readers: Mapping[PublicKey, bytes]
     by: str = ""
     at: float = 0.0
+    verifier: bytes = b""
+    endorsement: bytes = b""
 
     def encode_body(self) -> bytes:
         """Encode the secret as a record body. Raise LimitError if it is too large."""
@@ -66,6 +71,8 @@ class SealedSecret:
                 "readers": dict(self.readers),
                 "by": one_line(self.by, GROUP_AUTHOR_MAX),
                 "at": self.at,
+                **({"verifier": self.verifier} if self.verifier else {}),
+                **({"endorsement": self.endorsement} if self.endorsement else {}),
             }
         )
         if len(encoded) > RING_FILE_MAX:
@@ -102,6 +109,8 @@ def parse(body: bytes) -> SealedSecret:
                 readers,
                 one_line(fields.get("by"), GROUP_AUTHOR_MAX),
                 coerce_timestamp(fields.get("at")),
+                verifier if isinstance(verifier := fields.get("verifier"), bytes) else b"",
+                mac if isinstance(mac := fields.get("endorsement"), bytes) else b"",
             )
     raise FormatError("secret", "is not a valid encrypted secret")
 
@@ -124,7 +133,37 @@ def seal(
         )
     key, nonce = random(KEY_BYTES), random(NONCE_BYTES)
     box = nonce + crypto_secretbox(encode([group, name, value, hash_readers(readers)]), nonce, key)
-    return SealedSecret(box, {public: seal_for(public, key) for public in readers}, by, at)
+    envelopes = {public: seal_for(public, key) for public in readers}
+    return SealedSecret(box, envelopes, by, at, derive_signing_key(key).public_key)
+
+
+def derive_signing_key(data_key: bytes) -> MemberKey:
+    """Return the key pair whose public key is the secret's `verifier`."""
+    return MemberKey(blake2b(key=data_key, digest_size=32, person=b"stead verifier").digest())
+
+
+def share(secret: SealedSecret, data_key: bytes, readers: Collection[PublicKey]) -> SealedSecret:
+    """Change a secret's readers without encrypting the value again.
+
+    Hosts in a locked ring must use this, because an operator has approved the encrypted value.
+    """
+    envelopes = {
+        public: secret.readers.get(public) or seal_for(public, data_key) for public in readers
+    }
+    return replace(secret, readers=envelopes, endorsement=_endorse(data_key, readers))
+
+
+def _endorse(data_key: bytes, readers: Iterable[PublicKey]) -> bytes:
+    return blake2b(hash_readers(readers), key=data_key, person=b"stead readers").digest()[:32]
+
+
+def open_data_key(secret: SealedSecret, member_key: MemberKey) -> bytes | None:
+    """Return the data key, or None if this member cannot obtain the one that has the verifier."""
+    try:
+        data_key = member_key.unseal(secret.readers[member_key.public_key])
+        return data_key if derive_signing_key(data_key).public_key == secret.verifier else None
+    except (CryptoError, KeyError, ValueError, TypeError):
+        return None
 
 
 def hash_readers(readers: Iterable[PublicKey]) -> bytes:
@@ -157,7 +196,8 @@ def unseal(secret: SealedSecret, group: str, name: str, member_key: MemberKey) -
     match payload:
         case [str(stored_group), str(stored_name), str(value), bytes(readers_hash)]:
             is_same_secret = stored_group == group and stored_name == name
-            if is_same_secret and readers_hash == hash_readers(secret.readers):
+            is_endorsed = compare_digest(secret.endorsement, _endorse(key, secret.readers))
+            if is_same_secret and (is_endorsed or readers_hash == hash_readers(secret.readers)):
                 return value
         case _:
             pass
@@ -212,9 +252,11 @@ def change_readers(
     *,
     add: Collection[PublicKey] = (),
     remove: Collection[PublicKey] = (),
+    keeps_data_key: bool = False,
 ) -> SealedSecret:
     """Re-encrypt a secret for a new set of readers. `member_key` must be a current reader.
 
+    For `keeps_data_key`, see `share`.
     Raise DeniedError or TrustError if it cannot be decrypted, and UsageError if no reader would
     remain.
     """
@@ -226,6 +268,8 @@ def change_readers(
             "would not be readable by any host",
             next="add another host with --add HOST",
         )
+    if keeps_data_key and (data_key := open_data_key(secret, member_key)) is not None:
+        return share(secret, data_key, readers)
     return seal(group, name, value, readers, by=secret.by, at=secret.at)
 
 

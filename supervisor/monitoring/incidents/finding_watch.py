@@ -28,6 +28,7 @@ from supervisor.monitoring.incidents.project_checks import check_projects
 from supervisor.monitoring.incidents.service_watch import ServiceWatch
 from supervisor.monitoring.incidents.unapplied_changes import (
     check_conflicts,
+    check_lock,
     check_unapplied_changes,
 )
 
@@ -67,6 +68,7 @@ class SymptomWatch(HostPart):
             symptoms += check_certificates(host)
             symptoms += check_unapplied_changes(host)
             symptoms += check_conflicts(host)
+            symptoms += check_lock(host)
             # The services that the host's bootstrap loads matter only if a load has failed.
             if host.load_errors:
                 bootstrap_services = await asyncio.to_thread(read_announced_services, host.root.sup)

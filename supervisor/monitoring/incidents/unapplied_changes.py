@@ -14,6 +14,7 @@ from supervisor.monitoring.incidents.core.incidents import (
     IncidentKind,
     Symptom,
 )
+from supervisor.ring import lock_notices
 from supervisor.ring.conflict_notices import NEXT_STEP, describe_conflict
 
 if TYPE_CHECKING:
@@ -31,6 +32,25 @@ def check_conflicts(host: ServicesHost) -> Iterator[Symptom]:
             next_step=NEXT_STEP,
             report_after_s=UNHEALTHY_DELAY_S,  # Most conflicts are settled automatically by then.
         )
+
+
+def check_lock(host: ServicesHost) -> Iterator[Symptom]:
+    """Yield a `Symptom` for each thing that the ring lock keeps from being in effect."""
+    notices_by_group = {RING_GROUP: lock_notices.list_ring_notices(host.ring)}
+    for service in host.services.values():
+        group = str(service.spec.service_group)
+        member = service.published.last_member
+        notices_by_group[group] = lock_notices.list_service_notices(host.ring, group, member)
+    for group, group_notices in notices_by_group.items():
+        for notice in group_notices:
+            yield Symptom(
+                kind=IncidentKind.DEGRADED,
+                group=group,
+                topic="ring lock",
+                failure=ServiceFailure(reason=notice.reason, since=round(clock.wall())),
+                next_step=notice.next_step,
+                report_after_s=UNHEALTHY_DELAY_S,
+            )
 
 
 def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:

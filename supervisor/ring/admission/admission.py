@@ -36,6 +36,7 @@ from supervisor.ring.admission.core.tokens import DOCUMENT, JoinDocument
 from supervisor.ring.frames import receive, send
 from supervisor.ring.keyfiles import get_access_epoch, get_primary_key, is_being_replaced_manually
 from supervisor.ring.member import Ring
+from supervisor.ring.revocations import is_revoked, read_revocations
 
 JOIN_HANDSHAKES_MAX: Final = 32  # The maximum number of concurrent handshakes.
 # The rate per second and the burst size for handshakes. This admits 100 new hosts at once and keeps
@@ -65,7 +66,12 @@ def read_join_document(ring: Ring) -> JoinDocument | None:
     except InputError:
         return None
     epoch = get_access_epoch(ring.records)
-    outdated = [key for key, entry in document.tokens.items() if epoch not in (b"", entry.epoch)]
+    revocations = read_revocations(ring.records)
+    outdated = [
+        key
+        for key, entry in document.tokens.items()
+        if epoch not in (b"", entry.epoch) or is_revoked(revocations, DOCUMENT, key)
+    ]
     return tokens.revoke(document, outdated)
 
 
@@ -245,6 +251,10 @@ class Admission:
             if is_recorded and has_waited:
                 return
             if not is_recorded:  # This is a new use, or a concurrent write has overwritten it.
+                if self._ring.records.is_locked:  # Only an operator may remove tokens.
+                    updated = tokens.keep_tokens(
+                        updated, tokens.decode_document(record.body or b"")
+                    )
                 try:
                     await self._ring.put(
                         DOCUMENT, tokens.encode_document(updated), expect=record.version.major

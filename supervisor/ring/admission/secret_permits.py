@@ -223,11 +223,12 @@ class SecretPermits(HostPart):
             for name in sealed.list_secret_names(records, group)
             if (secret := sealed.get_stored_secret(records, group, name)) is not None
         }
-        # Both this host and the author of the rules must be readers of the secret.
+        # This host must be a reader, and so must the rules' author unless an operator signed them.
+        trusted = {member_key.public_key} | (set() if records.is_locked else {record.author})
         grantable = {
             name: secret
             for name, secret in stored_secrets.items()
-            if {member_key.public_key, record.author} <= secret.readers.keys()
+            if trusted <= secret.readers.keys()
         }
         if not grantable:
             return
@@ -291,7 +292,12 @@ class SecretPermits(HostPart):
             # Skip a secret that was changed while AWS was verifying the proof.
             if current is not None and sealed.get_stored_secret(records, group, name) == secret:
                 shared = sealed.change_readers(
-                    secret, group, name, member_key, add=[public_key_of_host]
+                    secret,
+                    group,
+                    name,
+                    member_key,
+                    add=[public_key_of_host],
+                    keeps_data_key=records.is_locked,
                 )
                 try:
                     await self._ring.put(

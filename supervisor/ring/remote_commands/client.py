@@ -41,8 +41,11 @@ from supervisor.base.control.client import (
     ProgressCallback,
     read_result,
 )
+from supervisor.base.control.signed import send_signed
+from supervisor.model.lock.grants import ANY_TARGET
 from supervisor.model.messages.remote import ForwardCall, RemoteCall
 from supervisor.model.settings import HTTP_PORT
+from supervisor.ring.lock.client import sign_request
 
 PATH: Final = "/v1/control"
 TOKEN_VARIABLE: Final = "STEAD_SUP_TOKEN"  # noqa: S105  the name of an environment variable
@@ -106,17 +109,38 @@ def run_on_host(
     supervisor. `say` receives progress messages, and `on_part` the parts of a streamed result.
     """
     token = environ.get(TOKEN_VARIABLE, "").strip()
-    if not token:
+    is_url = "://" in target
+    url = target if is_url else environ.get(URL_VARIABLE, "")
+    call_id = secrets.token_hex(16)
+    is_challenged = False
+
+    def transmit(fields: Mapping[str, object]) -> Any:
+        call = RemoteCall(
+            token=token, on="" if is_url else target, id=call_id, request=dict(fields)
+        )
+        return _send_call(call, url, control_socket, say, on_part)
+
+    def sign(challenge: bytes, fields: Mapping[str, object]) -> bytes:
+        nonlocal is_challenged
+        is_challenged = True
+        name = GatewayAddress.parse(target).host if is_url else target
+        return sign_request(challenge, fields, target=name or ANY_TARGET)
+
+    try:
+        return send_signed(request, transmit, sign)
+    except DeniedError:
+        if token or is_challenged:
+            raise
         raise DeniedError(
             TOKEN_VARIABLE,
             "is not set, but remote commands require an operator token",
             next="create a token on a ring member: stead sup token create",
-        )
-    is_url = "://" in target
-    call = RemoteCall(
-        token=token, on="" if is_url else target, id=secrets.token_hex(16), request=dict(request)
-    )
-    url = target if is_url else environ.get(URL_VARIABLE, "")
+        ) from None
+
+
+def _send_call(
+    call: RemoteCall, url: str, control_socket: Path, say: ProgressCallback, on_part: PartCallback
+) -> Any:
     if url:
         return _call_gateway(GatewayAddress.parse(url), call, say, on_part)
     try:
@@ -128,7 +152,7 @@ def run_on_host(
                 "ring"
             )
             raise UnavailableError(
-                f"host {target}",
+                f"host {call.on}",
                 "no local supervisor is running to forward the command",
                 next=advice,
             ) from None

@@ -2,7 +2,7 @@
 
 An operator needs a token whose role permits the command (see permissions.py). The member that
 executes the command always checks the token itself. If the ring has no tokens, all remote commands
-are rejected.
+are rejected. In a locked ring, most commands need a signature instead (see signed_access.py).
 
 The `on` field selects the target by name, address, ID or ID prefix. An empty value means the local
 host. A state-changing command runs at most once per call ID (see calls.py) and is attributed to the
@@ -15,31 +15,35 @@ supervisor are valid, and tokens are never sent to another member.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import re
 from asyncio import StreamReader, StreamWriter
-from collections.abc import Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError
+from steadlib.errors import ConflictError, DeniedError, FormatError, NotFoundError, SteadError
 from steadlib.messages import from_plain, to_plain
 from steadlib.wire import encode
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.conversation import RequestHandler
 from supervisor.base.control.messages import OperatorRole
+from supervisor.base.control.signed import SIGNATURE_FIELD
 from supervisor.base.part import HostPart
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.membership.members import RingMember
 from supervisor.model.messages.remote import CallOutcome, RemoteCall
 from supervisor.ring.keyfiles import get_access_epoch
+from supervisor.ring.lock.sessions import Signer, acting_as, build_signature_error
 from supervisor.ring.lookup import find_member
-from supervisor.ring.remote_commands import operators, permissions
+from supervisor.ring.remote_commands import operators, permissions, signed_access
 from supervisor.ring.remote_commands.calls import JOURNAL_KIND, Call, Calls
 from supervisor.ring.remote_commands.member_stream import run_on_member, serve
 from supervisor.ring.remote_commands.operators import Operators, OperatorToken
+from supervisor.ring.revocations import is_revoked, read_revocations
 
 if TYPE_CHECKING:
     from supervisor.base.journal.writer import Journal
@@ -52,14 +56,20 @@ class RemoteControl(HostPart):
     """The component that handles remote commands.
 
     `execute` executes a command on the local supervisor. `roles` maps each command to the role
-    that it requires.
+    that it requires. `find_group` returns the group of a loaded service, or "".
     """
 
     name = "commands from elsewhere"
 
     def __init__(
-        self, ring: Ring, journal: Journal, execute: RequestHandler, roles: permissions.Roles
+        self,
+        ring: Ring,
+        journal: Journal,
+        execute: RequestHandler,
+        roles: permissions.Roles,
+        find_group: Callable[[str], str] = lambda _: "",
     ) -> None:
+        self._find_group = find_group
         self._ring, self._execute, self.roles = ring, execute, roles
         self._journal, self._calls = journal, Calls(journal)
         # The tasks that are serving connections from other members.
@@ -79,7 +89,10 @@ class RemoteControl(HostPart):
 
     def authenticate(self, token: str) -> tuple[str, OperatorToken]:
         """Return the token's ID and operator, or raise DeniedError with status 401."""
-        return operators.authenticate(self.get_trusted_tokens(), token, clock.wall())
+        token_id, operator = operators.authenticate(self.get_trusted_tokens(), token, clock.wall())
+        if self._ring.records.is_locked and operator.role is OperatorRole.ADMINISTER:
+            operator = dataclasses.replace(operator, role=OperatorRole.OPERATE)
+        return token_id, operator
 
     def get_trusted_tokens(self) -> Operators:
         """Return the operator tokens that this host trusts."""
@@ -91,7 +104,13 @@ class RemoteControl(HostPart):
             return {}
         epoch = get_access_epoch(self._ring.records)
         tokens = operators.decode_tokens(record.body)
-        return {key: token for key, token in tokens.items() if epoch in (b"", token.epoch)}
+        revocations = read_revocations(self._ring.records)
+        return {
+            key: token
+            for key, token in tokens.items()
+            if epoch in (b"", token.epoch)
+            and not is_revoked(revocations, operators.DOCUMENT, key, token.parent_id)
+        }
 
     async def handle_raw_call(
         self, call: Mapping[str, object], on_progress: ProgressCallback
@@ -104,9 +123,11 @@ class RemoteControl(HostPart):
 
         Return its result, or an asynchronous generator if the result is streamed.
         """
-        operator = self.get_operator(call.token)
         request = dict(call.request)
-        permissions.require_role(operator, request, self.roles)
+        operator = None  # Only the target can verify a signature.
+        if not self._needs_signature(call):
+            operator = self.get_operator(call.token)
+            permissions.require_role(operator, request, self.roles)
         member = self._resolve_target(call.on)
         if member is not self._ring.members.me:
             if self._ring.keyring.primary is None:
@@ -125,11 +146,62 @@ class RemoteControl(HostPart):
             )
         if not re.fullmatch(r"[0-9a-f]{32}", call.id):
             raise FormatError("call", "has no valid ID (32 hexadecimal digits)")
-        return await self._run_locally(operator, call.id, request, on_progress)
+        signer = None
+        if operator is None:
+            signer, operator = self._verify_signature(request)
+        request.pop(SIGNATURE_FIELD, None)
+        return await self._run_locally(operator, signer, call.id, request, on_progress)
+
+    def _needs_signature(self, call: RemoteCall) -> bool:
+        if not self._ring.records.is_locked:
+            return False
+        role = permissions.get_required_role(call.request, self.roles)
+        is_for_tokens = signed_access.is_for_tokens(str(call.request.get("command")), role)
+        if call.request.get(SIGNATURE_FIELD) or not is_for_tokens:
+            return True
+        return not (
+            self.is_operator(call.token) and self.get_operator(call.token).role.includes(role)
+        )
+
+    def _verify_signature(self, request: Mapping[str, object]) -> tuple[Signer, OperatorToken]:
+        """Return the signer of a request and its rights here, or raise DeniedError."""
+        command = str(request["command"])
+        signer = self._ring.lock.challenges.redeem(request, self._ring.lock.trust)
+        if signer is None:
+            raise build_signature_error(f"the command {command!r}")
+        name, target = signer.operator.name, signer.grant.target
+        role = signed_access.get_signed_role(signer.operator, request, self._find_group)
+        needed = permissions.get_required_role(request, self.roles)
+        if not role.includes(needed):
+            raise DeniedError(
+                f"operator {name}",
+                f"has the role {role} here, but {command} requires the role {needed}",
+                next="ask an administrator; stead ring operators lists them",
+                status=403,
+            )
+        # A host that receives a command must not be able to pass it off to another one.
+        if not self._is_own_name(target):
+            role = OperatorRole.VIEW
+            if needed is not role:
+                raise DeniedError(
+                    f"the command {command!r}",
+                    f"is signed for {target[:80]!r}, which is not this host's name in the ring",
+                    next=f"stead --on {self._ring.members.me.announcement.name} COMMAND",
+                    status=403,
+                )
+        digest = blake2b(signer.operator.key.encode()).digest()
+        return signer, OperatorToken(name=name, role=role, digest=digest, expires_at=0)
+
+    def _is_own_name(self, target: str) -> bool:
+        try:
+            return bool(target) and find_member(self._ring, target) is self._ring.members.me
+        except SteadError:
+            return False
 
     async def _run_locally(
         self,
         operator: OperatorToken,
+        signer: Signer | None,
         call_id: str,
         request: dict[str, object],
         on_progress: ProgressCallback,
@@ -148,11 +220,16 @@ class RemoteControl(HostPart):
                 self._journal.write(JOURNAL_KIND, subject, f"{description}: with secrets")
             return await self._execute(request, on_progress)
         request_digest = blake2b(encode(request), key=operator.digest, digest_size=32).digest()
+
+        async def execute() -> Any:
+            with acting_as(signer):
+                return await self._execute(request, on_progress)
+
         return await self._calls.run_once(
             Call(
                 id=call_id, subject=subject, description=description, request_digest=request_digest
             ),
-            lambda: self._execute(request, on_progress),
+            execute,
         )
 
     def _resolve_target(self, target: str) -> RingMember:

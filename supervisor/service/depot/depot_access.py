@@ -21,6 +21,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from depot.address import get_plaintext_token_warning
+from depot.channels import UNSTABLE
 from depot.client import install_hook, lifecycle
 from depot.client.api import Depot
 from depot.client.artifacts import KeyTrusted
@@ -175,6 +176,18 @@ class Depots:
         """
         async with self._open_client(url, timeout_s=DEPOT_CONNECT_S) as depot:
             return await depot.package(release, target=str(host_target())) is not None
+
+    async def is_in_channel(self, url: str | None, release: Ident, *, channel: str) -> bool:
+        """Return whether a channel has a release. A signed channel's signature decides."""
+        target = str(host_target())
+        async with self._open_client(url) as depot:
+            trust = ChannelTrust(self.tree.root.channels, self.keys)
+            if channel != UNSTABLE and (
+                state := await trust.fetch_state(depot, release.origin, channel)
+            ):
+                return state.offers(release, target)
+            record = await depot.package(release, target=target)
+            return record is not None and (channel == UNSTABLE or channel in record.channels)
 
     async def check_channel(self, url: str | None, origin: str, channel: str) -> str:
         """Explain why a service that follows the channel might receive no updates.

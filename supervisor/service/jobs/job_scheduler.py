@@ -256,7 +256,9 @@ class Scheduler:
         candidates = {host.sys.member_id} | {
             member.id.hex()
             for member, job in all_jobs(host.records, host.ring.members)
-            if (job.group, job.process) == (group, process) and member.health in REACHABLE
+            if (job.group, job.process) == (group, process)
+            and member.health in REACHABLE
+            and host.ring.lock.membership.may_run(member.announcement.public_key, str(group))
         }
         serving = {member.sys.member_id for member in host.census.serving_members(group)}
         return min(candidates & serving or candidates)

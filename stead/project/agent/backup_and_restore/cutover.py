@@ -58,10 +58,12 @@ from supervisor.model.messages.ring import ListMembers
 from supervisor.model.messages.service import LoadService, LoadSpec, StartService, UnloadService
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
-from supervisor.model.projects.services import list_project_groups, select_project_services
+from supervisor.model.projects.services import (
+    OUTCOMES_GROUP,
+    list_project_groups,
+    select_project_services,
+)
 
-# The service group whose files announce the outcomes of cutovers to the other hosts.
-OUTCOMES_GROUP: Final = "stead.restores"
 SERVICE_TIMEOUT_S: Final = 300  # The timeout for starting or stopping a service.
 # The timeout for resuming a service after a rollback. It is short because an application that has
 # lost its database never becomes ready, and waiting holds the lock that the next restore needs.

@@ -12,9 +12,11 @@ from aiohttp import web
 
 from steadlib.errors import DeniedError
 from steadlib.messages import to_plain
-from supervisor.base.control.messages import OperatorRole, Reply, Request
+from supervisor.api.commands.deploy_view import resolve_group
+from supervisor.base.control.messages import GroupRequest, OperatorRole, Reply, Request
 from supervisor.model.messages.remote import RemoteCall
 from supervisor.ring.remote_commands.operators import OperatorToken
+from supervisor.ring.remote_commands.signed_access import is_for_tokens
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
@@ -65,9 +67,20 @@ class PageContext:
 
     def may_run(self, command: str) -> bool:
         """Return whether the operator may run a command, and so should see its button."""
-        return self.operator.role.includes(
-            self.host.remote.roles.get(command, OperatorRole.ADMINISTER)
-        )
+        role = self.host.remote.roles.get(command, OperatorRole.ADMINISTER)
+        needs_signature = self.host.records.is_locked and not is_for_tokens(command, role)
+        return self.operator.role.includes(role) and not needs_signature
+
+    def choose_host(self, request: Request[Reply]) -> str:
+        """Return the ID of the member that should run a request that names no host."""
+        host = self.host
+        if isinstance(request, GroupRequest) and host.records.is_locked:
+            # Without a signature, only the group's members may write to its rollout.
+            group = resolve_group(host, request.group)
+            if host.ring.prover.find_permit(str(group)) is None:
+                members = (member.sys.member_id for member in host.census.reachable_members(group))
+                return next(members, host.sys.member_id)
+        return host.sys.member_id
 
 
 def get_session(host: Host, request: web.BaseRequest) -> tuple[str, OperatorToken] | None:

@@ -495,7 +495,7 @@ async def _run_action(context: PageContext) -> web.Response:
     """Run a form's action and redirect to the original page, which shows the outcome."""
     form = context.form
     request, description = parse_action_form(form)
-    member_id = form.get("on", "") or context.host.sys.member_id
+    member_id = form.get("on", "") or context.choose_host(request)
     call_id = form.get("id", "")
     if not ID_PATTERN.fullmatch(call_id):
         raise LimitError("form", "is missing the field id", next="reload the page")

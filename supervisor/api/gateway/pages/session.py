@@ -5,7 +5,8 @@ ring/remote_commands/operators.py), so the browser never stores the original. Th
 kept in an HttpOnly cookie and is valid on every host of the ring (the cluster of supervisors).
 
 A session ends after OPERATOR_SESSION_S seconds, when the original token expires or is revoked, or
-when the operator signs out.
+when the operator signs out. A host of a locked ring cannot create sessions, so the cookie holds the
+token itself there.
 """
 
 from __future__ import annotations
@@ -33,6 +34,8 @@ OPERATOR_SESSION_S: Final = 12 * 3600
 async def begin(host: Host, token: str) -> str:
     """Create a session and return its secret, or raise DeniedError for an unknown token."""
     public_id, _ = host.remote.authenticate(token)
+    if host.records.is_locked:
+        return token
     secret, parsed_token = TOKEN_FORMAT.new(secrets.token_bytes)
 
     def with_session(tokens: Operators) -> Operators:
@@ -48,7 +51,8 @@ async def begin(host: Host, token: str) -> str:
 async def end(host: Host, token: str) -> None:
     """Revoke a session, but not the token that was used to create it."""
     public_id, operator = host.remote.authenticate(token)
-    if operator.parent_id:  # Only a session refers to the token that created it.
+    # Only a session refers to the token that created it.
+    if operator.parent_id and not host.records.is_locked:
         await update_tokens(host, lambda tokens: operators.revoke(tokens, public_id))
 
 

@@ -114,7 +114,10 @@ class InstanceTracker:
         self._checked_members = frozenset(member for member, _, _ in unreachable)
         if not unreachable or self._own_record is None:
             return
-        if not is_designated_checker(self._ring.members.me.id, self._get_live_members()):
+        # In a locked ring, no member relies on another member's check.
+        if not self._ring.records.is_locked and not is_designated_checker(
+            self._ring.members.me.id, self._get_live_members()
+        ):
             return
         # Check at once if another member has become unreachable. Otherwise, back off.
         if self._checked_members - previously_checked:
@@ -133,7 +136,7 @@ class InstanceTracker:
             for member, reason in terminated.items():
                 # Check again, because the member may have recovered during the API call.
                 if member in {member_id for member_id, _, _ in self._list_unreachable()}:
-                    await self._ring.remove_member(member, reason)
+                    await self._ring.remove_terminated(member, reason)
         except SteadError as error:
             self._last_check_succeeded = False  # Let another member take over the checks.
             self._error_reporter.update(with_next(error))

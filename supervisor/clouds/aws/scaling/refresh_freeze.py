@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 SKIP_AFTER_FAILURE_S: Final = 60.0
 # How long a rollout stays frozen before the refresh is checked again.
 REFRESH_FREEZE_S: Final = 150.0
+LOCKED_RECHECK_S: Final = 30.0  # The same in a locked ring, where hosts cannot set a freeze.
 NO_REFRESH_CACHE_S: Final = 5.0  # How long to cache the result that no refresh is in progress.
 
 
@@ -76,7 +77,9 @@ class RefreshFreeze:
         try:
             refresh = await self._describe_refresh()
             allowed_s = 0.0 if refresh else NO_REFRESH_CACHE_S
-            if refresh:
+            if refresh and self._host.records.is_locked:
+                await asyncio.sleep(LOCKED_RECHECK_S)  # Only this host waits.
+            elif refresh:
                 for group in groups:
                     await self._freeze(group, refresh)
         finally:

@@ -17,8 +17,8 @@ keep older words: "change" for a rollout, and "why" or "said" for a reason.
 - A rollout that replaces an open one records that rollout's ID. If the new target still includes a
   change that failed in the replaced rollout, members count that failure against the new one too.
 
-See decide.py for which member writes when, packed_document.py for the encoding of large groups, and
-the gossip package for how records are signed and distributed.
+See decide.py for which member writes when, model/groups/packed_rollout.py for the encoding of large
+groups, and the gossip package for how records are signed and distributed.
 """
 
 from __future__ import annotations
@@ -44,7 +44,6 @@ from steadlib.limits import (
 )
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line
-from supervisor.cluster.rollout.core.packed_document import PACKED, pack, unpack
 from supervisor.cluster.rollout.core.steps import (
     NO_REVISION_ID,
     MemberReport,
@@ -54,6 +53,7 @@ from supervisor.cluster.rollout.core.steps import (
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.records.records import content_hash
+from supervisor.model.groups.packed_rollout import PACKED, pack, unpack
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
 

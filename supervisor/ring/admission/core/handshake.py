@@ -29,8 +29,9 @@ from nacl.public import Box, PrivateKey, PublicKey
 from steadlib.errors import FormatError, TrustError
 from steadlib.limits import JOIN_FRAME_MAX
 from steadlib.wire import decode, encode
-from supervisor.gossip.keys.identity import SIGNATURE_SIZE, MemberKey, member_id, verify
+from supervisor.gossip.keys.identity import MemberKey, member_id, verify
 from supervisor.gossip.keys.keyring import ring_id
+from supervisor.gossip.messages import SIGNATURE_SIZE
 
 MAGIC: Final = b"SJ\x01"
 KEY_SIZE: Final = 32

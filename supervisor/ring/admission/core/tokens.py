@@ -257,6 +257,12 @@ def record_single_use(
     return record_use(document, token_id, host_id, now_s)
 
 
+def keep_tokens(document: JoinDocument, stored: JoinDocument) -> JoinDocument:
+    """Return the document with the expired and revoked tokens that are still stored."""
+    kept = {key: entry for key, entry in stored.tokens.items() if not entry.is_identity_document}
+    return replace(document, tokens={**kept, **document.tokens})
+
+
 def revoke(document: JoinDocument, token_ids: Iterable[bytes]) -> JoinDocument:
     """Remove the given tokens, but keep the entries for used identity documents."""
     revoked = frozenset(token_ids)

@@ -28,7 +28,6 @@ from supervisor.cluster.rollout.core.document import (
     RolloutOutcome,
     RosterEntry,
 )
-from supervisor.cluster.rollout.core.packed_document import UNPACKED_BYTES_MAX
 from supervisor.cluster.rollout.core.proposal import (
     OlderMemberError,
     RolloutCandidate,
@@ -38,6 +37,7 @@ from supervisor.cluster.rollout.core.proposal import (
 from supervisor.cluster.rollout.core.simulation import MemberProfile, simulate_rollout
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.facts import SUPPORTED_FEATURES, HostVersion
+from supervisor.model.groups.packed_rollout import UNPACKED_BYTES_MAX
 from supervisor.model.spec.update_policy import Policy
 from tests.supervisor.cluster.rollout.situations import CHANGE, NEW, OLD
 from tests.supervisor.cluster.rollout.test_words import record

@@ -63,7 +63,10 @@ class Replica:
         self.write(key, fields)
         rows = tables.build_revocations(key, [token_id])
         current = self.records.get(tables.REVOKED_KEY)
-        self.write(tables.REVOKED_KEY, tables.add_rows(tables.REVOKED_KEY, current, rows))
+        self.write(
+            tables.REVOKED_KEY,
+            tables.add_rows(tables.REVOKED_KEY, tables.read_table(current), rows),
+        )
 
     def resolve(self, conflict):
         assert self.records.get(conflict.record_key).version.major == Stage.OPEN

@@ -12,7 +12,7 @@ skipped. The four lists use the same order.
 - An older version finds no `mode` field. It reports that it is too old, and neither follows nor
   overwrites the document.
 
-document.py defines and validates the fields.
+cluster/rollout/core/document.py defines and validates the fields.
 """
 
 from __future__ import annotations

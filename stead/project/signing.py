@@ -1,0 +1,53 @@
+"""Sign what a project's hosts must write to a locked ring.
+
+An agent asks for each signature. It could ask for anything, so it gets one only for the request
+that the client has sent, or for the project's own groups during an operation that changes them.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from stead.project.agent_protocol import operations
+from stead.project.agent_protocol.protocol import Operation, SignatureRequest
+from supervisor.base.control.signed import NO_KEY, Fields
+from supervisor.model.lock import scopes
+from supervisor.model.lock.grants import LOCAL_TARGET, hash_request
+from supervisor.model.projects.services import OUTCOMES_GROUP, WEB_SERVER, list_possible_services
+from supervisor.ring.lock.client import sign_request
+
+GROUP_OPERATIONS: Final = (
+    operations.StoreSecrets,
+    operations.ForgetSecrets,
+    operations.ReplaceFiles,
+    operations.ChooseAuthority,
+)
+PROJECT_OPERATIONS: Final = (
+    operations.LoadNeeds,
+    operations.BeginCutover,
+    operations.ExchangeData,
+    operations.SettleCutover,
+    operations.WithdrawOutcome,
+)
+
+
+def sign_for_agent(service: str, operation: Operation[Any], request: SignatureRequest) -> bytes:
+    if not may_sign(service, operation, request.fields):
+        return NO_KEY
+    return sign_request(request.challenge, request.fields, target=LOCAL_TARGET)
+
+
+def may_sign(service: str, operation: Operation[Any], fields: Fields) -> bool:
+    """Return whether a request to the supervisor belongs to a running operation."""
+    if isinstance(operation, operations.Forward):
+        sent = {"by": fields.get("by"), "command": operation.command, **operation.fields}
+        return hash_request(fields) == hash_request(sent)
+    if isinstance(operation, GROUP_OPERATIONS):
+        groups = {operation.group}
+    elif isinstance(operation, PROJECT_OPERATIONS):
+        services = (*list_possible_services(service), WEB_SERVER)
+        groups = {OUTCOMES_GROUP, *(f"{name}.default" for name in services)}
+    else:
+        return False
+    keys = (key for key in scopes.get_scope(fields) if key != scopes.DELETIONS)
+    return all(scopes.get_key_group(key) in groups for key in keys)

@@ -1,0 +1,239 @@
+"""Handle `stead ring lock`, `unlock`, `operators` and `permit`.
+
+The client composes and signs the operator list itself. This host only says what the list must
+carry. The general rules in commands/table.py apply.
+"""
+
+from __future__ import annotations
+
+import secrets
+from typing import Final
+
+from steadlib.errors import ConflictError, TrustError
+from supervisor.api.commands.fleet.revocation import CONFIRMATION_WAIT_S, wait_for_members
+from supervisor.api.commands.handlers import handler
+from supervisor.api.host import Host
+from supervisor.api.lock.keeper import LockKeeper
+from supervisor.base.control import progress
+from supervisor.base.control.client import ProgressCallback
+from supervisor.base.text import summarize_names
+from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.keys.identity import member_id
+from supervisor.gossip.membership.members import RingMember
+from supervisor.gossip.messages import MemberHealth
+from supervisor.gossip.record_types import departed_key
+from supervisor.gossip.records.digest import HASH_SIZE, hash16
+from supervisor.model.groups.facts import LOCK_FEATURE
+from supervisor.model.lock.operator_list import ANCESTORS_MAX, NEVER_LOCKED, OperatorList
+from supervisor.model.lock.scopes import PERMIT_PREFIX, get_key_group
+from supervisor.model.lock.ssh_keys import compute_fingerprint
+from supervisor.model.messages.lock import (
+    ApplyLock,
+    DraftLock,
+    GetLock,
+    LockDraft,
+    LockStatus,
+    OperatorRow,
+    PermitGroup,
+    PinOperators,
+)
+from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring import lock_notices
+from supervisor.ring.lock.core import intents, list_documents
+from supervisor.ring.lock.core.membership import iter_service_facts, list_claimed_groups
+from supervisor.ring.lock.core.trust import Trust
+from supervisor.ring.older_members import read_features
+from supervisor.ring.permit_secret import add_verifiers, ensure_permit_secret
+
+LOCK_ID_SIZE: Final = 16
+FORKS_MAX: Final = 16  # The number of other members' lists that a new list can replace.
+
+
+@handler()
+async def show(host: Host, request: GetLock, _: ProgressCallback) -> LockStatus:
+    return build_status(host)
+
+
+def build_status(host: Host) -> LockStatus:
+    ring, operators = host.ring, host.ring.lock.operators
+    own_id = b"" if operators == NEVER_LOCKED else operators.id
+    unpermitted = [
+        f"{group} on {member.display_name}"
+        for public_key, group in list_claimed_groups(host.records)
+        if not ring.lock.membership.may_run(public_key, group)
+        and (member := ring.members.get(member_id(public_key))) is not None
+    ]
+    rows = [
+        OperatorRow(
+            name=operator.name,
+            role=str(operator.role),
+            groups=list(operator.groups),
+            fingerprint=compute_fingerprint(operator.key),
+        )
+        for operator in operators.operators
+    ]
+    differing = (
+        other for other in list_others(host) if lock_notices.get_list_id(ring, other) != own_id
+    )
+    return LockStatus(
+        locked=operators.is_locked,
+        list_id=own_id.hex() or None,
+        operators=rows if operators.is_locked else [],
+        open_groups=list(operators.open_groups) if operators.is_locked else [],
+        unconfirmed=sorted(member.display_name for member in differing),
+        unpermitted=sorted(unpermitted),
+    )
+
+
+def list_others(host: Host) -> list[RingMember]:
+    """Return the other members, including those that are unreachable or stopped."""
+    return [
+        member
+        for member in host.ring.members
+        if member is not host.ring.members.me
+        and not has_left(host.records.get(departed_key(member.id)), member.generation)
+    ]
+
+
+@handler()
+async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDraft:
+    ring, current = host.ring, host.ring.lock.operators
+    if not current.is_locked:
+        require_lockable(host)
+        await prepare_secrets(host, say)
+    pages = list_documents.build_pages(intents.list_carried(ring.lock.trust, host.records))
+    host.parts[LockKeeper].keep_drafted_pages(pages)
+    # The list also replaces those of members that have accepted a concurrent change.
+    others = {lock_notices.get_list_id(ring, member) for member in list_others(host)}
+    forks = sorted(list_id for list_id in others if len(list_id) == HASH_SIZE)[:FORKS_MAX]
+    stored = list_documents.read_stored_lists(host.records)
+    earlier = [entry.id for entry in sorted(stored, key=lambda entry: -entry.generation)]
+    ancestors = dict.fromkeys([current.id, *forks, *current.ancestors, *earlier])
+    successor = OperatorList(
+        ring=host.records.ring,
+        lock_id=current.lock_id if current.is_locked else secrets.token_bytes(LOCK_ID_SIZE),
+        generation=current.generation + 1,
+        ancestors=tuple(ancestors)[:ANCESTORS_MAX],
+        pages=tuple(map(hash16, pages)),
+    )
+    return LockDraft(successor=successor, current=current)
+
+
+def require_lockable(host: Host) -> None:
+    """Raise ConflictError if locking would drop a member's changes or a service's routes."""
+    require_ring_key(host)
+    others = list_others(host)
+    if absent := [member for member in others if member.health is not MemberHealth.ALIVE]:
+        raise ConflictError(
+            "the ring",
+            f"cannot be locked while it cannot reach {name_members(absent)}",
+            next="start those hosts, or remove them with stead ring depart HOST",
+        )
+    features = {member.id: read_features(host.records, member.id) or () for member in others}
+    if older := [member for member in others if LOCK_FEATURE not in features[member.id]]:
+        raise ConflictError(
+            "the ring",
+            f"cannot be locked because of an older version of Stead on {name_members(older)}",
+            next="upgrade those hosts with stead sup upgrade",
+        )
+    for _, member in iter_service_facts(host.records):
+        if domains := host.ring.lock.membership.list_unapproved_domains(member):
+            raise ConflictError(
+                "the ring",
+                f"cannot be locked, because it would stop routing {summarize_names(domains)}: "
+                f"the configuration of {member.group} does not name these routes",
+                next=f"add the [web] table with stead config apply {member.group} FILE",
+            )
+
+
+def require_ring_key(host: Host) -> None:
+    if host.ring.keyring.primary is None:
+        raise ConflictError(
+            "the ring",
+            "cannot be locked, because it has no key",
+            next="run `stead ring key generate NAME`, then restart the supervisor",
+        )
+
+
+def name_members(members: list[RingMember]) -> str:
+    return summarize_names(sorted(member.display_name for member in members))
+
+
+async def prepare_secrets(host: Host, say: ProgressCallback) -> None:
+    for group in await add_verifiers(host.ring):
+        say(
+            progress.warning(
+                f"an older version of Stead has stored secrets of {group}, which hosts cannot "
+                "pass on to new hosts in a locked ring; next: store them again with "
+                f"stead config apply --secret {group} KEY"
+            )
+        )
+    for key in host.records.keys("group/"):
+        if key.endswith("/secret-rules"):
+            await ensure_permit_secret(host.ring, get_key_group(key))
+
+
+@handler()
+async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockStatus:
+    ring, operators = host.ring, request.operators
+    if operators.ring != host.records.ring or not operators.is_administrator(operators.signer):
+        raise TrustError("the operator list", "is not signed by one of its administrators")
+    pages = host.parts[LockKeeper].get_drafted_pages(operators.pages)
+    successor = Trust(operators.ring, operators, list_documents.split_pages(pages), operators)
+    if (
+        not operators.replaces(ring.lock.operators)
+        or len(pages) != len(operators.pages)
+        or not intents.is_complete(successor, ring.lock.trust, host.records)
+    ):
+        raise ConflictError(
+            "the ring",
+            "has changed while the operator list was being signed",
+            next="run the command again when no rollout is in progress",
+            stale=True,
+        )
+    pages_records = [list_documents.build_page_record(operators.ring, page) for page in pages]
+    for record in (list_documents.build_list_record(operators), *pages_records):
+        await ring.adopt(record)
+    if ring.lock.operators != operators:
+        raise ConflictError(
+            "the operator list", "was replaced by another command", next=lock_notices.NEXT_STEP
+        )
+
+    def list_pending() -> list[bytes]:
+        return [peer.id for peer in lock_notices.list_differing_peers(ring)]
+
+    ring.publish()
+    await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
+    warn_about_auto_scaling(host, say)
+    return build_status(host)
+
+
+def warn_about_auto_scaling(host: Host, say: ProgressCallback) -> None:
+    if not host.settings.auto_scaling:
+        return
+    for group in sorted({group for _, group in list_claimed_groups(host.records)}):
+        rules = host.records.get(f"group/{group}/secret-rules")
+        if not host.ring.lock.trust.is_open(group) and (rules is None or rules.body is None):
+            say(
+                progress.warning(
+                    f"hosts that Auto Scaling launches cannot join {group}; next: "
+                    f"stead config secret-readers {group} --rules FILE"
+                )
+            )
+
+
+@handler()
+async def pin(host: Host, request: PinOperators, _: ProgressCallback) -> LockStatus:
+    require_ring_key(host)
+    wanted = request.operators
+    host.ring.lock.pin(OperatorList(operators=wanted.operators, open_groups=wanted.open_groups))
+    host.ring.follow_lock()
+    return build_status(host)
+
+
+@handler()
+async def permit(host: Host, request: PermitGroup, _: ProgressCallback) -> None:
+    """Check the permit, which has been stored before any signed command that grants one."""
+    group = str(ServiceGroup.parse(request.group))
+    if host.ring.prover.find_permit(group) is None:
+        raise host.ring.prover.build_denial(f"{PERMIT_PREFIX}{group}")

@@ -1,0 +1,118 @@
+"""Publish this host's lock and permits, and remove the documents that are no longer valid."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Mapping
+from typing import Final
+
+from hart.config.secret_reference import RING, SecretReference
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.condition import ChangeWatch
+from supervisor.base.part import HostPart
+from supervisor.gossip.records.digest import hash16
+from supervisor.model.lock.operator_list import NEVER_LOCKED
+from supervisor.model.secrets import sealed
+from supervisor.ring import lock_notices
+from supervisor.ring.lock.core import list_documents
+from supervisor.ring.lock.core.trust import PERMIT_SECRET, Trust
+
+# A host that was offline needs two synchronizations to replace its outdated documents. Removing
+# them earlier would leave its services without a configuration.
+PRUNE_DELAY_S: Final = 60.0
+SUBSCRIBER_NAME: Final = "ring lock"
+
+
+class LockKeeper(HostPart):
+    """The background work of a host whose ring is or has been locked."""
+
+    name = "ring lock"
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._trust: Trust | None = None
+        self._prune_at = math.inf
+        self._hold_reason = ""
+        self._facts: dict[str, bytes] = {}
+        self._fact_inputs: object = None
+        self._drafted_pages: dict[bytes, bytes] = {}
+
+    def facts(self) -> Mapping[str, bytes]:
+        ring = self._host.ring
+        if ring.lock.operators == NEVER_LOCKED:
+            return {}
+        groups = self._list_groups()
+        inputs = (ring.lock.trust, ring.prover.permit_count, ring.documents_changed.count, groups)
+        if inputs != self._fact_inputs:
+            self._fact_inputs = inputs
+            permits = ring.prover.encode_permits(groups)
+            self._facts = {lock_notices.FACT: ring.lock.operators.id, **permits}
+        return self._facts
+
+    def keep_drafted_pages(self, pages: list[bytes]) -> None:
+        """Keep a draft's pages until the operator has signed the list."""
+        self._drafted_pages = {hash16(page): page for page in pages}
+
+    def get_drafted_pages(self, page_ids: tuple[bytes, ...]) -> list[bytes]:
+        return [self._drafted_pages[key] for key in page_ids if key in self._drafted_pages]
+
+    async def run(self) -> None:
+        host = self._host
+        host.ring.follow_lock()
+        changes = ChangeWatch(host.sync.services_notified)
+        while True:
+            await changes.wait_until_due(self._prune_at)
+            changes.consume_if_due()
+            if host.ring.lock.operators != NEVER_LOCKED:
+                await self._maintain()
+
+    async def _maintain(self) -> None:
+        host, ring = self._host, self._host.ring
+        if ring.lock.trust is not self._trust:
+            self._trust = ring.lock.trust
+            self._prune_at = clock.now() + PRUNE_DELAY_S
+        published = self._facts
+        if self.facts() != published:
+            ring.publish()
+        self._request_permits()
+        if (hold_reason := lock_notices.explain_hold(ring)) != self._hold_reason:
+            self._hold_reason = hold_reason
+            host.sync.rerender_services()
+        if clock.now() >= self._prune_at:
+            self._prune_at = math.inf
+            await self._discard_invalid()
+        for record in host.records.take_discarded():
+            await ring.remove_from_disk(record)
+
+    def _list_groups(self) -> list[str]:
+        return [str(service.spec.service_group) for service in self._host.services.values()]
+
+    def _request_permits(self) -> None:
+        """Ask for the permit secrets, which the groups' reader rules may give to this host."""
+        host = self._host
+        wanted = [
+            SecretReference(RING, f"{group}/{PERMIT_SECRET}")
+            for group in self._list_groups()
+            if host.records.get(sealed.record_key(group, PERMIT_SECRET)) is not None
+            and host.ring.prover.find_permit(group) is None
+        ]
+        host.secrets.set_references(SUBSCRIBER_NAME, wanted)
+
+    async def _discard_invalid(self) -> None:
+        host, lock = self._host, self._host.ring.lock
+        for key in host.records.document_keys(""):
+            await asyncio.sleep(0)  # Verifying all documents can take seconds.
+            # A pin, or a list with a missing page, says nothing about the existing documents.
+            operators = lock.operators
+            if operators.is_pin or list_documents.read_carried(host.records, operators) is None:
+                return
+            current = host.records.get(key)
+            for record in host.records.history(key):
+                if lock.accepts(record):
+                    continue
+                host.records.discard(record)
+                if record is current and not key.startswith(list_documents.PREFIX):
+                    message = f"dropped revision {record.version.major}: no operator approves it"
+                    host.journal.write("ring", key, message, level="warning")

@@ -1,0 +1,1 @@
+"""The decisions of the ring lock. These modules perform no I/O."""

@@ -1,0 +1,62 @@
+"""Store the operator list that this host trusts, and the permits that operators have given it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from steadlib.errors import InputError, StorageError
+from steadlib.messages import from_plain, to_plain
+from supervisor.gossip.records import checksummed_file
+from supervisor.gossip.records.checksummed_file import Damaged
+from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
+from supervisor.ring.lock.core.proofs import Approval
+
+LIST_FILES: Final = ("operators", "operators.copy")
+PERMITS_FILE: Final = "permits"
+UNREADABLE: Final = OperatorList()  # A lock without operators accepts no change.
+
+
+def read_operators(directory: Path) -> OperatorList:
+    """Return the trusted list. A host whose files are damaged stays locked."""
+    fallback = NEVER_LOCKED
+    for name in LIST_FILES:
+        try:
+            if (value := checksummed_file.read(directory / name)) is not None:
+                return from_plain(value, OperatorList, thing=name)
+        except (Damaged, InputError, StorageError):
+            fallback = UNREADABLE
+    return fallback
+
+
+def write_operators(directory: Path, operators: OperatorList) -> None:
+    for name in LIST_FILES:
+        checksummed_file.write(directory / name, to_plain(operators))
+
+
+def build_pin(current: OperatorList, wanted: OperatorList) -> OperatorList:
+    """Return a pin with other operators, under which the present state stays valid."""
+    return replace(
+        wanted, lock_id=current.lock_id, generation=current.generation, pages=current.pages
+    )
+
+
+def pin_initially(directory: Path, operators: OperatorList) -> None:
+    """Pin a list unless the host already has one, which the ring keeps up to date."""
+    if read_operators(directory) in (NEVER_LOCKED, UNREADABLE):
+        write_operators(directory, operators)
+
+
+def read_permits(directory: Path) -> dict[str, Approval]:
+    """Return the permits by group. `status` reports the groups whose permit is lost."""
+    try:
+        value = checksummed_file.read(directory / PERMITS_FILE)
+        return from_plain(value or {}, dict[str, Approval], thing=PERMITS_FILE)
+    except (Damaged, InputError, StorageError):
+        return {}
+
+
+def write_permits(directory: Path, permits: dict[str, Approval]) -> None:
+    checksummed_file.write(directory / PERMITS_FILE, to_plain(permits))

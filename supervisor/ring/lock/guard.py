@@ -1,0 +1,113 @@
+"""Hold the operator list in effect, follow its successors, and guard the ring's records."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from steadlib.errors import StorageError
+from supervisor.gossip.messages import MemberId, Record
+from supervisor.gossip.record_types import departed_key
+from supervisor.gossip.records.records import Records
+from supervisor.model.lock.operator_list import OperatorList, find_latest
+from supervisor.ring.lock import files
+from supervisor.ring.lock.core import list_documents
+from supervisor.ring.lock.core.membership import Membership
+from supervisor.ring.lock.core.trust import Trust
+from supervisor.ring.lock.sessions import Challenges
+
+# A rejected document may depend on a list that is still on its way. Beyond this size, the oldest
+# ones wait for the next synchronization.
+REJECTED_BYTES_MAX: Final = 32 << 20
+TERMINATED_MAX: Final = 1024
+
+
+class RingLock:
+    """The lock on this host. `trust` and `membership` are replaced when the list changes."""
+
+    def __init__(self, directory: Path, records: Records, say: Callable[[str], None]) -> None:
+        self.directory = directory
+        self.challenges = Challenges()
+        self._records, self._log = records, say
+        self._rejected: dict[Record, int] = {}
+        self._rejected_bytes = 0
+        self._terminated: dict[str, None] = {}  # The keys of the departures that AWS has confirmed.
+        operators = files.read_operators(directory)
+        self._trust_list(operators, operators)
+        self._followed = operators, operators, self.trust.carried  # What `follow` last found.
+        records.set_guard(self)
+
+    @property
+    def is_locked(self) -> bool:
+        return self.operators.is_locked
+
+    @property
+    def has_rejections(self) -> bool:
+        return bool(self._rejected)
+
+    def admit(self, record: Record) -> bool:
+        """Return whether a document is valid, and otherwise keep it for `follow`."""
+        if self.accepts(record):
+            return True
+        if record not in self._rejected:
+            self._rejected[record] = size = 256 + len(record.signature) + len(record.body or b"")
+            self._rejected_bytes += size
+            while self._rejected_bytes > REJECTED_BYTES_MAX:
+                self._rejected_bytes -= self._rejected.pop(next(iter(self._rejected)))
+        return False
+
+    def accepts(self, record: Record) -> bool:
+        return self.trust.accepts(record, self._records) or record.key in self._terminated
+
+    def confirm_termination(self, member: MemberId) -> None:
+        """Accept a member's departure, because this host knows that the member no longer exists."""
+        keys = [*self._terminated, departed_key(member)]
+        self._terminated = dict.fromkeys(keys[-TERMINATED_MAX:])
+
+    def follow(self) -> list[Record] | None:
+        """Advance to the latest complete list.
+
+        Return the rejected documents, which may be valid now, or None if nothing has changed.
+        """
+        before = self._followed
+        latest = find_latest(self.operators, list_documents.read_stored_lists(self._records))
+        is_complete = list_documents.read_carried(self._records, latest) is not None
+        operators = latest if is_complete else self.operators
+        carried = list_documents.read_carried(self._records, operators) or frozenset()
+        self._followed = operators, latest, carried
+        if self._followed == before:
+            return None
+        if operators != self.operators:
+            self._save(operators)
+        self._trust_list(operators, latest)
+        return self._take_rejected()
+
+    def pin(self, wanted: OperatorList) -> None:
+        """Trust other operators, on root's authority. Raise StorageError if that is not saved."""
+        operators = files.build_pin(self.operators, wanted)
+        files.write_operators(self.directory, operators)
+        self._trust_list(operators, operators)
+        self._log(f"pinned the operators {_name_operators(operators)}")
+
+    def _take_rejected(self) -> list[Record]:
+        rejected, self._rejected, self._rejected_bytes = self._rejected, {}, 0
+        return sorted(rejected, key=lambda record: (record.key, record.version))
+
+    def _trust_list(self, operators: OperatorList, latest: OperatorList) -> None:
+        carried = list_documents.read_carried(self._records, operators) or frozenset()
+        self.operators = operators
+        self.trust = Trust(self._records.ring, operators, carried, latest)
+        self.membership = Membership(self.trust, self._records)
+
+    def _save(self, operators: OperatorList) -> None:
+        state = f"locked for {_name_operators(operators)}" if operators.is_locked else "unlocked"
+        self._log(f"the ring is {state} (list {operators.id.hex()[:8]})")
+        try:
+            files.write_operators(self.directory, operators)
+        except StorageError as error:  # After a restart, the host follows the chain again.
+            self._log(f"cannot save the operator list: {error}")
+
+
+def _name_operators(operators: OperatorList) -> str:
+    return ", ".join(operator.name for operator in operators.operators)

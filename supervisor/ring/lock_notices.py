@@ -1,0 +1,79 @@
+"""Describe what the lock keeps from being in effect, for statuses and incidents.
+
+Each member of a locked ring publishes the ID of its operator list as the fact `lock`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from supervisor.base.text import summarize_names
+from supervisor.gossip.membership.members import RingMember
+from supervisor.gossip.record_types import fact_prefix
+from supervisor.model.groups.census import GroupMember
+from supervisor.ring.lock.files import UNREADABLE
+
+if TYPE_CHECKING:
+    from supervisor.ring.member import Ring
+
+FACT: Final = "lock"
+NEXT_STEP: Final = "stead ring operators"
+
+
+class Notice(NamedTuple):
+    reason: str
+    next_step: str
+
+    def __str__(self) -> str:
+        return f"{self.reason}; next: {self.next_step}"
+
+
+def get_list_id(ring: Ring, member: RingMember) -> bytes:
+    """Return the ID of the list that a member trusts, or b"" if it has never been locked."""
+    fact = ring.records.get(f"{fact_prefix(member.id)}{FACT}")
+    return (fact.body or b"") if fact is not None else b""
+
+
+def list_differing_peers(ring: Ring) -> list[RingMember]:
+    own_id = get_list_id(ring, ring.members.me)
+    return [peer for peer in ring.list_peers() if get_list_id(ring, peer) != own_id]
+
+
+def explain_hold(ring: Ring) -> str:
+    """Return why a new host must not start services, whose configuration it may have rejected."""
+    operators = ring.lock.operators
+    if not (operators.is_pin and operators.generation == 0 and ring.lock.has_rejections):
+        return ""
+    if 2 * len(list_differing_peers(ring)) <= len(ring.list_peers()):
+        return ""
+    return (
+        "this host is locked for other operators than the ring; "
+        "run stead ring lock FILE on another member, with the file of --operators"
+    )
+
+
+def list_ring_notices(ring: Ring) -> list[Notice]:
+    if ring.lock.operators == UNREADABLE:
+        reason = "this host cannot read its operator list, and accepts no changes"
+        return [Notice(reason, "stead ring lock --pin FILE")]
+    if not ring.lock.is_locked or not (peers := list_differing_peers(ring)):
+        return []
+    names = summarize_names(sorted(peer.display_name for peer in peers))
+    return [Notice(f"the ring lock has other operators, or is not in force, on {names}", NEXT_STEP)]
+
+
+def list_service_notices(ring: Ring, group: str, member: GroupMember | None) -> list[Notice]:
+    """Describe why the other hosts ignore a local service or its domains."""
+    if not ring.lock.is_locked:
+        return []
+    if ring.prover.find_permit(group) is None:
+        name = ring.members.me.announcement.name
+        reason = f"other hosts ignore {group} on {name}, because no operator has permitted it there"
+        return [Notice(reason, f"stead --on {name} ring permit {group}")]
+    if member is not None and (domains := ring.lock.membership.list_unapproved_domains(member)):
+        reason = (
+            f"other hosts do not route {summarize_names(domains)} to {group}, because a locked "
+            "ring uses only the routes in the group's configuration"
+        )
+        return [Notice(reason, f"add the [web] table with stead config apply {group} FILE")]
+    return []

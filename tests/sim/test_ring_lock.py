@@ -1,0 +1,435 @@
+"""A locked ring accepts only what operators have signed, and still runs without them."""
+
+import json
+
+import pytest
+
+from steadlib.errors import DeniedError
+from supervisor.base import clock
+from supervisor.gossip.concurrency.lineage import decode_fields
+from supervisor.model.lock.operators_file import parse_operators
+from supervisor.model.secrets import sealed
+from supervisor.ring.lock import files
+from supervisor.ring.lock.core import progress
+from tests.sim.fleet import RING, simulated_fleet
+from tests.sim.fleet_aws import SECRET_RULES
+from tests.sim.fleet_service import CRASHES
+from tests.sim.test_concurrent_changes import (
+    GROUP,
+    configure,
+    list_conflicts,
+    list_readers,
+    run,
+    set_password,
+    start_web,
+)
+from tests.supervisor.ring.lock.keys import People
+from tests.supervisor.ring.lock.stolen_host import StolenHost
+
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+DENIED = DeniedError.exit_code
+
+
+@pytest.fixture
+def people(tmp_path, monkeypatch):
+    return People(tmp_path / "people", monkeypatch)
+
+
+@pytest.fixture
+def fleet(tmp_path, people):
+    with simulated_fleet(tmp_path) as fleet:
+        yield fleet
+
+
+def lock(host, people, *names, **settings):
+    host.wait(2)
+    run(host, "ring", "lock", people.write_file(*(names or ["ann"]), **settings))
+
+
+def apply(host, text, group=GROUP):
+    return host.stead("config", "apply", group, "-", "--no-wait", stdin=text)
+
+
+def list_documents(host):
+    return {record for record in host.inside.records.iter_all() if record.key[:7] != "member/"}
+
+
+def list_members(host, group=GROUP):
+    return sorted(member.sys.hostname for member in host.inside.census.reachable_members(group))
+
+
+def allow_new_hosts(host, tmp_path):
+    (tmp_path / "rules").write_text(SECRET_RULES)
+    run(host, "config", "secret-readers", GROUP, "--rules", str(tmp_path / "rules"))
+
+
+def test_locking_disturbs_nothing_and_changes_then_need_a_key(fleet, people):
+    a, b, c = start_web(fleet, "rolling", 3)
+    configure(a, 'word = "before"')
+    fleet.until_serving(word="before")
+    set_password(a, "old", "--for", "h1,h2,h3")
+    fleet.until_serving(password="old")
+    fleet.wait(60)
+    process_count, documents = len(fleet.processes), list_documents(a)
+    lock(b, people)
+    fleet.wait(120)
+    assert len(fleet.processes) == process_count
+    assert documents <= list_documents(a) == list_documents(c)
+    assert list_members(a) == ["h1", "h2", "h3"]
+
+    people.log_in("nobody")
+    assert apply(c, 'word = "unsigned"').returncode == DENIED
+    people.log_in("ann")
+    assert apply(c, 'word = "signed"').returncode == 0
+    fleet.until_serving(word="signed")
+    set_password(b, "new")
+    fleet.until_serving(word="signed", password="new")
+    c.restart()
+    fleet.until_serving(word="signed", password="new")
+    assert json.loads(run(c, "ring", "operators", "--json"))["locked"]
+
+
+@pytest.mark.parametrize("changes_after_lock", [False, True])
+def test_no_forgery_of_a_stolen_host_is_accepted(fleet, people, tmp_path, changes_after_lock):
+    a, b = start_web(fleet, "rolling")
+    fleet.publish("t/blog/1")
+    stolen = fleet.add_host(load=False)
+    old_records = []
+
+    def change_everything(word):
+        run(a, "config", "apply", GROUP, f"word={word}")
+        set_password(a, word, "--for", "h1,h2,h3" if word == "one" else "h1,h2")
+        (tmp_path / "motd").write_text(word)
+        run(a, "file", "upload", GROUP, str(tmp_path / "motd"))
+        run(a, "sup", "token", "create", "--name", word)
+        run(a, "ring", "token", "create")
+        allow_new_hosts(a, tmp_path)
+        fleet.wait(90)
+        old_records.extend(list_documents(stolen))
+
+    if changes_after_lock:
+        lock(a, people)
+    change_everything("one")
+    change_everything("two")
+    if not changes_after_lock:
+        lock(a, people)
+    run(stolen, "svc", "load", "t/blog")
+    fleet.wait(90)
+    documents = list_documents(b)
+
+    thief = StolenHost(stolen.settings, RING)
+    people.log_in("thief")
+    forgeries = thief.forge_documents(GROUP, a.inside.ring.identity.key.id, old_records)
+    forgeries += [thief.forge_list(people.get_line("thief")), *old_records]
+    assert len(forgeries) > 1000
+    accepted = [record for record in forgeries if b.inside.records.merge(record)]
+    # Any member may record the use of a join token, which includes repeating the same document.
+    current_tokens = progress.list_claims(thief.records.get("ring/join"))
+    assert {record.key for record in accepted} <= {"ring/join"}
+    assert all(progress.list_claims(record) == current_tokens for record in accepted)
+    assert {record.key for record in list_documents(b) ^ documents} <= {"ring/join"}
+
+
+def test_a_host_without_a_permit_gets_no_traffic_and_no_other_domain(fleet, people):
+    a, b = start_web(fleet)
+    configure(a, 'web.domains = ["shop.example.org"]')
+    fleet.publish("t/blog/1")
+    lock(a, people)
+    stolen = fleet.add_host(load=False)
+    fleet.wait(5)
+    run(stolen, "svc", "load", "t/blog")
+    assert apply(a, 'web.domains = ["blog.example.org"]', "blog.default").returncode == 0
+    fleet.wait(10)
+
+    def list_domains():
+        (member,) = b.inside.census.members("blog.default")
+        return member.web and member.web.domains
+
+    assert list_domains() == ("blog.example.org",)
+    people.log_in("thief")
+    run(stolen, "svc", "load", "t/web")
+    StolenHost(stolen.settings, RING).disable_lock()
+    assert stolen.row("web")["lock"]
+    stolen.kill_supervisor()
+    fleet.wait(5)
+    text = 'web.domains = ["blog.example.org", "shop.example.org"]'
+    assert apply(stolen, text, "blog.default").returncode == 0
+    fleet.wait(60)
+    assert stolen.member("blog").web.domains == ("blog.example.org", "shop.example.org")
+    assert list_domains() in (None, ("blog.example.org",))
+    assert list_members(a) == ["h1", "h2"]
+    (ignored,) = a.ask("ring operators")["unpermitted"]
+    assert ignored.startswith(f"{GROUP} on h3")
+
+
+def test_an_operator_permits_a_host_that_has_loaded_a_service_itself(fleet, people):
+    a, _ = start_web(fleet)
+    lock(a, people)
+    fleet.wait(1)
+    late = fleet.add_host(load=False)
+    fleet.wait(5)
+    people.log_in("nobody")
+    run(late, "svc", "load", "t/web")
+    assert late.stead("ring", "permit", GROUP).returncode == DENIED
+    people.log_in("ann")
+    run(late, "ring", "permit", GROUP)
+    late.restart()
+    fleet.wait(30)
+    assert list_members(a) == ["h1", "h2", "h3"]
+    assert "lock" not in late.row("web")
+
+
+@pytest.mark.parametrize("has_approved_rollout", [False, True])
+def test_releases_follow_the_channel_and_fail_without_an_operator(
+    fleet, people, has_approved_rollout
+):
+    a, *_ = start_web(fleet, "rolling", 3)
+    fleet.wait(90)
+    lock(a, people)
+    if has_approved_rollout:
+        run(a, "config", "apply", GROUP, "word=second")
+    people.log_in("nobody")
+    good = fleet.publish("t/web/2")
+    fleet.until_serving(release=good)
+    bad = fleet.publish("t/web/3", CRASHES)
+    fleet.until("it has failed", lambda: any(p.config["release"] == bad for p in fleet.processes))
+    fleet.until("it is over", lambda: a.ask("deploy status", group=GROUP)["result"] == "rolled back")
+    fleet.until_serving(release=good)
+    fleet.until_serving(release=fleet.publish("t/web/4"))
+
+
+def test_a_member_cannot_make_the_others_install_a_release_outside_their_channel(fleet, people):
+    a, b, stolen = start_web(fleet, "rolling", 3)
+    fleet.wait(90)
+    lock(a, people)
+    untested = fleet.publish("t/web/2", channel="unstable")
+    people.log_in("thief")
+    stolen.stead("svc", "load", untested, "--name", "bait")
+    stolen.stead("rollout", "start", GROUP, "--release", untested, "--no-wait")
+    fleet.wait(120)
+    assert untested in progress.list_releases(a.inside.records.get(f"group/{GROUP}/change"))
+    people.log_in("ann")
+    run(a, "rollout", "pause", GROUP)  # This must not approve the release.
+    run(a, "rollout", "resume", GROUP, "--no-wait")
+    fleet.wait(600)
+    assert not any(host.inside.root.package(untested).exists() for host in (a, b))
+    assert a.serves() and b.serves()
+    a.stead("rollout", "abort", GROUP)
+    run(a, "rollout", "start", GROUP, "--release", untested, "--despite-quarantine")
+    fleet.until_serving(release=untested)
+
+
+@pytest.mark.parametrize("strategy", ["none", "rolling"])
+def test_a_failed_configuration_is_rolled_back_without_an_operator(fleet, people, strategy):
+    a, _ = start_web(fleet, strategy)
+    configure(a, 'word = "good"')
+    fleet.until_serving(word="good")
+    fleet.wait(120)
+    lock(a, people)
+    assert apply(a, 'word = "bad"\ncrash = true').returncode == 0
+    fleet.until("it has failed", lambda: any(p.config["crash"] for p in fleet.processes))
+    fleet.wait(120)
+    fleet.until_serving(word="good")
+
+
+@pytest.mark.parametrize("rules_after_lock", [False, True])
+def test_auto_scaling_replaces_every_host_without_an_operator(tmp_path, people, rules_after_lock):
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        first, second = start_web(fleet, "rolling")
+        set_password(first, "hunter2", "--for", "h1,h2")
+        fleet.until_serving(password="hunter2")
+        if not rules_after_lock:
+            allow_new_hosts(first, tmp_path)
+        lock(first, people)
+        if rules_after_lock:
+            allow_new_hosts(first, tmp_path)
+        pin = parse_operators(people.get_line("ann"), "operators")
+        people.log_in("nobody")
+
+        def launch():
+            name = f"h{len(fleet.aws.instances) + 1}"
+            files.pin_initially(tmp_path / name / "sup/default/ring", pin)
+            host = fleet.add_host(load=False)
+            run(host, "svc", "load", "t/web", "--strategy", "rolling", "--no-wait")
+            return host
+
+        third = launch()
+        fleet.until_serving(password="hunter2")
+        fleet.remove_host(first)
+        fleet.lose_host(second)
+        fourth = launch()
+        fleet.until_serving(password="hunter2")
+        fleet.until("both are members", lambda: list_members(third) == ["h3", "h4"])
+        fleet.until("h2 is removed", lambda: not third.inside.ring.members.dead)
+        release = fleet.publish("t/web/2")
+        fleet.until_serving(release=release)
+        fleet.wait(120)
+        fleet.lose_host(third)
+        fleet.lose_host(fourth)
+        fifth, _ = launch(), launch()
+        fleet.until_serving(release=release, password="hunter2")
+        fleet.until("both are members", lambda: list_members(fifth) == ["h5", "h6"])
+        fleet.until_serving(release=fleet.publish("t/web/3"))
+
+
+def test_a_ring_that_is_locked_from_its_first_launch_runs_and_obeys(tmp_path, people):
+    pin = parse_operators(f"{people.get_line('ann')}\nany-host {GROUP}", "operators")
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        fleet.publish("t/web/1")
+        people.log_in("nobody")
+        for name in ("h1", "h2"):
+            files.pin_initially(tmp_path / name / "sup/default/ring", pin)
+        a, b = fleet.launch_hosts(2)
+        for host in (a, b):
+            run(host, "svc", "load", "t/web", "--strategy", "rolling", "--no-wait")
+        fleet.until_serving()
+        fleet.until_serving(release=fleet.publish("t/web/2"))
+        assert apply(a, 'word = "unsigned"').returncode == DENIED
+        people.log_in("ann")
+        assert apply(a, 'word = "signed"').returncode == 0
+        fleet.until_serving(word="signed")
+        fleet.wait(60)
+        lock(b, people, "ann", "bob")
+        fleet.wait(120)
+        fleet.until_serving(word="signed")
+        assert list_members(a) == ["h1", "h2"]
+
+
+def test_a_pinned_host_does_not_start_with_defaults_in_a_ring_that_is_not_locked(fleet, people):
+    a, _ = start_web(fleet)
+    configure(a, 'word = "second"')
+    fleet.until_serving(word="second")
+    pin = parse_operators(people.get_line("ann"), "operators")
+    files.pin_initially(a.root.path.parent / "h3/sup/default/ring", pin)
+    late = fleet.add_host(load=False)
+    run(late, "svc", "load", "t/web", "--no-wait")
+    fleet.wait(120)
+    assert late.process() is None
+    lock(a, people)
+    fleet.until_serving(word="second")
+    assert [process.config["word"] for process in fleet.processes if process.host == "h3"] == [
+        "second"
+    ]
+
+
+def test_a_removed_operators_work_stays_and_her_key_stops_working(fleet, people):
+    a, b, absent = start_web(fleet, count=3)
+    lock(a, people, "ann", "bob")
+    people.log_in("bob")
+    assert apply(a, 'word = "by bob"').returncode == 0
+    fleet.until_serving(word="by bob")
+    fleet.isolate(absent)
+    assert apply(absent, 'word = "sneaked in"').returncode == 0
+    fleet.wait(60)
+    people.log_in("ann")
+    assert a.stead("ring", "lock", people.write_file("ann")).returncode != 0  # h3 is unconfirmed.
+    people.log_in("bob")
+    assert apply(b, 'word = "too late"').returncode == DENIED
+    fleet.heal()
+    late = fleet.add_host(load=False)
+    fleet.wait(240)
+    assert list_documents(a) == list_documents(absent) == list_documents(late)
+    absent.restart()
+    assert absent.inside.group_configs.current(GROUP).text == 'word = "by bob"'
+    assert a.serves(word="by bob")
+    assert "sneaked in" not in [p.config["word"] for p in fleet.processes if p.host != "h3"]
+
+
+def test_roles_and_groups_limit_an_operator(fleet, people):
+    a, _ = start_web(fleet)
+    lock(a, people, "ann", "ci", ci="role=operate groups=web.*")
+    people.log_in("ci")
+    assert apply(a, 'word = "by ci"').returncode == 0
+    assert apply(a, 'word = "by ci"', "db.default").returncode == DENIED
+    secret = ("config", "apply", "--secret", GROUP, "password", "--for", "h1")
+    assert a.stead(*secret, stdin="x").returncode == DENIED
+    assert a.stead("ring", "expel", "h2").returncode == DENIED
+    assert a.stead("ring", "lock", people.write_file("ci")).returncode != 0
+    assert a.stead("ring", "unlock").returncode == DENIED
+    assert a.stead("--on", "h1", "svc", "restart", "web").returncode == 0
+    assert a.stead("--on", "h1", "sup", "term").returncode == DENIED
+
+
+def test_root_recovers_from_lost_keys_and_an_administrator_can_unlock(fleet, people):
+    a, b = start_web(fleet)
+    lock(a, people)
+    assert apply(a, 'word = "by ann"').returncode == 0
+    fleet.until_serving(word="by ann")
+    people.log_in("bob")
+    assert a.stead("ring", "lock", people.write_file("bob")).returncode != 0
+    for host in (a, b):
+        run(host, "ring", "lock", "--pin", people.write_file("bob"))
+    fleet.wait(120)
+    lock(a, people, "bob")
+    late = fleet.add_host(load=False)
+    run(late, "ring", "lock", "--pin", people.write_file("bob"))
+    fleet.wait(120)
+    assert late.inside.group_configs.current(GROUP).text == 'word = "by ann"'
+    assert a.serves(word="by ann")
+    assert list_members(late) == ["h1", "h2"]
+    run(b, "ring", "unlock")
+    people.log_in("nobody")
+    assert apply(a, 'word = "by anyone"').returncode == 0
+    fleet.until("it applies", lambda: b.serves(word="by anyone"))
+    people.log_in("ann")
+    lock(a, people)
+    assert late.ask("ring operators")["locked"]
+
+
+def test_concurrent_changes_are_shown_and_revocations_hold(fleet, people):
+    a, b = start_web(fleet)
+    lock(a, people)
+    token = json.loads(run(a, "sup", "token", "create", "--name", "eve", "--json"))
+    fleet.wait(5)
+    fleet.partition([a], [b])
+    run(a, "sup", "token", "revoke", token["id"])
+    for name in ("one", "two"):
+        run(b, "sup", "token", "create", "--name", name)
+    apply(a, 'word = "from a"')
+    apply(b, 'word = "from b"')
+    fleet.wait(60)
+    fleet.heal()
+    fleet.wait(120)
+    assert not any(host.inside.remote.is_operator(token["token"]) for host in (a, b))
+    (conflict,) = (row for row in list_conflicts(a) if row["document"].endswith("config"))
+    assert list_conflicts(a) == list_conflicts(b)
+    displaced = "from b" if a.serves(word="from a") else "from a"
+    run(a, "ring", "resolve", conflict["id"], "--keep", "displaced")
+    fleet.until_serving(word=displaced)
+    fleet.wait(60)
+    assert conflict not in list_conflicts(b)
+    assert list_documents(a) == list_documents(b)
+
+
+def test_an_expulsion_and_a_restore_work_in_a_locked_ring(fleet, people):
+    a, b, stolen = start_web(fleet, "rolling", 3)
+    lock(a, people)
+    set_password(a, "old", "--for", "h1,h2,h3")
+    fleet.until_serving(password="old")
+    fleet.wait(60)
+    moment = clock.format_timestamp(clock.wall())
+    fleet.wait(60)
+    run(a, "config", "apply", GROUP, "word=second")
+    run(b, "rollout", "restore", "--at", moment, "--yes", "--no-wait")
+    fleet.until_serving(word="first")
+    fleet.wait(120)
+    run(a, "ring", "expel", "h3", "--no-rotate")
+    fleet.wait(30)
+    assert list_readers(b) == ["h1", "h2"]
+    assert sealed.read(b.inside.records, b.inside.ring.identity.key, f"{GROUP}/password") == "old"
+    assert stolen.inside.ring.keyring.primary != b.inside.ring.keyring.primary
+
+
+def test_a_reader_cannot_change_a_secrets_value(fleet, people):
+    a, stolen = start_web(fleet)
+    lock(a, people)
+    set_password(a, "right", "--for", "h1,h2")
+    fleet.until_serving(password="right")
+    people.log_in("thief")
+    result = stolen.stead("config", "apply", "--secret", GROUP, "password", stdin="wrong")
+    assert result.returncode == DENIED
+    thief = StolenHost(stolen.settings, RING)
+    forgeries = thief.forge_documents(GROUP, a.inside.ring.identity.key.id)
+    secrets = [record for record in forgeries if record.key.endswith("/password")]
+    assert any(decode_fields(record.body) for record in secrets)
+    assert not any(map(a.inside.records.merge, secrets))
