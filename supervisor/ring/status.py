@@ -121,6 +121,11 @@ CAUSES: Final[Mapping[str, tuple[str, str]]] = {
         "more packets arrive than the rate limit allows: a flood, or a faulty member",
         "find the sender: tcpdump -n udp port PORT",
     ),
+    "record unapproved": (
+        "a member sent a change that no operator has signed; a few are normal after a new operator "
+        "list or a join",
+        "find the hosts on which the lock differs: stead ring operators",
+    ),
     "record": (
         "a record was rejected because it is invalid or a limit was reached",
         "list the current records: stead ring records",

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from hart.ident import Ident
 from steadlib.errors import DeniedError
 from supervisor.base import clock
 from supervisor.gossip.concurrency.lineage import decode_fields
@@ -13,7 +14,7 @@ from supervisor.ring.lock import files
 from supervisor.ring.lock.core import progress
 from tests.sim.fleet import RING, simulated_fleet
 from tests.sim.fleet_aws import SECRET_RULES
-from tests.sim.fleet_service import CRASHES
+from tests.sim.fleet_service import CRASHES, PACKAGE
 from tests.sim.test_concurrent_changes import (
     GROUP,
     configure,
@@ -23,6 +24,7 @@ from tests.sim.test_concurrent_changes import (
     set_password,
     start_web,
 )
+from tests.supervisor.real_supervisor import lay_package
 from tests.supervisor.ring.lock.keys import People
 from tests.supervisor.ring.lock.stolen_host import StolenHost
 
@@ -191,9 +193,12 @@ def test_releases_follow_the_channel_and_fail_without_an_operator(
     people.log_in("nobody")
     good = fleet.publish("t/web/2")
     fleet.until_serving(release=good)
+    fleet.wait(30)
     bad = fleet.publish("t/web/3", CRASHES)
     fleet.until("it has failed", lambda: any(p.config["release"] == bad for p in fleet.processes))
-    fleet.until("it is over", lambda: a.ask("deploy status", group=GROUP)["result"] == "rolled back")
+    fleet.until(
+        "it is over", lambda: a.ask("deploy status", group=GROUP)["result"] == "rolled back"
+    )
     fleet.until_serving(release=good)
     fleet.until_serving(release=fleet.publish("t/web/4"))
 
@@ -204,16 +209,16 @@ def test_a_member_cannot_make_the_others_install_a_release_outside_their_channel
     lock(a, people)
     untested = fleet.publish("t/web/2", channel="unstable")
     people.log_in("thief")
-    stolen.stead("svc", "load", untested, "--name", "bait")
-    stolen.stead("rollout", "start", GROUP, "--release", untested, "--no-wait")
+    lay_package(stolen.root, untested, files=PACKAGE)
+    run(stolen, "rollout", "start", GROUP, "--release", untested, "--wait", "0")
     fleet.wait(120)
     assert untested in progress.list_releases(a.inside.records.get(f"group/{GROUP}/change"))
     people.log_in("ann")
     run(a, "rollout", "pause", GROUP)  # This must not approve the release.
-    run(a, "rollout", "resume", GROUP, "--no-wait")
+    run(a, "rollout", "resume", GROUP)
     fleet.wait(600)
-    assert not any(host.inside.root.package(untested).exists() for host in (a, b))
-    assert a.serves() and b.serves()
+    assert not any(host.inside.root.package(Ident.parse(untested)).exists() for host in (a, b))
+    assert all(host.serves() for host in (a, b))
     a.stead("rollout", "abort", GROUP)
     run(a, "rollout", "start", GROUP, "--release", untested, "--despite-quarantine")
     fleet.until_serving(release=untested)
@@ -360,9 +365,9 @@ def test_root_recovers_from_lost_keys_and_an_administrator_can_unlock(fleet, peo
     for host in (a, b):
         run(host, "ring", "lock", "--pin", people.write_file("bob"))
     fleet.wait(120)
+    assert list_members(a) == ["h1", "h2"]
     lock(a, people, "bob")
     late = fleet.add_host(load=False)
-    run(late, "ring", "lock", "--pin", people.write_file("bob"))
     fleet.wait(120)
     assert late.inside.group_configs.current(GROUP).text == 'word = "by ann"'
     assert a.serves(word="by ann")
@@ -410,7 +415,7 @@ def test_an_expulsion_and_a_restore_work_in_a_locked_ring(fleet, people):
     moment = clock.format_timestamp(clock.wall())
     fleet.wait(60)
     run(a, "config", "apply", GROUP, "word=second")
-    run(b, "rollout", "restore", "--at", moment, "--yes", "--no-wait")
+    run(b, "rollout", "restore", "--at", moment, "--yes", "--wait", "0")
     fleet.until_serving(word="first")
     fleet.wait(120)
     run(a, "ring", "expel", "h3", "--no-rotate")

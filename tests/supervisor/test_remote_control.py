@@ -121,6 +121,9 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {
     "ring expel": ("nowhere", ADMINISTER, (5, "member nowhere: is not known")),
     "ring conflicts": ("--json", VIEW, (OK, "[]")),
     "ring resolve": ("abcd --keep current", ADMINISTER, (5, "conflict abcd")),
+    "ring operators": ("--json", VIEW, (OK, '"locked": false')),
+    "ring permit": ("web.default", ADMINISTER, (OK, "may run web.default")),
+    "ring unlock": ("", VIEW, (OK, "is not locked")),
     "ring token create": ("", ADMINISTER, (OK, "join")),
     "ring token list": ("", ADMINISTER, (OK, "can be used")),
     "ring token revoke": ("x", ADMINISTER, (5, "x")),
@@ -198,7 +201,8 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {
 
 
 def test_each_command_is_carried_out_there_with_the_role_for_it(tmp_path: Path) -> None:
-    assert set(COMMANDS) == {
+    # `ring lock` needs a key, and is tested in ring/lock/test_real_hosts.py.
+    assert {*COMMANDS, "ring lock"} == {
         verb for verb, entry in stead.VERBS.items() if "scope" in entry and not entry.get("hidden")
     }
     with two_hosts(tmp_path) as fleet:

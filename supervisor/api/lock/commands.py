@@ -225,8 +225,7 @@ def warn_about_auto_scaling(host: Host, say: ProgressCallback) -> None:
 @handler()
 async def pin(host: Host, request: PinOperators, _: ProgressCallback) -> LockStatus:
     require_ring_key(host)
-    wanted = request.operators
-    host.ring.lock.pin(OperatorList(operators=wanted.operators, open_groups=wanted.open_groups))
+    host.ring.lock.pin(request.operators)
     host.ring.follow_lock()
     return build_status(host)
 

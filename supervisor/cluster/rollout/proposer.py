@@ -222,6 +222,8 @@ class Proposer:
             current = self.observed.get_rollout(change.group)
             if current is not None and current.revision_id != over.revision_id:
                 raise self._build_conflict_error(change.group, over)
+        is_locked = self.host.records.is_locked
+        change = replace(change, previous_revision=expected_revision if is_locked else None)
         try:
             await self.host.ring.put(
                 key, change.body(), expect=expected_revision, requested=requested

@@ -107,7 +107,10 @@ NEVER_LOCKED: Final = OperatorList(is_locked=False)
 
 def find_latest(current: OperatorList, candidates: Collection[OperatorList]) -> OperatorList:
     """Follow the chain of lists that begins at `current`, and return its end."""
-    for candidate in sorted(candidates, key=lambda entry: (entry.generation, entry.id)):
+    ordered = sorted(candidates, key=lambda entry: (entry.generation, entry.id))
+    if current == NEVER_LOCKED:
+        ordered = ordered[-1:]  # Root may have broken the chain to replace lost keys.
+    for candidate in ordered:
         if candidate.replaces(current):
             current = candidate
     return current

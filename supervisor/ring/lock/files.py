@@ -5,8 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from msgspec.structs import replace
-
 from steadlib.errors import InputError, StorageError
 from steadlib.messages import from_plain, to_plain
 from supervisor.gossip.records import checksummed_file
@@ -15,6 +13,7 @@ from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.ring.lock.core.proofs import Approval
 
 LIST_FILES: Final = ("operators", "operators.copy")
+PINNED_STATE_FILE: Final = "operators.state"
 PERMITS_FILE: Final = "permits"
 UNREADABLE: Final = OperatorList()  # A lock without operators accepts no change.
 
@@ -36,11 +35,17 @@ def write_operators(directory: Path, operators: OperatorList) -> None:
         checksummed_file.write(directory / name, to_plain(operators))
 
 
-def build_pin(current: OperatorList, wanted: OperatorList) -> OperatorList:
-    """Return a pin with other operators, under which the present state stays valid."""
-    return replace(
-        wanted, lock_id=current.lock_id, generation=current.generation, pages=current.pages
-    )
+def read_pinned_state(directory: Path) -> bytes:
+    """Return the digests of what was valid on this host when root pinned its operators."""
+    try:
+        value = checksummed_file.read(directory / PINNED_STATE_FILE)
+    except (Damaged, StorageError):
+        return b""
+    return b"".join(value or ())
+
+
+def write_pinned_state(directory: Path, pages: list[bytes]) -> None:
+    checksummed_file.write(directory / PINNED_STATE_FILE, pages)
 
 
 def pin_initially(directory: Path, operators: OperatorList) -> None:

@@ -10,9 +10,10 @@ from steadlib.errors import StorageError
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.record_types import departed_key
 from supervisor.gossip.records.records import Records
-from supervisor.model.lock.operator_list import OperatorList, find_latest
+from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList, find_latest
 from supervisor.ring.lock import files
 from supervisor.ring.lock.core import list_documents
+from supervisor.ring.lock.core.intents import list_carried
 from supervisor.ring.lock.core.membership import Membership
 from supervisor.ring.lock.core.trust import Trust
 from supervisor.ring.lock.sessions import Challenges
@@ -35,7 +36,7 @@ class RingLock:
         self._terminated: dict[str, None] = {}  # The keys of the departures that AWS has confirmed.
         operators = files.read_operators(directory)
         self._trust_list(operators, operators)
-        self._followed = operators, operators, self.trust.carried  # What `follow` last found.
+        self._followed: object = None  # What `follow` has last found.
         records.set_guard(self)
 
     @property
@@ -84,8 +85,22 @@ class RingLock:
         return self._take_rejected()
 
     def pin(self, wanted: OperatorList) -> None:
-        """Trust other operators, on root's authority. Raise StorageError if that is not saved."""
-        operators = files.build_pin(self.operators, wanted)
+        """Trust other operators, on root's authority. What is valid now stays valid.
+
+        Raise StorageError if the pin cannot be saved.
+        """
+        current, records = self.operators, self._records
+        trust = self.trust
+        if current == files.UNREADABLE:  # The stored documents are the only guide to what is valid.
+            trust = Trust(records.ring, NEVER_LOCKED, frozenset(), NEVER_LOCKED)
+        pages = list_documents.build_pages(list_carried(trust, records))
+        operators = OperatorList(
+            operators=wanted.operators,
+            open_groups=wanted.open_groups,
+            lock_id=current.lock_id,
+            generation=current.generation,
+        )
+        files.write_pinned_state(self.directory, pages)
         files.write_operators(self.directory, operators)
         self._trust_list(operators, operators)
         self._log(f"pinned the operators {_name_operators(operators)}")
@@ -96,6 +111,8 @@ class RingLock:
 
     def _trust_list(self, operators: OperatorList, latest: OperatorList) -> None:
         carried = list_documents.read_carried(self._records, operators) or frozenset()
+        if operators.is_pin:
+            carried = list_documents.split_pages([files.read_pinned_state(self.directory)])
         self.operators = operators
         self.trust = Trust(self._records.ring, operators, carried, latest)
         self.membership = Membership(self.trust, self._records)

@@ -326,12 +326,14 @@ class GroupHistory:
         """Return the history's rollouts by ID, extended with the given revisions."""
         rollouts = {entry.id: entry for entry in self.rollouts}
         for rollout in sorted(revisions, key=lambda revision: revision.revision_id):
-            revision_number = rollout.revision_id.revision
+            revision_number = first_revision = rollout.revision_id.revision
+            if rollout.previous_revision is not None:
+                first_revision = min(rollout.previous_revision + 1, revision_number)
             existing = rollouts.pop(rollout.id, None)
             end_time = 0.0 if rollout.open else (rollout.ended_at or rollout.proposed_at)
             past_rollout = PastRollout(
                 id=rollout.id,
-                first_revision=revision_number,
+                first_revision=first_revision,
                 last_revision=revision_number,
                 started_at=rollout.proposed_at,
                 ended_at=end_time,
@@ -340,7 +342,7 @@ class GroupHistory:
             if existing is not None:
                 newer = past_rollout if revision_number >= existing.last_revision else existing
                 past_rollout = replace(
-                    newer, first_revision=min(revision_number, existing.first_revision)
+                    newer, first_revision=min(first_revision, existing.first_revision)
                 )
             rollouts[rollout.id] = past_rollout
         return rollouts

@@ -168,6 +168,8 @@ class Rollout:
     base_proven: bool = False  # Whether an earlier rollout of the group has succeeded.
     # Set on closing if no member had been healthy before this rollout.
     base_never_served: bool = False
+    # The revision that this one replaced. It is set only in a locked ring, which skips numbers.
+    previous_revision: int | None = None
     _positions: dict[MemberId, int] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
@@ -293,6 +295,8 @@ class Rollout:
             encoded["base_proven"] = True
         if self.base_never_served:
             encoded["base_never_served"] = True
+        if self.previous_revision is not None:
+            encoded["after"] = self.previous_revision
         by_restore = [index for index, entry in enumerate(self.quarantine) if entry.by_restore]
         if by_restore:
             encoded["by_restore"] = by_restore
@@ -415,6 +419,7 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         replaced_ids=_parse_ids(fields.get("replaced", [])),
         base_proven=fields.get("base_proven") is True,
         base_never_served=base_never_served,
+        previous_revision=after if type(after := fields.get("after")) is int else None,
     )
 
 

@@ -1,0 +1,231 @@
+"""Real supervisors in a locked ring, with OpenSSH's agent and one stolen host."""
+
+import json
+import os
+import subprocess
+from contextlib import ExitStack, contextmanager
+from itertools import groupby
+
+import pytest
+
+from hart.keys.cache import KeyCache, generate_ring_key
+from hart.root import Root
+from steadlib.errors import DeniedError, ErrorCode, SteadError
+from supervisor.api.commands.table import REQUIRED_ROLES
+from supervisor.base.control.messages import OperatorRole
+from supervisor.model.secrets import sealed
+from supervisor.ring.lock.client import sign_request
+from tests import forked
+from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.supervisor.ring.lock.keys import People
+from tests.supervisor.ring.lock.stolen_host import StolenHost
+from tests.supervisor.ring_helpers import OWN_PORTS, WEB, journal, status
+from tests.waiting import until
+
+pytestmark = pytest.mark.slow
+GROUP = "web.default"
+
+
+@pytest.fixture
+def people(tmp_path, monkeypatch):
+    return People(tmp_path / "people", monkeypatch)
+
+
+@contextmanager
+def start_ring(directory, count):
+    key = generate_ring_key("prod", "20260101000000")
+    with ExitStack() as stack:
+        hosts = []
+        for number in range(count):
+            root = Root(directory / f"h{number}")
+            KeyCache(root.keys).store(key)
+            lay_package(root, WEB)
+            peers = [f"--peer={status(host)['address']}" for host in hosts[:1]]
+            options = (*OWN_PORTS, "--no-mdns", f"--hostname=h{number}", *peers)
+            hosts.append(stack.enter_context(supervised(root, *options)))
+        for host in hosts:
+            host.until("all have met", lambda host=host: status(host)["counts"]["alive"] == count)
+        yield hosts
+
+
+def run(host, *arguments, code=0, stdin="", **variables):
+    environ = {name: value for name, value in os.environ.items() if "STEAD_" not in name}
+    environ |= {"STEAD_ROOT": str(host.root.path), **variables}
+    result = forked.stead(*arguments, env=environ, stdin=stdin, timeout_s=90)
+    assert result.returncode == code, result.stderr
+    return result.stdout
+
+
+def lock(host, path, **variables):
+    def has_facts():
+        rows = host.ask("ring records", prefix="member/")["rows"]
+        return sum(row["key"].endswith("/host") for row in rows) == status(host)["counts"]["alive"]
+
+    host.until("it knows the others' versions", has_facts)
+    run(host, "ring", "lock", path, **variables)
+
+
+def list_documents(host):
+    rows = [
+        row for kind in ("group/", "ring/") for row in host.ask("ring records", prefix=kind)["rows"]
+    ]
+    return {(row["key"], row["version"]) for row in rows if row["key"] != "ring/join"}
+
+
+def send_remotely(host, target, request, token=""):
+    call = {"token": token, "on": target, "id": os.urandom(16).hex(), "request": request}
+    return host.ask("remote", call=call)
+
+
+def get_challenge(host, target, request):
+    with pytest.raises(DeniedError) as caught:
+        send_remotely(host, target, request)
+    return bytes.fromhex(caught.value.data["challenge"])
+
+
+def test_one_of_ten_hosts_is_stolen(tmp_path, people):
+    with start_ring(tmp_path, 10) as hosts:
+        first, second, *_, stolen = hosts
+        for host in (first, second):
+            host.load(WEB)
+        lock(first, people.write_file("ann"))
+        run(first, "--on", "h9", "svc", "load", WEB, "--group", "other")
+        token = json.loads(run(first, "sup", "token", "create", "--role=administer", "--json"))
+        old_records = []
+        for word, readers in (("one", "h0,h1,h9"), ("two", "h0,h1")):
+            run(first, "config", "apply", GROUP, f"word={word}")
+            run(
+                first,
+                "config",
+                "apply",
+                "--secret",
+                GROUP,
+                "password",
+                "--for",
+                readers,
+                stdin=word,
+            )
+            stolen.until("it has arrived", lambda: list_documents(stolen) == list_documents(first))
+            old_records += StolenHost(stolen.settings, "prod").records.iter_all()
+        own_secret = ("config", "apply", "--secret", "web.other", "password", "--for", "h9")
+        run(stolen, *own_secret, stdin="its own")
+        for host in hosts:
+            host.until(
+                "all agree", lambda host=host: list_documents(host) == list_documents(stolen)
+            )
+        documents, pid = list_documents(first), first.row("web")["pid"]
+
+        people.log_in("thief")
+        thief = StolenHost(stolen.settings, "prod")
+        victim = bytes.fromhex(status(second)["member"])
+        forgeries = thief.forge_documents(GROUP, victim, old_records)
+        # A host stores few versions of each key, so it offers one forgery of each at a time.
+        by_key = groupby(
+            sorted(forgeries, key=lambda record: record.key), lambda record: record.key
+        )
+        variants = [list(records) for key, records in by_key if key != "ring/keys"]
+        for index in (0, len(variants[0]) // 2, -1):
+            planted = [records[index % len(records)] for records in variants]
+            thief.disable_lock([*planted, thief.forge_list(people.get_line("thief"))])
+            refusals = count_refusals(hosts[:-1])
+            stolen.kill_supervisor()
+            stolen.ask("ring join", addresses=[status(first)["address"]])
+            until("they were offered", lambda before=refusals: count_refusals(hosts[:-1]) > before)
+        run(stolen, "ring", "key", "add", "--wait", "0.1", code=7)
+        stolen.ask("ring depart", member="h1")
+        stolen.ask("config apply", group=GROUP, body=b'word = "evil"', replace=True, wait_s=0)
+        for command, role in REQUIRED_ROLES.items():
+            if role is OperatorRole.VIEW or command.split()[-1] in ("pause", "abort", "rollback"):
+                continue
+            for bearer in ("", token["token"]):
+                assert send_directly(second, command, bearer) == ErrorCode.SIGNATURE_REQUIRED
+
+        for host in hosts[:-1]:
+            assert list_documents(host) == documents
+            assert [row["name"] for row in host.ask("ring operators")["operators"]] == ["ann"]
+        assert first.row("web")["pid"] == pid
+        assert not status(second)["departure_reason"]
+        records = StolenHost(first.settings, "prod").records
+        assert sealed.read(records, thief.key, "web.other/password") == "its own"
+        with pytest.raises(DeniedError):
+            sealed.read(records, thief.key, f"{GROUP}/password")
+
+
+def count_refusals(hosts):
+    return sum(status(host)["counters"].get("refused record unapproved", 0) for host in hosts)
+
+
+def send_directly(host, command, token):
+    """Deliver a remote command to a host as any member could, and return the error code."""
+    with pytest.raises(SteadError) as caught:
+        send_remotely(host, "", {"command": command, "group": GROUP, "name": "web"}, token)
+    return caught.value.error_code
+
+
+def test_a_signed_command_runs_once_and_only_where_the_operator_sent_it(tmp_path, people):
+    with start_ring(tmp_path, 3) as (first, second, third):
+        for host in (second, third):
+            host.load(WEB)
+        lock(first, people.write_file("ann"))
+        stop = {"command": "stop", "name": "web"}
+
+        def sign(target, challenged):
+            signature = sign_request(get_challenge(first, challenged, stop), stop, target=target)
+            return {**stop, "signature": signature}
+
+        for request in (sign("h1", "h2"), {**sign("h2", "h2"), "command": "unload"}):
+            with pytest.raises(DeniedError):
+                send_remotely(first, "h2", request)
+        assert third.row("web")["state"] == "ready"
+        signed = sign("h1", "h1")
+        assert send_remotely(first, "h1", signed)["state"] == "down"
+        second.ask("start", name="web")
+        with pytest.raises(DeniedError):
+            send_remotely(first, "h1", signed)
+        assert second.row("web")["state"] == "ready"
+
+
+def test_an_rsa_key_in_an_agent_works_through_a_gateway_without_a_token(tmp_path, people):
+    key = tmp_path / "rsa"
+    subprocess.run(["ssh-keygen", "-q", "-t", "rsa", "-b", "4096", "-N", "", "-f", key], check=True)
+    with ExitStack() as stack:
+        first, second = stack.enter_context(start_ring(tmp_path, 2))
+        socket_path = f"{tmp_path}/agent"
+        agent = subprocess.Popen(["ssh-agent", "-D", "-a", socket_path], stdout=subprocess.DEVNULL)
+        stack.callback(agent.wait)
+        stack.callback(agent.terminate)
+        until("the agent listens", lambda: os.path.exists(socket_path))  # noqa: PTH110
+        variables = {"SSH_AUTH_SOCK": socket_path}
+        subprocess.run(["ssh-add", "-q", key], env={**os.environ, **variables}, check=True)
+        key.unlink()
+        lock(first, f"{key}.pub", **variables)
+        lines = (entry["because"] for entry in journal(first))
+        (url,) = (line.split()[-1] for line in lines if line.startswith("listening on http"))
+        variables |= {"STEAD_SUP_URL": url, "STEAD_ROOT": str(tmp_path / "laptop")}
+        run(first, "--on", "h1", "svc", "load", WEB, "--strategy", "rolling", **variables)
+        second.until_state("web", "ready")
+        run(first, "--on", "h1", "config", "apply", GROUP, "word=second", **variables)
+        first.until(
+            "it is done", lambda: first.ask("deploy status", group=GROUP)["result"] == "done"
+        )
+        assert "h1" in run(first, "--on", "all", "svc", "status", **variables)
+        del variables["SSH_AUTH_SOCK"]
+        run(first, "--on", "h1", "svc", "status", code=DeniedError.exit_code, **variables)
+
+
+def test_a_certificate_is_renewed_without_an_operator(tmp_path, people):
+    with start_ring(tmp_path, 2) as (first, second):
+        second.load(WEB)
+        lock(first, people.write_file("ann"))
+        run(first, "certificate", "authority", GROUP, "internal", "--for", "h1")
+        run(first, "certificate", "add", GROUP, "www.example.org")
+        key = f"group/{GROUP}/secret/certificate.www.example.org"
+
+        def get_version():
+            return dict(list_documents(first)).get(key)
+
+        first.until("it is issued", get_version)
+        issued = get_version()
+        people.log_in("nobody")
+        run(second, "certificate", "renew", GROUP, "www.example.org")
+        first.until("it is renewed", lambda: get_version() != issued)
