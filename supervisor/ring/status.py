@@ -122,8 +122,7 @@ CAUSES: Final[Mapping[str, tuple[str, str]]] = {
         "find the sender: tcpdump -n udp port PORT",
     ),
     "record unapproved": (
-        "a member sent a change that no operator has signed; a few are normal after a new operator "
-        "list or a join",
+        "a member sent a change that no operator has signed, or sent it before the operator list",
         "find the hosts on which the lock differs: stead ring operators",
     ),
     "record": (

@@ -10,6 +10,7 @@ from stead.aws.stack_update import TEMPLATE_MAX
 from tests import forked
 from tests.stead.aws.template.fleets import WHEEL
 from tests.supervisor.clouds.aws.scaling.stack_group import render_user_data
+from tests.supervisor.ring.lock.keys import write_key
 
 
 def template(*options, depot=("--url", "https://depot.example.org")):
@@ -51,6 +52,18 @@ def test_a_host_file_is_checked_here(tmp_path):
     assert done.returncode == 0
     assert 'none has load_balancers = ["aws-target-group:prod-8080"]' in done.stderr
     assert done.stdout.startswith('AWSTemplateFormatVersion: "2010-09-09"\n')
+
+
+def test_one_option_locks_the_ring_and_lets_the_first_hosts_run_their_services(tmp_path):
+    line = write_key(tmp_path, "ann")
+    file = tmp_path / "host.toml"
+    file.write_text('[service.web]\nident = "acme/web"\n')
+    options = ("--file", str(file), "--operators", str(tmp_path / "ann.pub"))
+    text = template(*options).stdout
+    assert all(part in text for part in (line, "any-host web.default", "--operators /etc/stead/"))
+    assert "any-host" not in template(*options, "--ring-fingerprint", "0" * 32).stdout
+    file.write_text('[service.web]\nident = "acme/web"\n[config."web.default"]\nport = 1\n')
+    assert template(*options).returncode == 2
 
 
 def test_wrong_options_name_what_to_do():

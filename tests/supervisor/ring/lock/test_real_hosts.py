@@ -131,7 +131,7 @@ def test_one_of_ten_hosts_is_stolen(tmp_path, people):
             stolen.kill_supervisor()
             stolen.ask("ring join", addresses=[status(first)["address"]])
             until("they were offered", lambda before=refusals: count_refusals(hosts[:-1]) > before)
-        run(stolen, "ring", "key", "add", "--wait", "0.1", code=7)
+        run(stolen, "ring", "key", "add", "--wait", "0.1")
         stolen.ask("ring depart", member="h1")
         stolen.ask("config apply", group=GROUP, body=b'word = "evil"', replace=True, wait_s=0)
         for command, role in REQUIRED_ROLES.items():

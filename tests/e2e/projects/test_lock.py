@@ -1,0 +1,35 @@
+"""A project whose ring is locked by one setting."""
+
+import pytest
+
+from tests.e2e.projects.test_up import DOMAIN, SECRET, deployed, pages
+from tests.supervisor.ring.lock.keys import write_key
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+
+
+def test_a_locked_project_is_deployed_changed_and_restored(ann, hosts, tmp_path):
+    line = write_key(tmp_path / "keys", "ann")
+    ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
+    first, second = deployed(ann, 2, f'operators = ["{line}"]\ndatabase = "postgresql"\n')
+    assert pages(hosts, [first, second]) == {"one fine"}
+    assert hosts.run(second, "stead config apply greeter.default word=evil").returncode == 8
+
+    ann.stead("set", "API_TOKEN", given=SECRET)
+    ann.stead("set", "MOOD=glad")
+    ann.stead("rollback", "--yes")
+    (third,) = hosts.boot(1)
+    hosts.point(DOMAIN, first, second, third)
+    ann.stead("host", "add", third)
+    assert pages(hosts, [first, second, third]) == {"one fine"}
+    ann.stead("backup")
+    ann.stead("restore", "--yes")
+    ann.stead("host", "remove", second, "--yes")
+    assert pages(hosts, [first, third]) == {"one fine"}
+    assert ann.json("status")["problems"] == []
+    status = hosts.run(third, "stead ring operators --json").stdout
+    assert all(part in status for part in ('"locked": true', '"unpermitted": []'))
+
+    ann.commit("stead.toml", f'["{line}"]', "[]")
+    ann.stead("up", "--yes")
+    assert '"locked": false' in hosts.run(third, "stead ring operators --json").stdout

@@ -1,0 +1,107 @@
+"""The operators file, the succession of lists, and the scopes of commands."""
+
+import pytest
+from msgspec.structs import replace
+
+from stead.project.agent_protocol import operations
+from stead.project.signing import may_sign
+from steadlib.errors import FormatError
+from supervisor.api.commands import table
+from supervisor.api.commands.handlers import HANDLERS
+from supervisor.model.lock import scopes
+from supervisor.model.lock.operator_list import NEVER_LOCKED, find_latest
+from supervisor.model.lock.operators_file import parse_operators
+from supervisor.ring.lock import files
+from supervisor.ring.lock.client import sign_list
+from tests.supervisor.ring.lock.keys import People
+
+
+@pytest.fixture
+def people(tmp_path, monkeypatch):
+    return People(tmp_path, monkeypatch)
+
+
+def test_the_file_has_roles_groups_and_comments(people):
+    ann, ci = people.get_line("ann"), people.get_line("ci")
+    text = f"# ours\r\n\t{ann}\r\n\r\nrole=operate groups=web.*,a.b {ci} bot # x\r\nany-host c.d"
+    parsed = parse_operators(text, "file")
+    assert [(entry.name, entry.role, entry.groups) for entry in parsed.operators] == [
+        ("ann", "administer", ("*",)),
+        ("ci-bot", "operate", ("web.*", "a.b")),
+    ]
+    assert parsed.open_groups == ("c.d",)
+    roles = [parsed.operators[1].get_role(group) for group in ("web.eu", "db.default", "")]
+    assert roles == ["operate", "view", "view"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "role=operate {ann}",
+        "groups=web.* {ann}",
+        "{ann}\n{ann}",
+        "{ann}\nrole=admin {bob}",
+        "{ann}\ngroups=web {bob}",
+        "{ann}\n{bob} role=view",
+        "{ann}\nno-pty {bob}",
+        "{ann}\nssh-ed25519 AAAAC3Nz",
+        "{ann}\nssh-ed25519",
+        "{ann}\nany-host",
+        "{ann}\necdsa-sha2-nistp256 AAAAE2VjZHNhLXNoYTItbmlzdHAyNTY= eve",
+        "-----BEGIN OPENSSH PRIVATE KEY-----",
+    ],
+)
+def test_an_unclear_file_is_rejected(people, text):
+    with pytest.raises(FormatError):
+        parse_operators(text.format(ann=people.get_line("ann"), bob=people.get_line("bob")), "file")
+
+
+@pytest.mark.slow
+def test_a_list_needs_an_administrator_of_the_one_that_it_replaces(people):
+    def sign(signer, previous, *names, **changes):
+        people.log_in(signer)
+        wanted = parse_operators("\n".join(map(people.get_line, names)), "file")
+        ancestors = (previous.id, *previous.ancestors)
+        fields = {"generation": previous.generation + 1, "ancestors": ancestors, **changes}
+        return sign_list(replace(wanted, **fields), wanted.list_administrators())
+
+    first = sign("ann", NEVER_LOCKED, "ann", "bob")
+    second = sign("bob", first, "bob", "eve")
+    third = sign("eve", second, "eve")
+    assert find_latest(first, [third, second]) == third
+    assert find_latest(first, [third]) == first
+    assert find_latest(second, [first, sign("ann", second, "ann", "bob")]) == second
+    concurrent = sign("bob", sign("bob", first, "ann", "bob"), "ann", "bob")
+    assert find_latest(second, [concurrent]) == second
+    assert find_latest(second, [replace(third, open_groups=("*",))]) == second
+    pin = parse_operators(people.get_line("ann"), "file")
+    assert find_latest(pin, [third, second, first]) == third
+
+
+def test_a_host_whose_list_is_damaged_stays_locked(people, tmp_path):
+    pin = parse_operators(people.get_line("ann"), "file")
+    assert files.read_operators(tmp_path) == NEVER_LOCKED
+    files.write_operators(tmp_path, pin)
+    for name, expected in zip(files.LIST_FILES, (pin, files.UNREADABLE), strict=True):
+        (tmp_path / name).write_bytes(b"")
+        assert files.read_operators(tmp_path) == expected
+
+
+def test_scopes_name_existing_commands_and_none_that_only_views():
+    commands = scopes.GROUP_SCOPES.keys() | scopes.RING_SCOPES.keys()
+    assert commands <= HANDLERS.keys()
+    assert "view" not in map(table.REQUIRED_ROLES.get, commands)
+
+
+def test_a_projects_host_gets_signatures_only_for_the_running_operation():
+    request = {"command": "config apply", "group": "shop.default", "body": b"a = 1"}
+    sent = operations.Forward("config apply", {"group": "shop.default", "body": b"a = 1"})
+    assert may_sign("shop", sent, {**request, "by": "root"})
+    assert not may_sign("shop", sent, {**request, "body": b"a = 2"})
+    assert not may_sign("shop", operations.GetBuild(), request)
+    settle = operations.WithdrawOutcome("id")
+    assert may_sign("shop", settle, request)
+    assert not may_sign("shop", settle, {**request, "group": "bank.default"})
+    assert not may_sign("shop", settle, {**request, "group": "shop"})
+    assert not may_sign("shop", settle, {"command": "ring expel", "member": "web1"})
