@@ -253,6 +253,8 @@ class Hosts(ExitStack):
         )
         known_ids = {*self.project_record.hosts, *(host.id for host in self.connected)}
         for host in sorted(self.connected, key=lambda host: host.id):
+            if command_name == "restore":
+                host.offer_signing(partial(sign_for_agent, self.project.service, is_restore=True))
             host.call(Lock(lock_description), told=host.say)
         self.is_locked = True
         self.read_record()

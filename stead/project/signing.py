@@ -31,20 +31,29 @@ PROJECT_OPERATIONS: Final = (
 )
 
 
-def sign_for_agent(service: str, operation: Operation[Any], request: SignatureRequest) -> bytes:
-    if not may_sign(service, operation, request.fields):
+def sign_for_agent(
+    service: str, operation: Operation[Any], request: SignatureRequest, *, is_restore: bool = False
+) -> bytes:
+    if not may_sign(service, operation, request.fields, is_restore=is_restore):
         return NO_KEY
     return sign_request(request.challenge, request.fields, target=LOCAL_TARGET)
 
 
-def may_sign(service: str, operation: Operation[Any], fields: Fields) -> bool:
-    """Return whether a request to the supervisor belongs to a running operation."""
+def may_sign(
+    service: str, operation: Operation[Any], fields: Fields, *, is_restore: bool = False
+) -> bool:
+    """Return whether a request to the supervisor belongs to a running operation.
+
+    Taking a host's lock settles an interrupted restore. Only `stead restore` signs for that,
+    because every command locks every host.
+    """
+    is_settling = is_restore and isinstance(operation, operations.Lock)
     if isinstance(operation, operations.Forward):
         sent = {"by": fields.get("by"), "command": operation.command, **operation.fields}
         return hash_request(fields) == hash_request(sent)
     if isinstance(operation, GROUP_OPERATIONS):
         groups = {operation.group}
-    elif isinstance(operation, PROJECT_OPERATIONS):
+    elif is_settling or isinstance(operation, PROJECT_OPERATIONS):
         services = (*list_possible_services(service), WEB_SERVER)
         groups = {OUTCOMES_GROUP, *(f"{name}.default" for name in services)}
     else:

@@ -17,7 +17,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, warn
 from steadlib.cli.options import root_option
 from steadlib.errors import ConflictError, ErrorCode, ServiceError, UnavailableError, UsageError
-from steadlib.files import make_dirs
+from steadlib.files import is_absent, make_dirs
 from steadlib.linux.account import can_switch_user, describe_missing_default_user
 from supervisor.api.gateway.access import check_gateway_settings
 from supervisor.cli.load_options import hidden_load_options, read_load_options
@@ -31,7 +31,7 @@ from supervisor.holder.upgrade import HANDOVER_VARIABLE, HandoverState, build_co
 from supervisor.model.lifecycle.release_choice import keep_matching_choice, needs_ring
 from supervisor.model.messages.service import LoadOptions, LoadService
 from supervisor.model.messages.supervisor import GetSupervisorStatus
-from supervisor.model.settings import Settings, get_own_version
+from supervisor.model.settings import LOCK_REQUIRED_FILE, Settings, get_own_version
 from supervisor.model.storage.record import recover_record
 
 # Environment variables that are not passed on, because the key is in the key cache after startup.
@@ -80,8 +80,9 @@ def run(ident: str | None, root: str | None, **options: Any) -> None:
     if options["url"]:
         environ["STEAD_DEPOT_URL"] = options["url"]
     make_dirs(settings.root.sup)
-    if path := supervisor_options["operators"]:
-        pin_operators(settings, str(path))
+    path = supervisor_options["operators"]
+    if path or not is_absent(settings.ring_state_dir / LOCK_REQUIRED_FILE):
+        apply_operators_option(settings, str(path or ""))
     if ident is not None:
         preload_service(settings, ident, read_load_options(options), environ)
     supervisor_command = [sys.executable, "-P", "-m", "supervisor.run", *settings.to_arguments()]
@@ -95,14 +96,14 @@ def run(ident: str | None, root: str | None, **options: Any) -> None:
     )
 
 
-def pin_operators(settings: Settings, path: str) -> None:
+def apply_operators_option(settings: Settings, path: str) -> None:
     # Import lazily, because only a locked ring needs cryptography.
     from supervisor.cli.ring_integrity.lock import read_operators_file
-    from supervisor.ring.lock.files import pin_initially
+    from supervisor.ring.lock.files import apply_launch_setting
 
-    if not settings.ring.name:
+    if path and not settings.ring.name:
         raise UsageError("--operators", "needs a ring key", next="stead ring key generate NAME")
-    pin_initially(settings.ring_state_dir, read_operators_file(path))
+    apply_launch_setting(settings.ring_state_dir, read_operators_file(path) if path else None)
 
 
 def check_not_running(root: str | None) -> None:

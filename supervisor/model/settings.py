@@ -40,6 +40,8 @@ SECRET_PERIOD_MIN_S: Final = 1.0
 LOOPBACK = "127.0.0.1"
 ALL_INTERFACES = "0.0.0.0"  # noqa: S104  used only with a ring key, which encrypts all traffic
 GOSSIP_PORT = 9638  # The default ports are the same as Habitat's.
+# This file exists in the ring's state directory while the supervisor runs with --operators.
+LOCK_REQUIRED_FILE = "operators.required"
 HTTP_PORT = 9631
 # A CloudWatch log group, such as "/stead/prod".
 LOG_GROUP_PATTERN = re.compile(r"[A-Za-z0-9._/#-]{1,512}")

@@ -1,17 +1,20 @@
 """A locked ring accepts only what operators have signed, and still runs without them."""
 
 import json
+from functools import reduce
 
 import pytest
 
 from hart.ident import Ident
 from steadlib.errors import DeniedError
+from steadlib.wire import encode
 from supervisor.base import clock
 from supervisor.gossip.concurrency.lineage import decode_fields
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.secrets import sealed
 from supervisor.ring.lock import files
 from supervisor.ring.lock.core import progress
+from supervisor.ring.lock.core.proofs import Proof, get_subject, parse_canonical
 from tests.sim.fleet import RING, simulated_fleet
 from tests.sim.fleet_aws import SECRET_RULES
 from tests.sim.fleet_service import CRASHES, PACKAGE
@@ -253,7 +256,7 @@ def test_auto_scaling_replaces_every_host_without_an_operator(tmp_path, people, 
 
         def launch():
             name = f"h{len(fleet.aws.instances) + 1}"
-            files.pin_initially(tmp_path / name / "sup/default/ring", pin)
+            files.apply_launch_setting(tmp_path / name / "sup/default/ring", pin)
             host = fleet.add_host(load=False)
             run(host, "svc", "load", "t/web", "--strategy", "rolling", "--no-wait")
             return host
@@ -283,7 +286,7 @@ def test_a_ring_that_is_locked_from_its_first_launch_runs_and_obeys(tmp_path, pe
         fleet.publish("t/web/1")
         people.log_in("nobody")
         for name in ("h1", "h2"):
-            files.pin_initially(tmp_path / name / "sup/default/ring", pin)
+            files.apply_launch_setting(tmp_path / name / "sup/default/ring", pin)
         a, b = fleet.launch_hosts(2)
         for host in (a, b):
             run(host, "svc", "load", "t/web", "--strategy", "rolling", "--no-wait")
@@ -305,7 +308,7 @@ def test_a_pinned_host_does_not_start_with_defaults_in_a_ring_that_is_not_locked
     configure(a, 'word = "second"')
     fleet.until_serving(word="second")
     pin = parse_operators(people.get_line("ann"), "operators")
-    files.pin_initially(a.root.path.parent / "h3/sup/default/ring", pin)
+    files.apply_launch_setting(a.root.path.parent / "h3/sup/default/ring", pin)
     late = fleet.add_host(load=False)
     run(late, "svc", "load", "t/web", "--no-wait")
     fleet.wait(120)
@@ -438,3 +441,74 @@ def test_a_reader_cannot_change_a_secrets_value(fleet, people):
     secrets = [record for record in forgeries if record.key.endswith("/password")]
     assert any(decode_fields(record.body) for record in secrets)
     assert not any(map(a.inside.records.merge, secrets))
+
+
+def test_a_stopped_service_keeps_its_permit_through_two_lists(fleet, people):
+    a, b = start_web(fleet)
+    run(b, "svc", "stop", "web")
+    lock(a, people)
+    lock(a, people, "ann", "bob")
+    people.log_in("nobody")
+    run(b, "svc", "start", "web")
+    fleet.wait(10)
+    assert list_members(a) == ["h1", "h2"]
+
+
+def test_unlocking_admits_no_earlier_forgery_and_spares_hosts_that_require_the_lock(fleet, people):
+    a, stolen = start_web(fleet)
+    lock(a, people)
+    thief = StolenHost(stolen.settings, RING)
+    nested = {"data": reduce(lambda inner, _: [inner], range(63), [])}
+    forgeries = [
+        thief.sign(f"group/{GROUP}/config", 9, encode({"text": 'word = "evil"'})),
+        thief.sign(f"group/{GROUP}/file/deep", 1, encode(nested)),
+    ]
+    assert not any(map(a.inside.records.merge, forgeries))
+    assert progress.list_claims(forgeries[1]) == [progress.NEVER_ALLOWED]
+    run(a, "ring", "unlock")
+    pin = parse_operators(people.get_line("ann"), "operators")
+    files.apply_launch_setting(a.root.path.parent / "h3/sup/default/ring", pin)
+    late = fleet.add_host(load=False)
+    fleet.wait(120)
+    assert a.inside.group_configs.current(GROUP) is None
+    assert late.ask("ring operators")["locked"]
+
+
+def test_variants_of_a_rollback_displace_no_configuration(fleet, people):
+    a, stolen = start_web(fleet)
+    lock(a, people)
+    key = f"group/{GROUP}/config"
+    for word in ("one", "two", "three"):
+        run(a, "config", "apply", GROUP, f"word={word}")
+    history = a.inside.records.history(key)
+    thief = StolenHost(stolen.settings, RING)
+    _, second, first = history
+    proof = Proof(parse_canonical(second.proof, Proof).approval)
+    for number in range(50):
+        record = thief.sign(key, 3, encode({**decode_fields(first.body), "why": str(number)}))
+        record = record.with_proof(proof.sealed(get_subject(record), thief.key))
+        assert a.inside.ring.lock.accepts(record)
+        a.inside.records.merge(record)
+    assert a.inside.records.history(key) == history
+
+
+def test_a_snapshot_restores_a_group_without_rollouts_and_with_certificates(tmp_path, people):
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        first, second = start_web(fleet, "rolling")
+        set_password(first, "hunter2", "--for", "h1,h2")
+        fleet.until_serving(password="hunter2")
+        fleet.wait(60)
+        fleet.publish("t/blog/1")
+        run(first, "svc", "load", "t/blog", "--strategy", "rolling")
+        run(first, "certificate", "authority", GROUP, "internal", "--for", "h1,h2")
+        allow_new_hosts(first, tmp_path)
+        lock(first, people)
+        fleet.wait(60)
+        for host in (first, second):
+            fleet.lose_host(host)
+        people.log_in("nobody")
+        new = fleet.add_host(load=False)
+        run(new, "svc", "load", "t/web", "--strategy", "rolling", "--no-wait")
+        fleet.until_serving(password="hunter2")
+        own_key = new.inside.ring.identity.key
+        assert sealed.read(new.inside.records, own_key, f"{GROUP}/certificate-account")

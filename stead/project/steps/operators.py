@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import say, warn
@@ -18,8 +20,9 @@ def pin_on_new_hosts(hosts: Hosts, member: Host, new_hosts: list[Host]) -> None:
         return
     status = member.send(GetLock())
     if status.locked and not list_changes(status, wanted):
+        pin = replace(wanted, generation=max(0, status.generation - 1))  # This excludes old lists.
         for host in new_hosts:
-            host.send(PinOperators(wanted))
+            host.send(PinOperators(pin))
 
 
 def apply_operators(hosts: Hosts) -> None:

@@ -17,6 +17,7 @@ from supervisor.api.lock.keeper import LockKeeper
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import summarize_names
+from supervisor.cluster.rollout import queued_request
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.membership.members import RingMember
@@ -78,6 +79,7 @@ def build_status(host: Host) -> LockStatus:
     return LockStatus(
         locked=operators.is_locked,
         list_id=own_id.hex() or None,
+        generation=operators.generation,
         operators=rows if operators.is_locked else [],
         open_groups=list(operators.open_groups) if operators.is_locked else [],
         unconfirmed=sorted(member.display_name for member in differing),
@@ -111,7 +113,7 @@ async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDr
     ancestors = dict.fromkeys([current.id, *forks, *current.ancestors, *earlier])
     successor = OperatorList(
         ring=host.records.ring,
-        lock_id=current.lock_id if current.is_locked else secrets.token_bytes(LOCK_ID_SIZE),
+        lock_id=(current.is_locked and current.lock_id) or secrets.token_bytes(LOCK_ID_SIZE),
         generation=current.generation + 1,
         ancestors=tuple(ancestors)[:ANCESTORS_MAX],
         pages=tuple(map(hash16, pages)),
@@ -135,6 +137,12 @@ def require_lockable(host: Host) -> None:
             "the ring",
             f"cannot be locked because of an older version of Stead on {name_members(older)}",
             next="upgrade those hosts with stead sup upgrade",
+        )
+    if host.records.keys(queued_request.KEY_PREFIX):
+        raise ConflictError(
+            "the ring",
+            "cannot be locked while a rollout is queued behind a rollback",
+            next="run the command again when stead rollout status shows that it has started",
         )
     for _, member in iter_service_facts(host.records):
         if domains := host.ring.lock.membership.list_unapproved_domains(member):

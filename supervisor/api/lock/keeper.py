@@ -17,6 +17,7 @@ from supervisor.model.lock.operator_list import NEVER_LOCKED
 from supervisor.model.secrets import sealed
 from supervisor.ring import lock_notices
 from supervisor.ring.lock.core import list_documents
+from supervisor.ring.lock.core.membership import IDLE_FACT
 from supervisor.ring.lock.core.trust import PERMIT_SECRET, Trust
 
 # A host that was offline needs two synchronizations to replace its outdated documents. Removing
@@ -40,6 +41,18 @@ class LockKeeper(HostPart):
         self._drafted_pages: dict[bytes, bytes] = {}
 
     def facts(self) -> Mapping[str, bytes]:
+        idle_groups = " ".join(
+            str(service.spec.service_group)
+            for service in self._host.services.values()
+            if not service.spec.should_run or service.preparation.blocked_reason
+        )
+        # A host publishes this before the ring is locked, so that these services get a permit too.
+        return {
+            **self._get_lock_facts(),
+            **({IDLE_FACT: idle_groups.encode()} if idle_groups else {}),
+        }
+
+    def _get_lock_facts(self) -> Mapping[str, bytes]:
         ring = self._host.ring
         if ring.lock.operators == NEVER_LOCKED:
             return {}
@@ -74,7 +87,7 @@ class LockKeeper(HostPart):
             self._trust = ring.lock.trust
             self._prune_at = clock.now() + PRUNE_DELAY_S
         published = self._facts
-        if self.facts() != published:
+        if self._get_lock_facts() != published:
             ring.publish()
         self._request_permits()
         if (hold_reason := lock_notices.explain_hold(ring)) != self._hold_reason:

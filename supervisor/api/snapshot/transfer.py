@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hart.ident import Ident
-from steadlib.errors import ConflictError, SteadError, TrustError
+from steadlib.errors import ConflictError, DeniedError, SteadError, TrustError
 from supervisor.api.snapshot import rules
 from supervisor.api.snapshot.content import Snapshot, select_records
 from supervisor.base import clock
@@ -22,6 +22,7 @@ from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import get_removed_readers
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.ring.admission.secret_permits import rules_key
+from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
@@ -120,7 +121,7 @@ async def restore_records(host: Host, snapshot: Snapshot) -> int:
 
 
 async def restore_secrets(
-    host: Host, snapshot: Snapshot, *, removes_former_hosts: bool = False
+    host: Host, snapshot: Snapshot, *, removes_former_hosts: bool = False, only: str = ""
 ) -> int:
     """Make this host a reader of each secret whose current value is in the snapshot."""
     own_key = host.ring.identity.key.public_key
@@ -128,8 +129,11 @@ async def restore_secrets(
     alive_host_keys = {
         member.announcement.public_key for member in host.ring.members.list_live_members()
     }
-    for group, name, record, secret in sealed.iter_secrets(host.records):
-        if own_key in secret.readers or record.signature not in snapshot.values:
+    # In a locked ring, a host needs a group's permit before it can share the group's certificates.
+    stored = sorted(sealed.iter_secrets(host.records), key=lambda row: row[1] != PERMIT_SECRET)
+    for group, name, record, secret in stored:
+        is_wanted = only in ("", name) and record.signature in snapshot.values
+        if own_key in secret.readers or not is_wanted:
             continue
         removed = get_removed_readers(host.records, group)
         if own_key in removed:
@@ -148,7 +152,8 @@ async def restore_secrets(
             resealed = sealed.share(secret, snapshot.data_keys[record.signature], readers)
         else:
             continue
-        with suppress(ConflictError):  # Another host has changed the secret meanwhile.
+        # Another host may have changed the secret meanwhile, or this one may have no permit.
+        with suppress(ConflictError, DeniedError):
             await host.ring.put(record.key, resealed.encode_body(), expect=record.version.major)
             count += 1
     return count
@@ -159,6 +164,8 @@ async def restore_releases(host: Host, snapshot: Snapshot) -> None:
 
     Also leave any rollout that has lost all of its hosts to the group's next members.
     """
+    if host.records.is_locked:
+        await restore_secrets(host, snapshot, only=PERMIT_SECRET)
     members = {member.id for member in host.ring.members}
     for name in snapshot.groups:
         group = ServiceGroup.parse(name)
@@ -176,5 +183,6 @@ async def restore_releases(host: Host, snapshot: Snapshot) -> None:
                 group, Ident.parse_full(snapshot.releases[name]), clock.wall()
             )
         if rollout is not None:
-            with suppress(ConflictError):  # Another new host has already written this rollout.
+            # Another new host may have written this rollout, or this one may have no permit.
+            with suppress(ConflictError, DeniedError):
                 await host.proposer.write(rollout, over=current)

@@ -273,6 +273,8 @@ class ObservedRollouts:
             )
             if not is_reachable or record is None or record.body is None:
                 continue
+            if not self.host.ring.lock.membership.may_run(record.author, str(rollout.group)):
+                continue
             reading = RolloutAlarmReading.parse(record.body)
             if reading is not None and reading.rollout_id == rollout.id:
                 readings.append(reading)

@@ -34,7 +34,7 @@ to a write that loses.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple, Protocol
@@ -108,6 +108,7 @@ class Guard(Protocol):
     @property
     def is_locked(self) -> bool: ...
     def admit(self, record: Record, /) -> bool: ...
+    def list_outranked(self, versions: Sequence[Record], /) -> list[Record]: ...
 
 
 class RecordEntry(NamedTuple):
@@ -371,9 +372,16 @@ class Records:
             return self._refuse(refusal)
         if key_info.record_type.is_fact and self._is_below_floor(record, key_info):
             return False
+        return self._add_version(record, key_info, slot)
+
+    def _add_version(self, record: Record, key_info: RecordPlace, slot: RecordSlot | None) -> bool:
         new_entry = StoredVersion(record.version, content_hash(record), record)
         previous = slot.versions if slot is not None else ()
-        retained = merge_versions((new_entry, *previous), key_info.record_type.versions_kept)
+        candidates = (new_entry, *previous)
+        outranked = self._list_outranked(candidates) if key_info.member is None else ()
+        if outranked:
+            candidates = tuple(entry for entry in candidates if entry.record not in outranked)
+        retained = merge_versions(candidates, key_info.record_type.versions_kept)
         if new_entry not in retained:
             return False  # The record is older than all retained versions.
         if not key_info.record_type.is_fact and record.version.major > _get_max_next(previous):
@@ -387,6 +395,7 @@ class Records:
             return self._refuse(refusal)
         self._replace_slot(record.key, slot, new_slot)
         if key_info.member is None:
+            self._discarded += outranked
             self._track_document(new_slot, previous)
         elif key_info.record_type.name == FLOOR:
             self._raise_floor(key_info, record.version)
@@ -452,6 +461,12 @@ class Records:
         if key_info.member is not None and not self.is_known_member(key_info.member):
             return Refusal.UNKNOWN
         return None
+
+    def _list_outranked(self, candidates: Iterable[StoredVersion]) -> Sequence[Record]:
+        if self._guard is None or not self._guard.is_locked:
+            return ()
+        highest_first = sorted(candidates, key=lambda entry: entry[:2], reverse=True)
+        return self._guard.list_outranked([entry.record for entry in highest_first])
 
     def _check_signatures(self, record: Record, key_info: RecordPlace) -> Refusal | None:
         if not verify_record(record, self.ring, self._verify):

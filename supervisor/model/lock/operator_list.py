@@ -108,8 +108,9 @@ NEVER_LOCKED: Final = OperatorList(is_locked=False)
 def find_latest(current: OperatorList, candidates: Collection[OperatorList]) -> OperatorList:
     """Follow the chain of lists that begins at `current`, and return its end."""
     ordered = sorted(candidates, key=lambda entry: (entry.generation, entry.id))
-    if current == NEVER_LOCKED:
-        ordered = ordered[-1:]  # Root may have broken the chain to replace lost keys.
+    if not current.signature:
+        # Begin as late as possible. The chain may be broken, or contain a removed operator's fork.
+        current = next((entry for entry in reversed(ordered) if entry.replaces(current)), current)
     for candidate in ordered:
         if candidate.replaces(current):
             current = candidate

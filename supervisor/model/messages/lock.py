@@ -22,6 +22,7 @@ class LockStatus(Struct, kw_only=True):
 
     locked: bool
     list_id: str | None
+    generation: int
     operators: list[OperatorRow]
     open_groups: list[str]
     unconfirmed: list[str]

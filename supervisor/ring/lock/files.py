@@ -6,10 +6,12 @@ from pathlib import Path
 from typing import Final
 
 from steadlib.errors import InputError, StorageError
+from steadlib.files import is_absent, translate_os_errors
 from steadlib.messages import from_plain, to_plain
 from supervisor.gossip.records import checksummed_file
 from supervisor.gossip.records.checksummed_file import Damaged
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
+from supervisor.model.settings import LOCK_REQUIRED_FILE
 from supervisor.ring.lock.core.proofs import Approval
 
 LIST_FILES: Final = ("operators", "operators.copy")
@@ -48,10 +50,20 @@ def write_pinned_state(directory: Path, pages: list[bytes]) -> None:
     checksummed_file.write(directory / PINNED_STATE_FILE, pages)
 
 
-def pin_initially(directory: Path, operators: OperatorList) -> None:
-    """Pin a list unless the host already has one, which the ring keeps up to date."""
+def apply_launch_setting(directory: Path, operators: OperatorList | None) -> None:
+    """Pin the operators of `--operators`, unless the host has a list that the ring maintains."""
+    if operators is None:
+        with translate_os_errors(directory):
+            (directory / LOCK_REQUIRED_FILE).unlink(missing_ok=True)
+        return
+    checksummed_file.write(directory / LOCK_REQUIRED_FILE, None)
     if read_operators(directory) in (NEVER_LOCKED, UNREADABLE):
         write_operators(directory, operators)
+
+
+def is_lock_required(directory: Path) -> bool:
+    """Return whether the host ignores unlocking, which any member could replay to a new host."""
+    return not is_absent(directory / LOCK_REQUIRED_FILE)
 
 
 def read_permits(directory: Path) -> dict[str, Approval]:

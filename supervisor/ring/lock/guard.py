@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -12,7 +12,7 @@ from supervisor.gossip.record_types import departed_key
 from supervisor.gossip.records.records import Records
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList, find_latest
 from supervisor.ring.lock import files
-from supervisor.ring.lock.core import list_documents
+from supervisor.ring.lock.core import list_documents, progress
 from supervisor.ring.lock.core.intents import list_carried
 from supervisor.ring.lock.core.membership import Membership
 from supervisor.ring.lock.core.trust import Trust
@@ -30,6 +30,7 @@ class RingLock:
     def __init__(self, directory: Path, records: Records, say: Callable[[str], None]) -> None:
         self.directory = directory
         self.challenges = Challenges()
+        self._is_required = files.is_lock_required(directory)
         self._records, self._log = records, say
         self._rejected: dict[Record, int] = {}
         self._rejected_bytes = 0
@@ -38,6 +39,10 @@ class RingLock:
         self._trust_list(operators, operators)
         self._followed: object = None  # What `follow` has last found.
         records.set_guard(self)
+
+    @property
+    def trust(self) -> Trust:
+        return self._trust
 
     @property
     def is_locked(self) -> bool:
@@ -59,7 +64,10 @@ class RingLock:
         return False
 
     def accepts(self, record: Record) -> bool:
-        return self.trust.accepts(record, self._records) or record.key in self._terminated
+        return self._trust.accepts(record, self._records) or record.key in self._terminated
+
+    def list_outranked(self, versions: Sequence[Record]) -> list[Record]:
+        return progress.list_outranked(versions)
 
     def confirm_termination(self, member: MemberId) -> None:
         """Accept a member's departure, because this host knows that the member no longer exists."""
@@ -72,7 +80,9 @@ class RingLock:
         Return the rejected documents, which may be valid now, or None if nothing has changed.
         """
         before = self._followed
-        latest = find_latest(self.operators, list_documents.read_stored_lists(self._records))
+        stored = list_documents.read_stored_lists(self._records)
+        candidates = [entry for entry in stored if entry.is_locked or not self._is_required]
+        latest = find_latest(self.operators, candidates)
         is_complete = list_documents.read_carried(self._records, latest) is not None
         operators = latest if is_complete else self.operators
         carried = list_documents.read_carried(self._records, operators) or frozenset()
@@ -82,7 +92,8 @@ class RingLock:
         if operators != self.operators:
             self._save(operators)
         self._trust_list(operators, latest)
-        return self._take_rejected()
+        rejected = self._take_rejected()
+        return rejected if operators.is_locked else []  # Unlocking must not admit old forgeries.
 
     def pin(self, wanted: OperatorList) -> None:
         """Trust other operators, on root's authority. What is valid now stays valid.
@@ -90,7 +101,7 @@ class RingLock:
         Raise StorageError if the pin cannot be saved.
         """
         current, records = self.operators, self._records
-        trust = self.trust
+        trust = self._trust
         if current == files.UNREADABLE:  # The stored documents are the only guide to what is valid.
             trust = Trust(records.ring, NEVER_LOCKED, frozenset(), NEVER_LOCKED)
         pages = list_documents.build_pages(list_carried(trust, records))
@@ -98,7 +109,7 @@ class RingLock:
             operators=wanted.operators,
             open_groups=wanted.open_groups,
             lock_id=current.lock_id,
-            generation=current.generation,
+            generation=current.generation or wanted.generation,
         )
         files.write_pinned_state(self.directory, pages)
         files.write_operators(self.directory, operators)
@@ -114,8 +125,8 @@ class RingLock:
         if operators.is_pin:
             carried = list_documents.split_pages([files.read_pinned_state(self.directory)])
         self.operators = operators
-        self.trust = Trust(self._records.ring, operators, carried, latest)
-        self.membership = Membership(self.trust, self._records)
+        self._trust = Trust(self._records.ring, operators, carried, latest)
+        self.membership = Membership(self._trust, self._records)
 
     def _save(self, operators: OperatorList) -> None:
         state = f"locked for {_name_operators(operators)}" if operators.is_locked else "unlocked"

@@ -6,7 +6,8 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from steadlib.errors import ConflictError
+from steadlib.errors import ConflictError, TrustError
+from supervisor.base import clock
 from supervisor.base.control.messages import Reply, Request
 from supervisor.model.lock.operator_list import OperatorList
 from supervisor.model.messages.lock import ApplyLock, DraftLock, LockDraft, LockStatus
@@ -32,6 +33,9 @@ def replace_operators(send: Send, wanted: OperatorList | None) -> LockStatus:
 
 def _sign_successor(draft: LockDraft, wanted: OperatorList | None) -> OperatorList:
     current = draft.current
+    # With the highest possible generation, the list could never be replaced.
+    if draft.successor.generation > clock.wall():
+        raise TrustError("the host", "sent an implausible draft", next="use another host")
     if wanted is None:
         # The list keeps its operators, because each list is signed by one of its own.
         successor = replace(draft.successor, operators=current.operators, is_locked=False, pages=())

@@ -128,12 +128,14 @@ def run_on_host(
 
     try:
         return send_signed(request, transmit, sign)
-    except DeniedError:
+    except (DeniedError, UnavailableError) as error:
         if token or is_challenged:
             raise
+        is_unknown = isinstance(error, UnavailableError)
+        note = f" unless the ring is locked, which is unknown: {error}" if is_unknown else ""
         raise DeniedError(
             TOKEN_VARIABLE,
-            "is not set, but remote commands require an operator token",
+            f"is not set, but remote commands require an operator token{note}",
             next="create a token on a ring member: stead sup token create",
         ) from None
 

@@ -30,7 +30,10 @@ class Stage:
             sys=SimpleNamespace(member_id="00"),
             changed=ChangeCondition(),
             ring=SimpleNamespace(
-                publish=self.publish, get_member_health=None, members=SimpleNamespace(changes=None)
+                lock=SimpleNamespace(is_locked=False),
+                publish=self.publish,
+                get_member_health=None,
+                members=SimpleNamespace(changes=None),
             ),
             records=None,
             rollout_wakeup=asyncio.Event(),

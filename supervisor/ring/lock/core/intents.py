@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from supervisor.gossip.messages import Record
+from supervisor.gossip.record_types import DEPARTED_KEY_PREFIX
 from supervisor.gossip.records.records import Records, content_hash
 from supervisor.model.lock.scopes import get_key_group
 from supervisor.ring.lock.core import list_documents, progress
@@ -31,7 +32,7 @@ def build_intent(record: Record, trust: Trust, records: Records, named_release: 
     if rule is not None and rule.is_rollback:
         fallbacks = progress.list_fallbacks(record, previous, previous_intent)
         return Intent(record.key, record.version.major, fallbacks)
-    follows_channel = _follows_channel(record.key, records, previous_intent)
+    follows_channel = _follows_channel(record.key, trust, records, previous_intent)
     intent = progress.derive_intent(record, follows_channel=follows_channel)
     # A command such as `rollout pause` must not approve a release that a host has chosen.
     unapproved = _list_unapproved_releases(record.key, trust, records) - {named_release}
@@ -39,17 +40,20 @@ def build_intent(record: Record, trust: Trust, records: Records, named_release: 
     return replace(intent, releases=releases)
 
 
-def _follows_channel(key: str, records: Records, previous: Intent | None) -> bool:
+def _follows_channel(key: str, trust: Trust, records: Records, previous: Intent | None) -> bool:
     """Return whether a group's hosts start rollouts of the releases in their channel."""
     if not key.endswith("/change"):
         return False
     group = get_key_group(key)
-    members = [member for _, member in iter_service_facts(records, group)]
+    membership = Membership(trust, records)
+    facts = iter_service_facts(records, group)
+    members = [member for fact, member in facts if membership.may_run(fact.author, group)]
     if any(member.policy is not None and member.policy.approve for member in members):
         return False
     if previous is not None and previous.revision and progress.ANY_RELEASE in previous.allowed:
         return True  # The depot may be unreachable just now.
-    return any(member.channel_head for member in members)
+    # The member that polls a depot publishes either the channel's head or why it has none.
+    return any(member.channel_head or member.update_blocked_reason for member in members)
 
 
 def list_approved_releases(key: str, trust: Trust, records: Records) -> set[str]:
@@ -87,7 +91,7 @@ def is_complete(successor: Trust, trust: Trust, records: Records) -> bool:
 
 
 def _list_documents(trust: Trust, records: Records) -> Iterator[Record]:
-    for key in records.document_keys(""):
+    for key in (*records.document_keys(""), *records.keys(DEPARTED_KEY_PREFIX)):
         if not key.startswith(list_documents.PREFIX):
             yield from (record for record in records.history(key) if trust.accepts(record, records))
 
@@ -108,7 +112,7 @@ def _list_intents(record: Record, trust: Trust, records: Records) -> list[Intent
     if approval is not None:
         intent = approval.intent
     else:
-        follows_channel = _follows_channel(record.key, records, None)
+        follows_channel = _follows_channel(record.key, trust, records, None)
         intent = progress.derive_intent(record, follows_channel=follows_channel)
     is_in_first_range = 0 < intent.revision < progress.RANGE_SIZE
     return [intent, build_precedence(record.key)] if is_in_first_range else [intent]

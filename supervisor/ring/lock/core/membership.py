@@ -25,6 +25,8 @@ from supervisor.model.lock.scopes import PERMIT_PREFIX
 from supervisor.ring.lock.core.proofs import Proof, parse_canonical
 from supervisor.ring.lock.core.trust import Trust
 
+# The fact that names the groups of a host's services that are stopped or cannot start.
+IDLE_FACT: Final = "idle"
 PERMITS_CACHED: Final = 16_384
 
 
@@ -114,4 +116,8 @@ def list_claimed_groups(records: Records) -> set[tuple[bytes, str]]:
     for member in records.find_members_with_fact(jobs.JOBS):
         public_key = records.facts_of(member)[0].author
         claimed |= {(public_key, str(job.group)) for job in jobs.read_host_jobs(records, member)}
+    for member in records.find_members_with_fact(IDLE_FACT):
+        if (fact := records.get(f"{fact_prefix(member)}{IDLE_FACT}")) is not None:
+            groups = (fact.body or b"").decode(errors="replace").split()
+            claimed |= {(fact.author, group) for group in groups}
     return claimed

@@ -9,8 +9,10 @@ range. Progress on an old intent can therefore never replace a newer one.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
 from hashlib import blake2b
@@ -21,10 +23,11 @@ from steadlib.wire import encode
 from supervisor.gossip.concurrency.lineage import Fields, decode_fields
 from supervisor.gossip.messages import Record
 from supervisor.model.groups.packed_rollout import PACKED, unpack
-from supervisor.ring.lock.core.proofs import Intent
+from supervisor.ring.lock.core.proofs import Intent, Proof, parse_canonical
 
 RANGE_SIZE: Final = 1_000_000
 FALLBACKS_MAX: Final = 3  # The number of earlier versions to which a host may roll back.
+CONFIG_KEYS: Final = r"group/[^/]+/config"
 NEVER_ALLOWED: Final = "never"
 RELEASE: Final = "release:"
 ANY_RELEASE: Final = "release:*"
@@ -51,6 +54,7 @@ class ProgressRule:
     writer: Writer
     list_claims: Callable[[Fields | None], Sequence[str]] = lambda _: ()
     is_rollback: bool = False
+    is_unlimited: bool = False  # Whether progress may leave its range.
     initial: tuple[str, ...] | None = None
 
 
@@ -75,11 +79,8 @@ def _list_file_claims(fields: Fields | None) -> list[str]:
 
 
 def _list_rollout_claims(fields: Fields | None) -> list[str]:
-    try:
-        if fields is not None and PACKED in fields:
-            fields = unpack(fields[PACKED], "rollout")
-    except InputError:
-        fields = None
+    if fields is not None and PACKED in fields:
+        fields = unpack(fields[PACKED], "rollout")
     match fields:
         case {"target": [target, target_config], "base": [base, base_config]}:
             releases = [f"{RELEASE}{release}" for release in (target, base) if release is not None]
@@ -113,7 +114,7 @@ def _list_join_claims(fields: Fields | None) -> list[str]:
 
 
 RULES: Final = (  # The first matching rule applies.
-    ProgressRule(r"group/[^/]+/config", Writer.GROUP_MEMBER, _list_config_claims, is_rollback=True),
+    ProgressRule(CONFIG_KEYS, Writer.GROUP_MEMBER, _list_config_claims, is_rollback=True),
     ProgressRule(r"group/[^/]+/file/.+", Writer.GROUP_MEMBER, _list_file_claims, is_rollback=True),
     ProgressRule(
         r"group/[^/]+/change",
@@ -122,10 +123,11 @@ RULES: Final = (  # The first matching rule applies.
         initial=(ANY_RELEASE, ANY_CONFIG),
     ),
     ProgressRule(
-        r"group/[^/]+/(electorate|certificate/.+|secret/certificate(\..+|-account))|ring/job/.+",
+        r"group/[^/]+/(electorate|certificate/.+|secret/certificate(\..+|-account))",
         Writer.GROUP_MEMBER,
         initial=(),
     ),
+    ProgressRule(r"ring/job/.+", Writer.GROUP_MEMBER, is_unlimited=True, initial=()),
     ProgressRule(r"group/[^/]+/secret/.+", Writer.READER, _list_secret_claims),
     ProgressRule(r"ring/join", Writer.ANY_MEMBER, _list_join_claims),
 )
@@ -140,8 +142,10 @@ def list_claims(record: Record) -> Sequence[str]:
     if rule is None:
         return ()
     fields = decode_fields(record.body)
-    is_invalid = fields is None and record.body is not None
-    return [NEVER_ALLOWED] if is_invalid else rule.list_claims(fields)
+    if fields is not None or record.body is None:
+        with suppress(InputError):
+            return rule.list_claims(fields)
+    return [NEVER_ALLOWED]
 
 
 def list_releases(record: Record) -> list[str]:
@@ -166,10 +170,36 @@ def continues(record: Record, intent: Intent) -> bool:
     if rule is None or intent.key != record.key:
         return False
     end = intent.revision + 2 if rule.is_rollback else get_next_range(intent.revision)
-    return intent.revision < record.version.major < end and all(
+    return intent.revision < record.version.major < (
+        math.inf if rule.is_unlimited else end
+    ) and all(
         claim in intent.allowed or f"{claim.partition(':')[0]}:*" in intent.allowed
         for claim in list_claims(record)
     )
+
+
+def list_outranked(versions: Sequence[Record]) -> list[Record]:
+    """Return the rollbacks that share their revision with an operator's write or a better rollback.
+
+    `versions` holds the versions of one document, highest first. Without this rule, a member could
+    displace the next configuration and the whole history with variants of one rollback.
+    """
+    if not re.fullmatch(CONFIG_KEYS, versions[0].key):
+        return []
+    rollbacks = [record for record in versions if _is_progress(record)]
+    taken = {record.version for record in versions if record not in rollbacks}
+    outranked = []
+    for record in rollbacks:
+        if record.version in taken:
+            outranked.append(record)
+        taken.add(record.version)
+    return outranked
+
+
+def _is_progress(record: Record) -> bool:
+    proof = parse_canonical(record.proof, Proof)
+    approval = proof.approval if proof is not None else None
+    return approval is not None and approval.intent.revision != record.version.major
 
 
 def derive_intent(record: Record, *, follows_channel: bool = False) -> Intent:

@@ -8,6 +8,7 @@ from typing import Final, assert_never
 from supervisor.gossip.concurrency import conflicts
 from supervisor.gossip.concurrency.reconciler import DERIVED_AUTHOR
 from supervisor.gossip.concurrency.versions import read_version
+from supervisor.gossip.engine.core.record_exchange import has_left, parse_departure
 from supervisor.gossip.keys.identity import member_id, sign_record, verify_record
 from supervisor.gossip.messages import Record, RecordVersion
 from supervisor.gossip.record_types import CONFLICT, classify_key, departed_key
@@ -46,6 +47,14 @@ def build_precedence(key: str) -> Intent:
     return Intent(key, allowed=(progress.NEVER_ALLOWED,))
 
 
+def _is_own_departure(record: Record, records: Records) -> bool:
+    """Return whether a member is leaving. It may not undo its removal in this way."""
+    if record.key != departed_key(member_id(record.author)):
+        return False
+    departure, stored = parse_departure(record), records.get(record.key)
+    return departure is not None and not has_left(stored, departure.generation + 1)
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class Trust:
     """The operator list in effect, the digests that it carries, and the latest list known."""
@@ -64,8 +73,8 @@ class Trust:
         place = classify_key(record.key)
         if place is not None and place.record_type.name == CONFLICT:
             return self._accepts_conflict(record, records)
-        if record.key == departed_key(member_id(record.author)):
-            return True  # A member may leave.
+        if _is_own_departure(record, records):
+            return True
         is_lineage = (record.key, record.version.major, record.proof) == (LINEAGE_KEY, 1, b"")
         return (is_lineage and record.body is not None) or self._is_authorized(record)
 

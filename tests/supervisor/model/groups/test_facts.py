@@ -198,6 +198,7 @@ def test_a_host_tells_of_itself_and_of_each_service() -> None:
             "large rollouts",
             "restores",
             "integrity",
+            "lock",
         ],
     }
     assert host.publish_errors == {}

@@ -144,7 +144,7 @@ def test_one_of_ten_hosts_is_stolen(tmp_path, people):
             assert list_documents(host) == documents
             assert [row["name"] for row in host.ask("ring operators")["operators"]] == ["ann"]
         assert first.row("web")["pid"] == pid
-        assert not status(second)["departure_reason"]
+        assert not status(second)["departed"]
         records = StolenHost(first.settings, "prod").records
         assert sealed.read(records, thief.key, "web.other/password") == "its own"
         with pytest.raises(DeniedError):

@@ -100,6 +100,8 @@ def test_a_projects_host_gets_signatures_only_for_the_running_operation():
     assert may_sign("shop", sent, {**request, "by": "root"})
     assert not may_sign("shop", sent, {**request, "body": b"a = 2"})
     assert not may_sign("shop", operations.GetBuild(), request)
+    assert not may_sign("shop", operations.Lock("ann"), request)
+    assert may_sign("shop", operations.Lock("ann"), request, is_restore=True)
     settle = operations.WithdrawOutcome("id")
     assert may_sign("shop", settle, request)
     assert not may_sign("shop", settle, {**request, "group": "bank.default"})

@@ -28,6 +28,7 @@ def test_secrets_of_one_host_do_not_leave_it() -> None:
         "ring snapshot save",
         "ring snapshot restore",
         "config secret store",
+        "ring lock pin",
         *(f"ring key {verb}" for verb in ("list", "add", "use", "remove")),
     }
 

@@ -25,6 +25,7 @@ class Host:
         self.sys = SimpleNamespace(member_id=ME.hex())
         self.services = {"web": SimpleNamespace(spec=SimpleNamespace(service_group=WEB))}
         self.records = self.ring = self
+        self.is_locked = False
         self.rollout_wakeup = asyncio.Event()
         change = SimpleNamespace(
             open=going,
