@@ -84,6 +84,18 @@ def test_a_host_that_missed_two_expulsions_catches_up(fleet, absence):
     assert_locked_out(fleet, [first, second], [a, b, absent])
 
 
+def test_a_returning_host_gets_the_key_although_the_expelled_host_responds(fleet):
+    a, b, absent, _ = fleet.add_hosts(4)
+    fleet.wait(30)
+    absent.shut_down()
+    fleet.wait(10)
+    a.ask("ring expel", member="h4")
+    fleet.wait(10)
+    absent.power_on()
+    fleet.wait(5)
+    assert get_keys(absent) == get_keys(b)
+
+
 @pytest.mark.parametrize("partition_s", [0, 60])
 def test_concurrent_expulsions_lock_out_both_hosts(fleet, partition_s):
     a, x, b, y = fleet.add_hosts(4)

@@ -363,9 +363,10 @@ def refuse_overwritten(host: Host, edit: ConfigEdit, document: ConfigDocument) -
     ):
         cause = (
             f"your change was not applied because {stored.author} applied a different "
-            f"configuration as version {stored.version} at the same time; it is applied in a few "
-            "seconds unless both have changed the same key"
+            f"configuration as version {stored.version} at the same time"
         )
+        if not host.ring.lock.is_locked:
+            cause += "; it is applied in a few seconds unless both have changed the same key"
         raise ConflictError(f"configuration of {edit.group}", cause, next="stead ring conflicts")
 
 

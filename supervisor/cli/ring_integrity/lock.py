@@ -68,8 +68,8 @@ def finish_change(status: LockStatus, *, as_json: bool) -> None:
     if status.unconfirmed:
         raise UnavailableError(
             summarize_names(status.unconfirmed, limit=NAMES_SHOWN),
-            "did not confirm the change, which takes effect there once the ring reaches them",
-            next="stead ring operators",
+            "did not confirm the change",
+            next=get_advice(status),
         )
 
 
@@ -82,10 +82,17 @@ def operators(root: str | None, *, as_json: bool) -> None:
     show_status(status, as_json=as_json)
     if status.unconfirmed and not as_json:
         names = summarize_names(status.unconfirmed, limit=NAMES_SHOWN)
-        warn(
-            f"the lock differs on {names}; next: run stead ring lock FILE again, and if that does "
-            "not help, run stead ring lock --pin FILE there"
-        )
+        warn(f"the lock differs on {names}; next: {get_advice(status)}")
+
+
+def get_advice(status: LockStatus) -> str:
+    """Return the next step for hosts on which the lock differs."""
+    remedy = (
+        "run stead ring lock FILE again, or stead ring lock --pin FILE on that host"
+        if status.locked
+        else "restart its supervisor without --operators"
+    )
+    return f"an unreachable host follows when it returns; for any other, {remedy}"
 
 
 def show_status(status: LockStatus, *, as_json: bool) -> None:

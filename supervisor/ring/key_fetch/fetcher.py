@@ -1,6 +1,7 @@
 """Fetch the key document from another member when this host may have missed an expulsion.
 
 There are two signs of that: a member sends a packet with an unknown key, or members do not respond.
+A host also asks once after each restart, because the expelled host may be the one that responds.
 """
 
 from __future__ import annotations
@@ -46,12 +47,14 @@ class KeyFetcher(HostPart):
         if self._ring.keyring.primary is None:
             return
         interval_s = FIRST_INTERVAL_S
+        remembered = self._list_saved_addresses()
         while True:
             if await wait_for_event(self._has_hint, interval_s):
                 await self._follow_hint()
                 await asyncio.sleep(PAUSE_S)
                 continue
-            addresses = sorted(self._list_silent_addresses())
+            addresses = sorted(self._list_silent_addresses() | remembered)
+            remembered = set()
             chosen = self._rng.sample(addresses, min(len(addresses), ADDRESSES_PER_ROUND))
             await asyncio.gather(*map(self._fetch, chosen))
             is_alone = not self._ring.list_peers()
@@ -71,13 +74,15 @@ class KeyFetcher(HostPart):
         if hint.source in member_addresses | self._list_silent_addresses():
             await self._fetch(hint.source)
 
+    def _list_saved_addresses(self) -> set[Address]:
+        return {(saved.host, saved.port) for saved in self._ring.saved_announcements}
+
     def _list_silent_addresses(self) -> set[Address]:
         """Return the addresses of the members that should be reachable, but are not."""
         ring = self._ring
         if ring.list_peers():
             return {member.address for member in ring.members.dead}
-        addresses = {member.address for member in ring.members}
-        addresses |= {(saved.host, saved.port) for saved in ring.saved_announcements}
+        addresses = {member.address for member in ring.members} | self._list_saved_addresses()
         if ring.discovery_runner is not None:
             addresses = addresses.union(*ring.discovery_runner.discovered.values())
         return addresses - {ring.address, ring.members.me.address}

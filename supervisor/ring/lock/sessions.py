@@ -65,7 +65,7 @@ def acting_as(signer: Signer | None) -> Iterator[None]:
 def build_signature_error(subject: str, cause: str = "", **data: str) -> DeniedError:
     error = DeniedError(
         subject,
-        cause or "needs an operator's signature, because the ring is locked",
+        cause or "needs the signature of a listed operator, because the ring is locked",
         next=KEY_ADVICE,
         error_code=ErrorCode.SIGNATURE_REQUIRED,
         status=403,

@@ -175,7 +175,7 @@ class RemoteControl(HostPart):
         if not role.includes(needed):
             raise DeniedError(
                 f"operator {name}",
-                f"has the role {role} here, but {command} requires the role {needed}",
+                f"does not have the role {needed} for the group or ring that this command affects",
                 next="ask an administrator; stead ring operators lists them",
                 status=403,
             )
