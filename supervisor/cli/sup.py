@@ -141,7 +141,7 @@ def unit(root: str | None, url: str | None, depot: bool) -> None:
       stead sup unit --depot > /etc/systemd/system/stead-depot.service
     """
     text = render_own_unit(root, url, depot=depot)
-    if SYSTEM.has_selinux and not depot:
+    if SYSTEM.has_selinux:
         text = adapt_to_selinux(text)
     show_lines(text.splitlines())
 

@@ -6,6 +6,7 @@ Before a host reboots, its services take their turns to restart, so that the reb
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -26,6 +27,12 @@ from supervisor.model.messages.supervisor import ReserveTurns
 POLL_S: Final = 1.0
 # `ufw limit ssh` blocks a client for as long as it opens six connections in 30 seconds.
 RECONNECT_S: Final = 7.0
+# This prints what programs currently block, such as `s "shutdown:sleep"`. APT blocks shutdowns
+# while it installs. `systemctl reboot` either ignores that, or also refuses if anyone is logged in.
+READ_INHIBITORS: Final = (
+    "busctl get-property org.freedesktop.login1 /org/freedesktop/login1 "
+    "org.freedesktop.login1.Manager BlockInhibited || true"
+)
 
 
 def plan_reboots(hosts: Hosts, labels: Sequence[str]) -> tuple[list[str], list[str]]:
@@ -68,6 +75,7 @@ def reboot_hosts(hosts: Hosts, order: Sequence[str], timeout_s: float) -> None:
             map_concurrently(hosts.configured, Host.refresh_services)
             require_others_serving(hosts, label)
             reserve_turns(hosts, host, timeout_s)
+            require_no_inhibitor(host.ssh)
             # Another host may have failed during the wait.
             map_concurrently(hosts.configured, Host.refresh_services)
             require_others_serving(hosts, label)
@@ -94,6 +102,16 @@ def reserve_turns(hosts: Hosts, host: Host, timeout_s: float) -> None:
             "runs a version of Stead that is too old for this command",
             next=hosts.project.format_command("up"),
         ) from None
+
+
+def require_no_inhibitor(ssh: Ssh) -> None:
+    """Raise ConflictError if a program on the host must not be interrupted."""
+    if re.search(r'(?m)^s "[^"]*\bshutdown\b', ssh.run(READ_INHIBITORS)):
+        raise ConflictError(
+            ssh.login.label,
+            "runs a program that blocks a reboot, such as a package upgrade",
+            next="wait until systemd-inhibit --list --mode=block on the host no longer shows it",
+        )
 
 
 def reboot(host: Host, deadline: float) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from itertools import islice
 from typing import Final
 
@@ -43,8 +44,12 @@ async def capabilities(
         if service.run.prepared is not None and service.run.prepared.receives_routes
     }
 
+    own_pids = [os.getpid(), *([host.holder.info.pid] if host.holder.info is not None else [])]
+
     def probe() -> HostCapabilities:
         result = probe_host()
+        if find_replaced_library(own_pids):  # Restarting the services does not replace these.
+            result = replace(result, is_reboot_due=True)
         for name, pid, start_id in processes:
             pids = islice(iter_instance_pids(pid, start_id), EXAMINED_PROCESSES_MAX)
             if library := find_replaced_library(pids):

@@ -6,6 +6,7 @@ stead/project/agent/uninstall.py.
 
 from __future__ import annotations
 
+import grp
 import pwd
 from dataclasses import dataclass
 from pathlib import Path
@@ -79,10 +80,19 @@ def add_user() -> bool:
     try:
         pwd.getpwnam(HABITAT_USER)
     except KeyError:
-        options = ("--system", "--user-group", "--shell", NO_LOGIN, "--comment", USER_COMMENT)
+        group = f"--gid={HABITAT_USER}" if has_group(HABITAT_USER) else "--user-group"
+        options = ("--system", group, "--shell", NO_LOGIN, "--comment", USER_COMMENT)
         run_system_command("useradd", *options, HABITAT_USER)
         return True
     return False
+
+
+def has_group(name: str) -> bool:
+    try:
+        grp.getgrnam(name)
+    except KeyError:
+        return False
+    return True
 
 
 def write_if_changed(path: Path, text: str) -> None:

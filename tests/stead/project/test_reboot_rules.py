@@ -1,5 +1,7 @@
 """The order of reboots, what they interrupt, and when a host has recovered."""
 
+from contextlib import nullcontext
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,6 +13,8 @@ from stead.project.reboot_rules import (
     list_unrecovered_services,
     order_hosts,
 )
+from stead.project.steps.reboot import require_no_inhibitor
+from steadlib.errors import ConflictError
 from supervisor.model.messages.service_status import ProcessRow, ServiceRow
 
 WORKER = ProcessRow(process="worker", state="ready", ready=True)
@@ -65,3 +69,19 @@ def test_a_host_recovers_when_its_services_are_as_healthy_as_before(
     before: Services, after: Services, unrecovered: list[str]
 ) -> None:
     assert list_unrecovered_services("shop", before, after) == unrecovered
+
+
+@pytest.mark.parametrize(
+    ("output", "is_blocked"),
+    [
+        ('s "shutdown"\n', True),
+        ('Welcome\ns "sleep:shutdown:idle"\n', True),
+        ('s "handle-power-key:sleep"\n', False),
+        ('No shutdown today\ns ""\n', False),
+        ("", False),  # The host has no logind.
+    ],
+)
+def test_a_shutdown_inhibitor_prevents_a_reboot(output, is_blocked) -> None:
+    ssh = SimpleNamespace(run=lambda _: output, login=SimpleNamespace(label="web1"))
+    with pytest.raises(ConflictError) if is_blocked else nullcontext():
+        require_no_inhibitor(ssh)

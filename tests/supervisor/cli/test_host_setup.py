@@ -1,5 +1,6 @@
 """Setting up a host, in a temporary directory and with stand-ins for the system's programs."""
 
+import grp
 import re
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import pytest
 
 from steadlib.errors import ServiceError
 from steadlib.linux.needrestart import NEEDRESTART_CONFIG
+from supervisor.cli import sup
 from supervisor.cli.systemd.host_setup import SystemPaths, set_up_host
 from supervisor.cli.systemd_unit import (
     adapt_to_selinux,
@@ -31,6 +33,23 @@ def test_a_host_without_needrestart_is_set_up_once(system: SystemPaths) -> None:
     assert read_commands(system)[0].startswith("useradd --system")
     assert not set_up_host(UNIT, system)
     assert read_commands(system).count("systemctl daemon-reload") == 1
+
+
+@pytest.mark.parametrize(("groups", "option"), [({}, "--user-group"), ({"hab": 1}, "--gid=hab")])
+def test_the_user_joins_an_existing_group(system, monkeypatch, groups, option) -> None:
+    monkeypatch.setattr(grp, "getgrnam", groups.__getitem__)
+    set_up_host(UNIT, system)
+    assert option in read_commands(system)[0].split()
+
+
+def test_under_selinux_the_depot_starts_through_env(system, monkeypatch, capsys) -> None:
+    switch = system.locate("/sys/fs/selinux/enforce")
+    switch.parent.mkdir(parents=True)
+    switch.write_text("1")
+    monkeypatch.setattr(sup, "SYSTEM", system)
+    monkeypatch.setattr(sup, "get_own_program", lambda: "/hab/bin/stead")
+    sup.unit.callback(root="/hab", url=None, depot=True)
+    assert "\nExecStart = /usr/bin/env /hab/bin/stead depot " in capsys.readouterr().out
 
 
 def test_an_interrupted_setup_is_completed(system: SystemPaths) -> None:

@@ -1,9 +1,13 @@
 """Reading a host's capabilities, from file trees that are laid out like other distributions."""
 
+import asyncio
 import os
+from types import SimpleNamespace
 
 import pytest
 
+from supervisor.api.commands import capabilities
+from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
 from supervisor.monitoring.capabilities import probes
 from supervisor.monitoring.capabilities.firewall import parse_firewalld, parse_ufw
 
@@ -103,3 +107,23 @@ def test_only_a_replaced_system_library_makes_a_restart_due(monkeypatch, mapping
     maps = f"7f0000000000-7f0000100000 {mapping}\n".encode()
     monkeypatch.setattr(probes.procfs, "read_proc_file", lambda _: maps)
     assert probes.find_replaced_library([1]) == library
+
+
+@pytest.mark.parametrize(
+    ("stale_pid", "is_due"), [(os.getpid, True), (lambda: 7, True), (int, False)]
+)
+def test_a_replaced_library_in_the_supervisor_or_holder_makes_a_reboot_due(
+    monkeypatch, stale_pid, is_due
+) -> None:
+    monkeypatch.setattr(capabilities, "probe_host", HostCapabilities)
+    monkeypatch.setattr(
+        capabilities, "find_replaced_library", lambda pids: "libc.so.6" * (stale_pid() in pids)
+    )
+    host = SimpleNamespace(
+        services={},
+        holder=SimpleNamespace(info=SimpleNamespace(pid=7, missing_limits={})),
+        settings=SimpleNamespace(reserved_memory=0),
+        sys=SimpleNamespace(ip="127.0.0.1"),
+    )
+    result = asyncio.run(capabilities.capabilities(host, GetCapabilities(), print))
+    assert result.is_reboot_due is is_due
