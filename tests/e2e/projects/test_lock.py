@@ -13,11 +13,11 @@ def test_a_locked_project_is_deployed_changed_and_restored(ann, hosts, tmp_path)
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
     first, second = deployed(ann, 2, f'operators = ["{line}"]\ndatabase = "postgresql"\n')
     assert pages(hosts, [first, second]) == {"one fine"}
-    assert hosts.run(second, "stead config apply greeter.default word=evil").returncode == 8
+    assert hosts.run(second, "stead config apply greeter.default port=9999").returncode == 8
 
     ann.stead("set", "API_TOKEN", given=SECRET)
     ann.stead("set", "MOOD=glad")
-    ann.stead("rollback", "--yes")
+    ann.stead("rollback")
     (third,) = hosts.boot(1)
     hosts.point(DOMAIN, first, second, third)
     ann.stead("host", "add", third)
