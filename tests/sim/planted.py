@@ -177,7 +177,7 @@ BUGS: Final = (
     ),
     Bug(
         name="a withdrawn record is not remembered",
-        where="records.records:Records.merge",
+        where="records.records:Records._add_version",
         says="if not self._fits_quota(slot, new_slot):",
         lies=(
             "if record.body is None:\n"
