@@ -40,7 +40,7 @@ from supervisor.holder.cgroup import (
     read_text,
     write_setting,
 )
-from supervisor.holder.services_unit import ServicesUnit
+from supervisor.holder.services_unit import ServicesUnit, starts_in_subgroup
 
 PARENT_PREFIX: Final = "stead-"
 
@@ -234,7 +234,8 @@ def _open_v2(directory: str, name: str) -> Site:
     if not _list_controllers(directory):
         return without_limits
     is_in_leaf = read_text("/proc/self/cgroup").rstrip().endswith(f"/{HOLDER_CGROUP}")
-    if is_in_leaf or not os.path.isdir("/run/systemd/system"):  # noqa: PTH112
+    has_systemd = os.path.isdir("/run/systemd/system")  # noqa: PTH112
+    if not has_systemd or (is_in_leaf and starts_in_subgroup()):
         return _enable_controllers(directory, name, [os.getpid()])
     unit = ServicesUnit(directory, name.removeprefix(PARENT_PREFIX))
     if reason := unit.start():

@@ -1,14 +1,16 @@
 """Provide a second systemd unit for the services' cgroups, where the holder's own unit cannot.
 
-systemd cannot start a process in a cgroup that has enabled controllers for its children. A unit
-without `DelegateSubgroup=`, which needs systemd 254, could therefore not restart a crashed holder
-while services with limits are running. In that case the holder starts a transient, delegated unit
+systemd cannot start a process in a cgroup that has enabled controllers for its children, so it
+could not restart a crashed holder while services with limits are running. `DelegateSubgroup=`
+prevents this only in systemd 254 to 257: older versions ignore it, and newer ones start the process
+in the unit's cgroup before they move it. With these, the holder starts a transient, delegated unit
 that systemd never has to start again. Its only own process is a `sleep` that keeps it active.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import time
 from dataclasses import dataclass
 from typing import Final
@@ -18,6 +20,7 @@ from supervisor.holder.cgroup import HOLDER_CGROUP, ControlGroup
 # systemd can be slow to respond during boot. A timeout leaves the services without limits.
 COMMAND_TIMEOUT_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 2.0  # systemd removes the cgroup as soon as it has reaped one process.
+SUBGROUP_VERSIONS: Final = range(254, 258)
 # Restrictions that are attached to a unit's cgroup, and that services in another unit would escape.
 RESTRICTIONS: Final = (
     *("MemoryMax", "MemoryHigh", "MemorySwapMax", "MemoryLimit", "CPUQuotaPerSecUSec"),
@@ -50,6 +53,15 @@ def find_restrictions(properties: str) -> list[str]:
     return sorted({name for name, _, value in pairs if value not in UNRESTRICTED})
 
 
+def starts_in_subgroup() -> bool:
+    """Return whether systemd starts a main process directly in its `DelegateSubgroup=`."""
+    try:
+        version = re.match(r"systemd (\d+)", _run("systemctl", "--version"))
+    except OSError:
+        return False
+    return version is not None and int(version[1]) in SUBGROUP_VERSIONS
+
+
 @dataclass(frozen=True, slots=True)
 class ServicesUnit:
     """The transient unit that contains the services of the holder in `holder_directory`.
@@ -77,11 +89,11 @@ class ServicesUnit:
         if os.getppid() != 1 or not holder_unit.endswith(".service"):
             return "the supervisor does not run as a systemd unit"
         if os.geteuid() != 0:
-            return "a unit that does not run as root needs DelegateSubgroup (systemd 254)"
+            return "a unit that does not run as root needs systemd 254 to 257"
         try:
             properties = _run("systemctl", "show", "-p", ",".join(RESTRICTIONS), holder_unit)
             if restrictions := find_restrictions(properties):
-                return f"a unit that sets {restrictions[0]} needs DelegateSubgroup (systemd 254)"
+                return f"a unit that sets {restrictions[0]} needs systemd 254 to 257"
             _run(
                 "systemd-run",
                 "--quiet",
@@ -107,7 +119,7 @@ class ServicesUnit:
 
 def _run(*argv: str) -> str:
     """Run a program and return its output. Raise OSError if it fails."""
-    import subprocess  # Most holders never need this module, which costs memory.
+    import subprocess  # Only holders under systemd need this module, which costs memory.
 
     try:
         result = subprocess.run(

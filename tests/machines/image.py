@@ -16,7 +16,7 @@ from platform import freedesktop_os_release
 from tests import debian
 from tests.build_cache import build_once
 
-CODENAMES = {12: "bookworm", 13: "trixie"}
+CODENAMES = {12: "bookworm", 13: "trixie", 14: "forky"}
 DEBIAN_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 PACKAGES = (
@@ -104,7 +104,7 @@ def assemble_image(platform: Platform, image: Path) -> None:
     debian.run("sh", "-ec", CONFIGURE, image, cwd=root)
     pack_disk(root, image / "disk")
 
-    (kernel,) = boot.glob("boot/vmlinuz-*")
+    (kernel,) = boot.rglob("vmlinuz*")
     kernel.rename(image / "kernel")
     files = {"init": INIT.encode(), "busybox": (boot / "usr/bin/busybox").read_bytes()}
     for position, module in enumerate(read_modules(boot / "usr/lib/modules")):
@@ -133,7 +133,10 @@ def download_packages(platform: Platform, work: Path) -> tuple[list[Path], list[
     debian.apt(work, *options, "update")
     debian.apt(work, *options, "install", "--download-only", *PACKAGES)
     metapackage = f"linux-image-cloud-{architecture}"
-    kernel = f"?and(?name(^linux-image-),?reverse-depends(?exact-name({metapackage})))"
+    image = f"?and(?name(^linux-image-),?reverse-depends(?exact-name({metapackage})))"
+    # From Debian 14, the image is an empty package that depends on the kernel and its modules.
+    parts = f"?and(?or(?name(^linux-binary-),?name(^linux-modules-)),?reverse-depends({image}))"
+    kernel = f"?or({image},{parts})"
     debian.apt(work, *options, "download", kernel, "busybox-static")
     return sorted(work.glob("archives/*.deb")), sorted(work.glob("*.deb"))
 

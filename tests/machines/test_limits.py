@@ -1,6 +1,7 @@
 """Resource limits under systemd and cgroup v2, on a host that was set up by hand.
 
-Debian 12 has systemd 252, which needs a second unit for the services. Debian 13 has systemd 257.
+Debian 13 has systemd 257. Debian 12 has an older version and Debian 14 a newer one, and both need a
+second unit for the services.
 """
 
 import json
@@ -106,7 +107,7 @@ def list_remains(guest: Guest) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    "platform", [Platform(12, "x86_64"), Platform(13, "x86_64")], ids=str, indirect=True
+    "platform", [Platform(version, "x86_64") for version in (12, 13, 14)], ids=str, indirect=True
 )
 def test_limits_hold_through_the_life_of_the_unit(
     guest: Guest, archive: Path, tmp_path: Path

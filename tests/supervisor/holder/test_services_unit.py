@@ -5,7 +5,7 @@ import os
 import pytest
 
 from supervisor.holder import services_unit
-from supervisor.holder.services_unit import ServicesUnit, find_restrictions
+from supervisor.holder.services_unit import ServicesUnit, find_restrictions, starts_in_subgroup
 
 UNRESTRICTED = "MemoryMax=infinity\nAllowedCPUs=\nDevicePolicy=auto\nRestrictNetworkInterfaces=~\n"
 
@@ -36,3 +36,20 @@ def test_services_leave_only_an_unrestricted_unit_of_the_holder(
     reason = ServicesUnit(f"{tmp_path}/system.slice/{own_unit}", "1-2").start()
     assert (reason == "") == is_started
     assert any(command[0] == "systemd-run" for command in commands) == is_started
+
+
+@pytest.mark.parametrize(
+    ("output", "expected"),
+    [
+        ("systemd 252 (252.39-1~deb12u1)\n+PAM +AUDIT\n", False),
+        ("systemd 255 (255.4-1ubuntu8)\n", True),
+        ("systemd 257 (257.9-1~deb13u1)\n", True),
+        ("systemd 258 (258~rc1-1)\n", False),
+        ("", False),
+    ],
+)
+def test_only_some_versions_of_systemd_start_the_holder_in_its_subgroup(
+    monkeypatch, output, expected
+) -> None:
+    monkeypatch.setattr(services_unit, "_run", lambda *argv: output)
+    assert starts_in_subgroup() == expected
