@@ -40,7 +40,8 @@ from supervisor.cli.systemd_unit import find_unit_root
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 
 # The restore unit comes first, because it would start services.
-UNITS: Final = ("stead-restore.service", "stead.service", "stead-metadata.service")
+METADATA_UNIT: Final = "stead-metadata.service"
+UNITS: Final = ("stead-restore.service", "stead.service", METADATA_UNIT)
 PACKAGED_UNITS: Final = (
     "/lib/systemd/system/stead.service",
     "/usr/lib/systemd/system/stead.service",
@@ -210,6 +211,8 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
     root, system = installation.root, installation.system
     units = [path for name in UNITS if (path := system.unit.with_name(name)).exists()]
     for unit in units:
+        if unit.name == METADATA_UNIT:
+            _require_stopped(root)  # This unit hides the instance's AWS role from the services.
         run_system_command("systemctl", "disable", "--now", unit.name)
     _require_stopped(root)
     remaining = delete(*units, system.needrestart)

@@ -176,6 +176,7 @@ def test_nothing_is_deleted_while_services_may_run(
 
 
 def test_a_service_that_outlived_its_supervisor_prevents_the_removal(system: SystemPaths) -> None:
+    write_files(system, {"etc/systemd/system/stead-metadata.service"})
     before = list_files(system)
     with (
         subprocess.Popen(
@@ -188,6 +189,10 @@ def test_a_service_that_outlived_its_supervisor_prevents_the_removal(system: Sys
     ):
         remove(system, purge=True)
     assert list_files(system) == before
+    guard_removal = "systemctl disable --now stead-metadata.service"
+    assert guard_removal not in read_commands(system)
+    remove(system, purge=True)
+    assert guard_removal in read_commands(system)
 
 
 @pytest.mark.parametrize("name", ["cache", "scratch"])
