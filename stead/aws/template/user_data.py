@@ -177,7 +177,7 @@ def render_cloud_config(config: CloudConfig) -> str:
         raise LimitError(
             "user data",
             f"is {len(text.encode())} bytes, but EC2 accepts at most {USER_DATA_MAX}",
-            next="shorten the file passed to --file",
+            next="shorten --file, or use fewer keys or Ed25519 keys in --operators",
         )
     return text
 

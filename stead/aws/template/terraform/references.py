@@ -19,8 +19,8 @@ PSEUDO_PARAMETERS: Final = {
     "AWS::URLSuffix": "data.aws_partition.current.dns_suffix",
 }
 ZONES: Final = "data.aws_availability_zones.available.names"
-# A placeholder of Fn::Sub, such as `${AWS::Region}`, `${Balancer.DNSName}` or `${!literal}`.
-PLACEHOLDER: Final = re.compile(r"\$\{([!\w.:]+)\}")
+# A placeholder of Fn::Sub, such as `${AWS::Region}` or `${Balancer.DNSName}`.
+PLACEHOLDER: Final = re.compile(r"\$\{([\w.:]+)\}")
 
 
 class References:
@@ -87,13 +87,10 @@ class References:
         parts: list[str | Expression] = []
         # The split alternates between literal text and the contents of placeholders.
         for index, piece in enumerate(PLACEHOLDER.split(text)):
-            if index % 2 == 0:
-                if piece:
-                    parts.append(piece)
-            elif piece.startswith("!"):
-                parts.append("${" + piece.removeprefix("!") + "}")
-            else:
+            if index % 2:
                 parts.append(Expression(self.translate_reference(piece)))
+            elif piece:
+                parts.append(piece.replace("${!", "${"))
         if len(parts) == 1 and isinstance(parts[0], Expression):
             return parts[0]
         return Text(tuple(parts))

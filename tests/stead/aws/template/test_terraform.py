@@ -87,6 +87,12 @@ def test_replacing_the_depot_cannot_replace_its_volume() -> None:
     assert re.search(r"user_data_replace_on_change += true", bodies["depot"])
 
 
+@pytest.mark.parametrize("literal", ["${PORT}", "${PORT:-80}", "${a ${b}}", "${", "${!x}"])
+def test_a_host_file_keeps_what_looks_like_a_placeholder(literal: str) -> None:
+    module = text(replace(FLEETS["depot"], host_file=f"# <{literal}>\n"))
+    assert f"<{literal}>".replace("${", "$${") in module
+
+
 def test_text_is_escaped_as_terraform_reads_it() -> None:
     body = {
         "a": 'say "${NAME}" and 100%{x}\t\\',
