@@ -27,7 +27,7 @@ ANY_TARGET: Final = "*"  # The operator has not named a host, so the grant only 
 
 
 class Challenge(Struct, frozen=True, kw_only=True):
-    """A host's request for a grant. `fingerprints` identifies the operators' keys."""
+    """A host's request for a grant. `fingerprints` lists the operators' keys by preference."""
 
     ring: bytes
     lock_id: bytes

@@ -87,6 +87,15 @@ class OperatorList(Struct, frozen=True, kw_only=True):
         operator = self.find_operator(key)
         return operator is not None and operator.is_administrator
 
+    def list_keys_by_privilege(self) -> list[str]:
+        """Return all keys, starting with those that permit the most."""
+        ranked = sorted(
+            self.operators,
+            key=lambda entry: (entry.is_administrator, list(OperatorRole).index(entry.role)),
+            reverse=True,
+        )
+        return [operator.key for operator in ranked]
+
     def list_administrators(self) -> list[str]:
         return [operator.key for operator in self.operators if operator.is_administrator]
 

@@ -24,6 +24,7 @@ OPERATORS_MAX: Final = 64
 NAME_MAX: Final = 64
 GROUP_PATTERN: Final = re.compile(r"\*|[A-Za-z0-9_*-]+\.[A-Za-z0-9_*-]+")
 KEY_TYPE: Final = re.compile(r"(ssh|ecdsa|sk)-\S+")
+KEY_DATA: Final = re.compile(r"AAAA[A-Za-z0-9+/]{20}")
 LINE_FORMAT: Final = "[role=ROLE] [groups=GROUP,GROUP] KEY-TYPE KEY NAME"
 
 
@@ -72,10 +73,12 @@ def _parse_operator(words: list[str], place: str) -> Operator:
                 advice = f"write {LINE_FORMAT}; the roles are {', '.join(OperatorRole)}"
                 raise FormatError(place, f"has the unknown setting {word[:40]!r}", next=advice)
     key = parse_public_key(" ".join(words[start : start + 2]), place)
-    comment = words[start + 2 :]
-    if any(word.startswith(("role=", "groups=")) for word in comment):
+    comment = " ".join(words[start + 2 :])
+    if KEY_DATA.search(comment):
+        raise FormatError(place, "has more than one key", next="put each key on its own line")
+    if "role=" in comment or "groups=" in comment:
         raise FormatError(place, "has a setting after its key", next=f"write {LINE_FORMAT}")
-    name = re.sub(r"[^\w.@+-]+", "-", " ".join(comment) or compute_fingerprint(key)[:15])
+    name = re.sub(r"[^\w.@+-]+", "-", comment or compute_fingerprint(key)[:15])
     return Operator(name=name[:NAME_MAX], key=key, role=role, groups=tuple(groups))
 
 

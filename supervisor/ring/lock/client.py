@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import tempfile
 import threading
-from collections.abc import Collection, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -52,27 +53,27 @@ def sign_list(operators: OperatorList, allowed_keys: Collection[str]) -> Operato
     return signed
 
 
-def sign(message: bytes, fingerprints: Collection[str]) -> bytes:
-    """Sign with the configured key or else one of those named. Return b"" if there is none."""
+def sign(message: bytes, fingerprints: Sequence[str]) -> bytes:
+    """Sign with the configured key or else the first named one. Return b"" if there is none."""
     if configured := os.environ.get(KEY_VARIABLE):
         return _run_ssh_keygen(message, Path(configured).expanduser())
-    for key in _list_agent_keys():
-        if _has_fingerprint(key, fingerprints):
-            with tempfile.TemporaryDirectory() as directory:
-                path = Path(directory, "key.pub")
-                path.write_text(key)
-                return _run_ssh_keygen(message, path)
-    for path, key in _list_key_files():
-        if _has_fingerprint(key, fingerprints):
+    if key := _choose_key(_list_agent_keys(), fingerprints):
+        with tempfile.TemporaryDirectory() as directory:
+            path = Path(directory, "key.pub")
+            path.write_text(key)
             return _run_ssh_keygen(message, path)
-    return b""
+    paths = dict(_list_key_files())
+    key = _choose_key(paths, fingerprints)
+    return _run_ssh_keygen(message, paths[key]) if key else b""
 
 
-def _has_fingerprint(key: str, fingerprints: Collection[str]) -> bool:
-    try:
-        return compute_fingerprint(key) in fingerprints
-    except (IndexError, ValueError):
-        return False
+def _choose_key(keys: Iterable[str], fingerprints: Sequence[str]) -> str:
+    """Return the key whose fingerprint is listed first, or "" if none is listed."""
+    keys_by_fingerprint = {}
+    for key in keys:
+        with suppress(IndexError, ValueError):
+            keys_by_fingerprint[compute_fingerprint(key)] = key
+    return next(filter(None, map(keys_by_fingerprint.get, fingerprints)), "")
 
 
 def _list_agent_keys() -> list[str]:
@@ -87,13 +88,13 @@ def _list_agent_keys() -> list[str]:
     return result.stdout.decode(errors="replace").splitlines()
 
 
-def _list_key_files() -> Iterator[tuple[Path, str]]:
-    """Yield each private key file in ~/.ssh with its public key."""
+def _list_key_files() -> Iterator[tuple[str, Path]]:
+    """Yield each public key in ~/.ssh with the file of its private key."""
     with suppress(OSError, RuntimeError):  # The user may have no home directory.
         for path in sorted(Path.home().glob(".ssh/*.pub")):
             with suppress(OSError):
                 if path.with_suffix("").is_file():
-                    yield path.with_suffix(""), path.read_text(errors="replace")
+                    yield path.read_text(errors="replace"), path.with_suffix("")
 
 
 def _run_ssh_keygen(message: bytes, key_file: Path) -> bytes:
@@ -101,18 +102,35 @@ def _run_ssh_keygen(message: bytes, key_file: Path) -> bytes:
         raise NotFoundError(
             "ssh-keygen", "is needed to sign for a locked ring", next="install OpenSSH 8.2 or later"
         )
-    # The message is a file, because ssh-keygen reads a passphrase only if stdin is the terminal.
-    with _PROMPT_LOCK, tempfile.TemporaryDirectory() as directory:
+    with _PROMPT_LOCK, tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
+        # ssh-keygen may refuse to ask for a passphrase unless its stdin is the terminal.
+        try:
+            stdin = stack.enter_context(Path("/dev/tty").open("rb", buffering=0)).fileno()
+        except OSError:
+            stdin = subprocess.DEVNULL
         path = Path(directory, "message")
         path.write_bytes(message)
         arguments = [program, "-Y", "sign", "-n", NAMESPACE, "-f", str(key_file), str(path)]
-        stdin = None if os.isatty(0) else subprocess.DEVNULL
         result = subprocess.run(arguments, stdin=stdin, capture_output=True, check=False)
         if result.returncode == 0:
             return decode_signature(path.with_suffix(".sig").read_text())
-    lines = result.stderr.decode(errors="replace").strip().splitlines() or ["no reason given"]
+    output = result.stderr.decode(errors="replace")
+    lines = output.strip().splitlines() or ["no reason given"]
     raise DeniedError(
         "ssh-keygen",
         f"could not sign the command: {lines[-1]}",
-        next=f"add your key to the agent with ssh-add, or set {KEY_VARIABLE} to its file",
+        next=_suggest_remedy(key_file, output),
     )
+
+
+def _suggest_remedy(key_file: Path, error_output: str) -> str:
+    name = shlex.quote(str(key_file))
+    if "agent refused" in error_output:
+        return "confirm the request in your agent, or unset SSH_AUTH_SOCK to sign with a key file"
+    with suppress(OSError):
+        if key_file.stat().st_mode & 0o077 and key_file.suffix != ".pub":
+            return f"chmod 600 {name}"
+        # Unlike OpenSSH's own format, a PEM file does not expose its public key.
+        if "load public key" in error_output:
+            return f"ssh-keygen -y -f {name} > {name}.pub"
+    return f"add your key to the agent with ssh-add, or set {KEY_VARIABLE} to its file"

@@ -103,7 +103,7 @@ class Challenges:
             del self._offered[next(iter(self._offered))]
         key = MemberKey(secrets.token_bytes(32))
         self._offered[key.public_key] = key, clock.now() + CHALLENGE_S
-        keys = (operator.key for operator in trust.operators.operators)
+        keys = trust.operators.list_keys_by_privilege()
         challenge = Challenge(
             ring=trust.ring,
             lock_id=trust.operators.lock_id,

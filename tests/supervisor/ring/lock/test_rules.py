@@ -1,19 +1,22 @@
 """The operators file, the succession of lists, and the scopes of commands."""
 
+import subprocess
+
 import pytest
 from msgspec.structs import replace
 
 from stead.project.agent_protocol import operations
 from stead.project.signing import may_sign
-from steadlib.errors import FormatError
+from steadlib.errors import DeniedError, FormatError
 from supervisor.api.commands import table
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.model.lock import scopes
 from supervisor.model.lock.operator_list import NEVER_LOCKED, find_latest
 from supervisor.model.lock.operators_file import parse_operators
+from supervisor.model.lock.ssh_keys import compute_fingerprint, find_signer
 from supervisor.ring.lock import files
-from supervisor.ring.lock.client import sign_list
-from tests.supervisor.ring.lock.keys import People
+from supervisor.ring.lock.client import sign, sign_list
+from tests.supervisor.ring.lock.keys import People, write_key
 
 
 @pytest.fixture
@@ -44,6 +47,9 @@ def test_the_file_has_roles_groups_and_comments(people):
         "{ann}\nrole=admin {bob}",
         "{ann}\ngroups=web {bob}",
         "{ann}\n{bob} role=view",
+        "{ann}\n{bob},role=view",
+        "{ann}{bob}",
+        "{ann} {bob}",
         "{ann}\nno-pty {bob}",
         "{ann}\nssh-ed25519 AAAAC3Nz",
         "{ann}\nssh-ed25519",
@@ -59,24 +65,49 @@ def test_an_unclear_file_is_rejected(people, text):
 
 @pytest.mark.slow
 def test_a_list_needs_an_administrator_of_the_one_that_it_replaces(people):
-    def sign(signer, previous, *names, **changes):
+    def sign_next(signer, previous, *names, **changes):
         people.log_in(signer)
         wanted = parse_operators("\n".join(map(people.get_line, names)), "file")
         ancestors = (previous.id, *previous.ancestors)
         fields = {"generation": previous.generation + 1, "ancestors": ancestors, **changes}
         return sign_list(replace(wanted, **fields), wanted.list_administrators())
 
-    first = sign("ann", NEVER_LOCKED, "ann", "bob")
-    second = sign("bob", first, "bob", "eve")
-    third = sign("eve", second, "eve")
+    first = sign_next("ann", NEVER_LOCKED, "ann", "bob")
+    second = sign_next("bob", first, "bob", "eve")
+    third = sign_next("eve", second, "eve")
     assert find_latest(first, [third, second]) == third
     assert find_latest(first, [third]) == first
-    assert find_latest(second, [first, sign("ann", second, "ann", "bob")]) == second
-    concurrent = sign("bob", sign("bob", first, "ann", "bob"), "ann", "bob")
+    assert find_latest(second, [first, sign_next("ann", second, "ann", "bob")]) == second
+    concurrent = sign_next("bob", sign_next("bob", first, "ann", "bob"), "ann", "bob")
     assert find_latest(second, [concurrent]) == second
     assert find_latest(second, [replace(third, open_groups=("*",))]) == second
     pin = parse_operators(people.get_line("ann"), "file")
     assert find_latest(pin, [third, second, first]) == third
+
+
+@pytest.mark.slow
+def test_a_user_with_several_keys_signs_with_the_most_privileged_one(people, tmp_path):
+    a, b, c = (write_key(tmp_path / "ann/.ssh", name) for name in "abc")
+    operators = parse_operators(f"role=view {a}\nrole=operate {b}\n{c}", "file")
+    fingerprints = [compute_fingerprint(key) for key in operators.list_keys_by_privilege()]
+    for start, expected in enumerate((c, b, a)):
+        assert expected.startswith(find_signer(b"text", sign(b"text", fingerprints[start:])))
+
+
+@pytest.mark.slow
+def test_a_key_file_that_ssh_keygen_cannot_use_is_reported_with_its_remedy(
+    people, tmp_path, monkeypatch
+):
+    key = tmp_path / "ec2.pem"
+    subprocess.run(["ssh-keygen", "-q", "-t", "rsa", "-m", "pem", "-N", "", "-f", key], check=True)
+    key.with_name("ec2.pem.pub").unlink()
+    key.chmod(0o644)
+    monkeypatch.setenv("STEAD_OPERATOR_KEY", str(key))
+    for _ in range(2):
+        with pytest.raises(DeniedError) as refusal:
+            sign(b"text", [])
+        subprocess.run(refusal.value.next, shell=True, check=True)
+    assert sign(b"text", [])
 
 
 def test_a_host_whose_list_is_damaged_stays_locked(people, tmp_path):
