@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from supervisor.base import clock
 from supervisor.base.text import summarize_names
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.record_types import fact_prefix
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
 FACT: Final = "lock"
 NEXT_STEP: Final = "stead ring operators"
+DROPPED_NOTICE_S: Final = 24 * 3600
 
 
 class Notice(NamedTuple):
@@ -56,10 +58,16 @@ def list_ring_notices(ring: Ring) -> list[Notice]:
     if ring.lock.operators == UNREADABLE:
         reason = "this host cannot read its operator list, and accepts no changes"
         return [Notice(reason, "stead ring lock --pin FILE")]
-    if not ring.lock.is_locked or not (peers := list_differing_peers(ring)):
-        return []
-    names = summarize_names(sorted(peer.display_name for peer in peers))
-    return [Notice(f"the ring lock has other operators, or is not in force, on {names}", NEXT_STEP)]
+    notices = []
+    if ring.lock.is_locked and (peers := list_differing_peers(ring)):
+        names = summarize_names(sorted(peer.display_name for peer in peers))
+        reason = f"the ring lock has other operators, or is not in force, on {names}"
+        notices.append(Notice(reason, NEXT_STEP))
+    cutoff = clock.now() - DROPPED_NOTICE_S
+    if keys := sorted(key for key, at in ring.lock.dropped_at.items() if at > cutoff):
+        reason = f"changes to {summarize_names(keys)} were dropped when the operators changed"
+        notices.append(Notice(reason, "repeat the changes and revocations that you still want"))
+    return notices
 
 
 def list_service_notices(ring: Ring, group: str, member: GroupMember | None) -> list[Notice]:

@@ -111,10 +111,13 @@ async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDr
     stored = list_documents.read_stored_lists(host.records)
     earlier = [entry.id for entry in sorted(stored, key=lambda entry: -entry.generation)]
     ancestors = dict.fromkeys([current.id, *forks, *current.ancestors, *earlier])
+    generations = (entry.generation for entry in ring.lock.list_known_lists() if entry.id in forks)
+    # Any member can publish a list, so the generation that it claims counts only up to a limit.
+    generation = min(max([current.generation, *generations]), current.generation + ANCESTORS_MAX)
     successor = OperatorList(
         ring=host.records.ring,
         lock_id=(current.is_locked and current.lock_id) or secrets.token_bytes(LOCK_ID_SIZE),
-        generation=current.generation + 1,
+        generation=generation + 1,
         ancestors=tuple(ancestors)[:ANCESTORS_MAX],
         pages=tuple(map(hash16, pages)),
     )
@@ -186,6 +189,13 @@ async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockSt
     ring, operators = host.ring, request.operators
     if operators.ring != host.records.ring or not operators.is_administrator(operators.signer):
         raise TrustError("the operator list", "is not signed by one of its administrators")
+    if operators.is_locked and (unlocked := list_unlocked_members(host)):
+        raise ConflictError(
+            "the ring",
+            f"is unlocked on {name_members(unlocked)}, and this host has rejected the changes made "
+            "since then, so they would be lost",
+            next=f"run the command on {unlocked[0].display_name}",
+        )
     pages = host.parts[LockKeeper].get_drafted_pages(operators.pages)
     successor = Trust(operators.ring, operators, list_documents.split_pages(pages), operators)
     if (
@@ -214,6 +224,25 @@ async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockSt
     await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
     warn_about_auto_scaling(host, say)
     return build_status(host)
+
+
+def list_unlocked_members(host: Host) -> list[RingMember]:
+    """Return the members that an administrator has unlocked while this host has stayed locked."""
+    current = host.ring.lock.operators
+    if not current.is_locked:
+        return []
+    unlocking_ids = {
+        entry.id
+        for entry in host.ring.lock.list_known_lists()
+        if not entry.is_locked
+        and entry.id not in current.ancestors
+        and current.is_administrator(entry.signer)
+    }
+    return [
+        member
+        for member in list_others(host)
+        if lock_notices.get_list_id(host.ring, member) in unlocking_ids
+    ]
 
 
 def warn_about_auto_scaling(host: Host, say: ProgressCallback) -> None:

@@ -12,7 +12,13 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
+from supervisor.gossip.concurrency import tables
+from supervisor.gossip.concurrency.lineage import Lineage
+from supervisor.gossip.concurrency.versions import read_current, read_version
+from supervisor.gossip.concurrency.writes import has_lineage
+from supervisor.gossip.messages import Record
 from supervisor.gossip.records.digest import hash16
+from supervisor.gossip.records.records import Records
 from supervisor.model.lock.operator_list import NEVER_LOCKED
 from supervisor.model.secrets import sealed
 from supervisor.ring import lock_notices
@@ -122,10 +128,23 @@ class LockKeeper(HostPart):
             if operators.is_pin or list_documents.read_carried(host.records, operators) is None:
                 return
             current = host.records.get(key)
-            for record in host.records.history(key):
-                if lock.accepts(record):
-                    continue
+            invalid = [record for record in host.records.history(key) if not lock.accepts(record)]
+            for record in invalid:
                 host.records.discard(record)
-                if record is current and not key.startswith(list_documents.PREFIX):
-                    message = f"dropped revision {record.version.major}: no operator approves it"
-                    host.journal.write("ring", key, message, level="warning")
+            if current in invalid and not key.startswith(list_documents.PREFIX):
+                message = f"dropped revision {current.version.major}: no operator approves it"
+                host.journal.write("ring", key, message, level="warning")
+            if any(has_lost_request(host.records, record) for record in invalid):
+                lock.dropped_at[key] = clock.now()
+
+
+def has_lost_request(records: Records, discarded: Record) -> bool:
+    """Return whether a discarded record has a change that no stored record has seen."""
+    table_key = discarded.key.rpartition("/")[0]
+    if tables.is_table(table_key) and table_key != tables.DELETIONS_KEY:
+        return bool(tables.read_table(discarded).keys() - tables.read_rows(records, table_key))
+    if not has_lineage(discarded.key):
+        return False
+    current = read_current(records, discarded.key)
+    lineage = current.lineage if current is not None else Lineage()
+    return not lineage.covers(read_version(records, discarded).lineage)

@@ -3,7 +3,7 @@
 A table maps an ID to a sequence number and some data. Two versions merge by keeping the higher row
 of each ID, so no lineage is needed. A full table evicts its oldest rows.
 
-No host may merge versions in a locked ring. There, each host writes to its own *shard*, such as
+No host may merge versions in a locked ring. There, each process writes to its own *shard*, such as
 `ring/revoked/3f9c0a12`, and readers combine the shards. This module performs no I/O.
 """
 
@@ -16,7 +16,7 @@ from steadlib.errors import InputError
 from steadlib.messages import from_plain
 from steadlib.wire import encode
 from supervisor.gossip.concurrency.lineage import Counter, decode_fields
-from supervisor.gossip.messages import SIGNATURE_SIZE, MemberId, Record
+from supervisor.gossip.messages import SIGNATURE_SIZE, Record
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records
 
@@ -33,9 +33,9 @@ def is_table(key: str) -> bool:
     return key in (REVOKED_KEY, DELETIONS_KEY) or key.split("/")[2:] == [REMOVED_READERS]
 
 
-def choose_key(records: Records, key: str, writer: MemberId) -> str:
-    """Return the key of the document to which a member adds a table's rows."""
-    return f"{key}/{writer.hex()[:8]}" if records.is_locked else key
+def choose_key(records: Records, key: str) -> str:
+    """Return the key of the document to which this process adds a table's rows."""
+    return f"{key}/{records.writer_id.hex()[:8]}" if records.is_locked else key
 
 
 def read_rows(records: Records, key: str) -> Table:

@@ -24,7 +24,7 @@ from supervisor.gossip.concurrency.lineage import (
 )
 from supervisor.gossip.concurrency.versions import read_current, read_version
 from supervisor.gossip.keys.identity import MemberKey
-from supervisor.gossip.messages import MemberId, Record
+from supervisor.gossip.messages import Record
 from supervisor.gossip.record_types import classify_key
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records, content_hash
@@ -79,7 +79,8 @@ def draft_write(
         for record, _ in records.undecided
         if record.key == key
     ]
-    stamp = (_choose_slot(author.id, combine(lineage, *resolved), displaced), plain.version.major)
+    slot = _choose_slot(records.writer_id, combine(lineage, *resolved), displaced)
+    stamp = (slot, plain.version.major)
     if requested or (key in sets.ELEMENT_FIELDS and not records.is_locked):
         lineage = combine(lineage, *resolved, Lineage(dict([stamp])))
     if fields is None:
@@ -93,15 +94,15 @@ def draft_write(
     return [records.draft_document(key, body, expect=expect, author=author, revision=revision)]
 
 
-def _choose_slot(member: MemberId, lineage: Lineage, displaced: Iterable[Lineage]) -> bytes:
-    """Return the member's first slot that has no displaced write, which it would seem to cover."""
+def _choose_slot(writer_id: bytes, lineage: Lineage, displaced: Iterable[Lineage]) -> bytes:
+    """Return the writer's first slot that has no displaced write, which it would seem to cover."""
     blocked = {
         slot
         for other in displaced
         for slot, revision in other.seen.items()
         if revision > lineage.seen.get(slot, 0)
     }
-    slots = (hash16(member, str(number).encode())[:SLOT_SIZE] for number in count())
+    slots = (hash16(writer_id, str(number).encode())[:SLOT_SIZE] for number in count())
     return next(slot for slot in slots if slot not in blocked)
 
 
@@ -112,7 +113,7 @@ def _draft_deletion_row(
     row = {tables.identify_deletion(tombstone): encode(to_plain(lineage))}
     try:
         body = tables.add_rows(key, tables.read_rows(records, key), row)
-        own_key = tables.choose_key(records, key, author.id)
+        own_key = tables.choose_key(records, key)
         return [records.draft_document(own_key, body, expect=None, author=author)]
     except LimitError:  # A full ring must still accept deletions.
         return []

@@ -33,6 +33,7 @@ to a write that loses.
 
 from __future__ import annotations
 
+import secrets
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -235,6 +236,9 @@ class Records:
         is_known_member: Callable[[MemberId], bool] = lambda _: True,
     ) -> None:
         self.ring = ring
+        # This identifies the writes of one process. A member's ID would not do, because a host
+        # that is restored from a disk image has not seen all of its own writes.
+        self.writer_id = secrets.token_bytes(8)
         self.is_known_member = is_known_member
         # A callback that returns the generation in which a member joined or recovered. It is set
         # together with `is_known_member`.

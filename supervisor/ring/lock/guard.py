@@ -30,6 +30,7 @@ class RingLock:
     def __init__(self, directory: Path, records: Records, say: Callable[[str], None]) -> None:
         self.directory = directory
         self.challenges = Challenges()
+        self.dropped_at: dict[str, float] = {}  # When a list has invalidated a change, by key.
         self._is_required = files.is_lock_required(directory)
         self._records, self._log = records, say
         self._rejected: dict[Record, int] = {}
@@ -51,6 +52,11 @@ class RingLock:
     @property
     def has_rejections(self) -> bool:
         return bool(self._rejected)
+
+    def list_known_lists(self) -> list[OperatorList]:
+        """Return the stored lists, and the rejected ones, which include concurrent lists."""
+        rejected = list_documents.read_lists(self._rejected, self._records.ring)
+        return [*list_documents.read_stored_lists(self._records), *rejected]
 
     def admit(self, record: Record) -> bool:
         """Return whether a document is valid, and otherwise keep it for `follow`."""

@@ -20,9 +20,9 @@ def make_key(name):
 class Replica:
     def __init__(self, name):
         self.key = make_key(name)
-        self.records = Records(bytes(8), lambda *_: True)
-        self.reconciler = Reconciler(self.records)
         self.fallbacks = {}  # A disk also keeps the version before the current one.
+        self.start_count = 0
+        self.start([])
 
     def merge(self, record):
         before = self.records.get(record.key)
@@ -32,9 +32,16 @@ class Replica:
             for derived in self.reconciler.derive(record.key):
                 self.merge(derived)
 
+    def read_disk(self):
+        return [*self.fallbacks.values(), *self.records.iter_all()]
+
     def restart(self):
-        stored = [*self.fallbacks.values(), *self.records.iter_all()]
+        self.start(self.read_disk())
+
+    def start(self, stored):
+        self.start_count += 1
         self.records = Records(bytes(8), lambda *_: True)
+        self.records.writer_id = self.key.id + bytes([self.start_count])
         self.reconciler = Reconciler(self.records)
         for record in stored:
             self.records.merge(record)

@@ -261,3 +261,16 @@ def test_a_key_that_the_expelled_member_may_have_seen_does_not_survive():
 def test_concurrent_expulsions_exclude_both_members_and_call_for_another_key():
     keys = merge_key_changes([expel(2, b"x")], [expel(3, b"y")])
     assert (len(keys.keys), keys.is_exposed, keys.roster) == (1, True, b"z" * 12)
+
+
+def test_a_host_that_is_restored_from_an_image_does_not_overwrite_its_later_write():
+    restored, other = fork(FILE, {"text": "imaged"})
+    image = restored.read_disk()
+    restored.write(FILE, {"text": "acknowledged"})
+    converge(restored, other)
+    restored.start(image)
+    for text in ("one", "two"):
+        restored.write(FILE, {"text": text})
+    converge(restored, other)
+    (conflict,) = other.conflicts
+    assert parse_version(conflict.displaced).fields == {"text": "acknowledged"}

@@ -1,0 +1,99 @@
+"""Changes to a ring's operators, and restored hosts, lose no acknowledged write silently."""
+
+import json
+import shutil
+
+import pytest
+
+from steadlib.errors import ConflictError
+from supervisor.model.lock.operators_file import parse_operators
+from supervisor.ring.lock import files
+from tests.sim.test_concurrent_changes import GROUP, list_incidents, run, set_password, start_web
+from tests.sim.test_ring_lock import fleet, lock, people
+
+__all__ = ["fleet", "people"]
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+
+
+def create_token(host, name):
+    return json.loads(run(host, "sup", "token", "create", "--name", name, "--json"))
+
+
+def test_a_host_that_stayed_locked_cannot_lock_the_ring_again(fleet, people):
+    (a,) = start_web(fleet, count=1)
+    lock(a, people)
+    pin = parse_operators(people.get_line("ann"), "operators")
+    files.apply_launch_setting(a.root.path.parent / "h2/sup/default/ring", pin)
+    admin = fleet.add_host(load=False)
+    fleet.wait(30)
+    a.stead("ring", "unlock")
+    run(a, "config", "apply", GROUP, "word=open")
+    set_password(a, "secret", "--for", "h1")
+    fleet.wait(60)
+    refusal = admin.stead("ring", "lock", people.write_file("ann"))
+    assert refusal.returncode == ConflictError.exit_code
+    lock(a, people)
+    fleet.wait(120)
+    assert a.serves(word="open", password="secret")
+    assert admin.inside.ring.lock.operators == a.inside.ring.lock.operators
+
+
+def test_one_command_ends_a_fork_whose_other_side_has_more_lists(fleet, people):
+    a, b = fleet.add_hosts(2)
+    lock(a, people)
+    fleet.partition([a], [b])
+    a.stead("ring", "lock", people.write_file("ann", "bob"))
+    for name in ("cy", "di"):
+        b.stead("ring", "lock", people.write_file("ann", name))
+    fleet.heal()
+    fleet.wait(60)
+    lock(a, people)
+    assert a.inside.ring.lock.operators == b.inside.ring.lock.operators
+
+
+@pytest.mark.parametrize("change", ["revocation", "configuration", "replaced configuration"])
+@pytest.mark.parametrize("is_concurrent", [False, True])
+def test_a_change_that_races_its_operators_removal_is_an_incident(
+    fleet, people, change, is_concurrent
+):
+    a, b = start_web(fleet)
+    lock(a, people, "ann", "bob")
+    token = create_token(a, "eve")
+    fleet.wait(10)
+    if is_concurrent:
+        fleet.partition([a], [b])
+    people.log_in("bob")
+    if change == "revocation":
+        run(b, "sup", "token", "revoke", token["id"])
+    else:
+        run(b, "config", "apply", GROUP, "word=bob", "--no-wait")
+    fleet.wait(5)
+    people.log_in("ann")
+    if change == "replaced configuration":
+        for word in ("one", "two"):
+            run(a, "config", "apply", GROUP, f"word={word}", "--no-wait")
+    a.stead("ring", "lock", people.write_file("ann"))
+    fleet.heal()
+    fleet.wait(300)
+    assert ("degraded" in list_incidents(a)) == is_concurrent
+    assert bool(b.inside.ring.lock.dropped_at) == is_concurrent
+
+
+def test_a_host_that_is_restored_from_an_image_does_not_undo_its_revocation(fleet, people):
+    a, b = fleet.add_hosts(2)
+    lock(a, people)
+    first, *others = (create_token(a, name) for name in ("one", "two", "three"))
+    fleet.wait(10)
+    image = shutil.copytree(a.root.path, a.root.path.with_name("image"), symlinks=True)
+    run(a, "sup", "token", "revoke", first["id"])
+    fleet.isolate(a)
+    a.power_off()
+    shutil.rmtree(a.root.path)
+    image.rename(a.root.path)
+    a.power_on()
+    a.until("it is up", lambda: a.is_up)
+    for token in others:
+        run(a, "sup", "token", "revoke", token["id"])
+    fleet.heal()
+    fleet.wait(90)
+    assert not b.inside.remote.is_operator(first["token"])
