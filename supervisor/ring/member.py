@@ -531,10 +531,9 @@ class Ring:
     async def add_rows(self, key: str, rows: Mapping[bytes, bytes]) -> None:
         """Add rows to one of the documents in gossip/concurrency/tables.py."""
         if rows:
-            own_key = tables.choose_key(self.records, key)
+            own_key, body = tables.add_rows(self.records, key, rows)
             current = self.records.get(own_key)
             expect = NO_REVISION if current is None else current.version.major
-            body = tables.add_rows(key, tables.read_rows(self.records, key), rows)
             await self.put(own_key, body, expect=expect)
 
     async def adopt(self, record: Record) -> bool:

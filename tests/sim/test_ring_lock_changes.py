@@ -6,7 +6,9 @@ import shutil
 import pytest
 
 from steadlib.errors import ConflictError
+from supervisor.api.lock.keeper import LockKeeper
 from supervisor.model.lock.operators_file import parse_operators
+from supervisor.ring import lock_notices
 from supervisor.ring.lock import files
 from tests.sim.test_concurrent_changes import GROUP, list_incidents, run, set_password, start_web
 from tests.sim.test_ring_lock import fleet, lock, people
@@ -38,6 +40,20 @@ def test_a_host_that_stayed_locked_cannot_lock_the_ring_again(fleet, people):
     assert admin.inside.ring.lock.operators == a.inside.ring.lock.operators
 
 
+def test_a_member_cannot_block_a_recovery_by_claiming_an_old_unlock(fleet, people, monkeypatch):
+    a, b = fleet.add_hosts(2)
+    lock(a, people)
+    run(a, "ring", "unlock")
+    facts = {lock_notices.FACT: a.inside.ring.lock.operators.id}
+    lock(a, people)
+    monkeypatch.setattr(b.inside.parts[LockKeeper], "_get_lock_facts", lambda: facts)
+    for host in (a, b):
+        run(host, "ring", "lock", "--pin", people.write_file("ann", "bob"))
+    fleet.wait(30)
+    a.stead("ring", "lock", people.write_file("ann", "bob"))
+    assert not any(host.inside.ring.lock.operators.is_pin for host in (a, b))
+
+
 def test_one_command_ends_a_fork_whose_other_side_has_more_lists(fleet, people):
     a, b = fleet.add_hosts(2)
     lock(a, people)
@@ -51,7 +67,9 @@ def test_one_command_ends_a_fork_whose_other_side_has_more_lists(fleet, people):
     assert a.inside.ring.lock.operators == b.inside.ring.lock.operators
 
 
-@pytest.mark.parametrize("change", ["revocation", "configuration", "replaced configuration"])
+@pytest.mark.parametrize(
+    "change", ["revocation", "configuration", "replaced configuration", "secret"]
+)
 @pytest.mark.parametrize("is_concurrent", [False, True])
 def test_a_change_that_races_its_operators_removal_is_an_incident(
     fleet, people, change, is_concurrent
@@ -59,19 +77,24 @@ def test_a_change_that_races_its_operators_removal_is_an_incident(
     a, b = start_web(fleet)
     lock(a, people, "ann", "bob")
     token = create_token(a, "eve")
+    set_password(a, "first", "--for", "h1,h2")
     fleet.wait(10)
     if is_concurrent:
         fleet.partition([a], [b])
     people.log_in("bob")
     if change == "revocation":
         run(b, "sup", "token", "revoke", token["id"])
+    elif change == "secret":
+        set_password(b, "bob")
     else:
         run(b, "config", "apply", GROUP, "word=bob", "--no-wait")
     fleet.wait(5)
     people.log_in("ann")
-    if change == "replaced configuration":
-        for word in ("one", "two"):
+    for word in ("one", "two"):
+        if change == "replaced configuration":
             run(a, "config", "apply", GROUP, f"word={word}", "--no-wait")
+        elif change == "secret":
+            set_password(a, word)
     a.stead("ring", "lock", people.write_file("ann"))
     fleet.heal()
     fleet.wait(300)

@@ -235,6 +235,7 @@ def list_unlocked_members(host: Host) -> list[RingMember]:
         entry.id
         for entry in host.ring.lock.list_known_lists()
         if not entry.is_locked
+        and entry.lock_id == current.lock_id
         and entry.id not in current.ancestors
         and current.is_administrator(entry.signer)
     }

@@ -13,9 +13,11 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.gossip.concurrency import tables
+from supervisor.gossip.concurrency.conflicts import list_conflicts, parse_conflict
 from supervisor.gossip.concurrency.lineage import Lineage
 from supervisor.gossip.concurrency.versions import read_current, read_version
 from supervisor.gossip.concurrency.writes import has_lineage
+from supervisor.gossip.keys.identity import verify_record
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records
@@ -121,12 +123,13 @@ class LockKeeper(HostPart):
 
     async def _discard_invalid(self) -> None:
         host, lock = self._host, self._host.ring.lock
+        discarded: list[Record] = []
         for key in host.records.document_keys(""):
             await asyncio.sleep(0)  # Verifying all documents can take seconds.
             # A pin, or a list with a missing page, says nothing about the existing documents.
             operators = lock.operators
             if operators.is_pin or list_documents.read_carried(host.records, operators) is None:
-                return
+                break
             current = host.records.get(key)
             invalid = [record for record in host.records.history(key) if not lock.accepts(record)]
             for record in invalid:
@@ -134,8 +137,22 @@ class LockKeeper(HostPart):
             if current in invalid and not key.startswith(list_documents.PREFIX):
                 message = f"dropped revision {current.version.major}: no operator approves it"
                 host.journal.write("ring", key, message, level="warning")
-            if any(has_lost_request(host.records, record) for record in invalid):
-                lock.dropped_at[key] = clock.now()
+            discarded += invalid
+        self._report_lost_requests(discarded)
+
+    def _report_lost_requests(self, discarded: list[Record]) -> None:
+        records, lock = self._host.records, self._host.ring.lock
+        # An invalid version that has been overwritten survives only in an invalid conflict record.
+        conflicts = filter(None, map(parse_conflict, (*discarded, *lock.list_rejected())))
+        overwritten = (
+            conflict.displaced
+            for conflict in conflicts
+            if conflict.author == self._host.ring.identity.key.public_key
+            and verify_record(conflict.displaced, records.ring)
+        )
+        for record in (*discarded, *overwritten):
+            if has_lost_request(records, record):
+                lock.dropped_at[record.key] = clock.now()
 
 
 def has_lost_request(records: Records, discarded: Record) -> bool:
@@ -146,5 +163,7 @@ def has_lost_request(records: Records, discarded: Record) -> bool:
     if not has_lineage(discarded.key):
         return False
     current = read_current(records, discarded.key)
-    lineage = current.lineage if current is not None else Lineage()
-    return not lineage.covers(read_version(records, discarded).lineage)
+    lineages = [current.lineage if current is not None else Lineage()]
+    lineages += [conflict.lineage for conflict in list_conflicts(records, discarded.key)]
+    lost = read_version(records, discarded).lineage
+    return not any(lineage.covers(lost) for lineage in lineages)

@@ -109,7 +109,9 @@ def is_outdated(records: Records, conflict: Conflict) -> bool:
     """
     current = read_current(records, conflict.key)
     lineage = current.lineage if current is not None else Lineage()
-    return lineage.includes(conflict.lineage) and not conflict.lineage.includes(lineage)
+    # A full vector never takes over the stamps of an old conflict that has been resolved late.
+    has_seen = lineage.covers if conflict.is_resolved else lineage.includes
+    return has_seen(conflict.lineage) and not conflict.lineage.includes(lineage)
 
 
 def list_conflicts(records: Records, key: str | None = None) -> list[Conflict]:

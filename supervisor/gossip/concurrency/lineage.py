@@ -51,8 +51,16 @@ class Lineage(Struct, frozen=True, omit_defaults=True):
         return all(map(self.has_seen, other.seen.items()))
 
     def includes(self, other: Lineage) -> bool:
-        """Return whether all writes of `other` are known to have been seen."""
-        return all(revision <= self.seen.get(slot, 0) for slot, revision in other.seen.items())
+        """Return whether all writes of `other` are known to have been seen.
+
+        A full vector has evicted its oldest stamps, so it needs to list only the newer ones.
+        """
+        newest = max(other.seen.values(), default=0)
+        evicted = min(self.horizon, newest - 1) if len(self.seen) == SLOTS_MAX else 0
+        return all(
+            revision <= max(evicted, self.seen.get(slot, 0))
+            for slot, revision in other.seen.items()
+        )
 
 
 def combine(*lineages: Lineage) -> Lineage:

@@ -33,11 +33,6 @@ def is_table(key: str) -> bool:
     return key in (REVOKED_KEY, DELETIONS_KEY) or key.split("/")[2:] == [REMOVED_READERS]
 
 
-def choose_key(records: Records, key: str) -> str:
-    """Return the key of the document to which this process adds a table's rows."""
-    return f"{key}/{records.writer_id.hex()[:8]}" if records.is_locked else key
-
-
 def read_rows(records: Records, key: str) -> Table:
     """Return the rows of a table and all of its shards."""
     return _unite(read_table(records.get(name)) for name in (key, *records.keys(f"{key}/")))
@@ -67,10 +62,16 @@ def _unite(tables: Iterable[Table]) -> Table:
     return rows
 
 
-def add_rows(key: str, table: Table, rows: Mapping[bytes, bytes]) -> bytes:
-    """Return the body of a table with rows added or replaced."""
+def add_rows(records: Records, key: str, rows: Mapping[bytes, bytes]) -> tuple[str, bytes]:
+    """Return the key and the new body of the document in which this process adds rows."""
+    table = read_rows(records, key)
     sequence = 1 + max((number for number, _ in table.values()), default=0)
-    return encode_table(key, table, {row_id: (sequence, data) for row_id, data in rows.items()})
+    own_key = key
+    if records.is_locked:
+        own_key = f"{key}/{records.writer_id.hex()[:8]}"
+        table = read_table(records.get(own_key))
+    added = {row_id: (sequence, data) for row_id, data in rows.items()}
+    return own_key, encode_table(key, table, added)
 
 
 def identify_revocation(key: str, element_id: object) -> bytes:

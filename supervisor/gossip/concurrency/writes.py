@@ -109,11 +109,9 @@ def _choose_slot(writer_id: bytes, lineage: Lineage, displaced: Iterable[Lineage
 def _draft_deletion_row(
     records: Records, author: MemberKey, tombstone: Record, lineage: Lineage
 ) -> list[Record]:
-    key = tables.DELETIONS_KEY
     row = {tables.identify_deletion(tombstone): encode(to_plain(lineage))}
     try:
-        body = tables.add_rows(key, tables.read_rows(records, key), row)
-        own_key = tables.choose_key(records, key)
+        own_key, body = tables.add_rows(records, tables.DELETIONS_KEY, row)
         return [records.draft_document(own_key, body, expect=None, author=author)]
     except LimitError:  # A full ring must still accept deletions.
         return []

@@ -128,9 +128,10 @@ def _suggest_remedy(key_file: Path, error_output: str) -> str:
     if "agent refused" in error_output:
         return "confirm the request in your agent, or unset SSH_AUTH_SOCK to sign with a key file"
     with suppress(OSError):
-        if key_file.stat().st_mode & 0o077 and key_file.suffix != ".pub":
+        is_private_key = b"PRIVATE KEY" in key_file.read_bytes()
+        if is_private_key and key_file.stat().st_mode & 0o077:
             return f"chmod 600 {name}"
         # Unlike OpenSSH's own format, a PEM file does not expose its public key.
-        if "load public key" in error_output:
+        if is_private_key and "load public key" in error_output:
             return f"ssh-keygen -y -f {name} > {name}.pub"
     return f"add your key to the agent with ssh-add, or set {KEY_VARIABLE} to its file"

@@ -53,6 +53,9 @@ class RingLock:
     def has_rejections(self) -> bool:
         return bool(self._rejected)
 
+    def list_rejected(self) -> list[Record]:
+        return list(self._rejected)
+
     def list_known_lists(self) -> list[OperatorList]:
         """Return the stored lists, and the rejected ones, which include concurrent lists."""
         rejected = list_documents.read_lists(self._rejected, self._records.ring)

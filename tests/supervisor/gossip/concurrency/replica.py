@@ -69,11 +69,7 @@ class Replica:
         del fields["tokens"][token_id]
         self.write(key, fields)
         rows = tables.build_revocations(key, [token_id])
-        current = self.records.get(tables.REVOKED_KEY)
-        self.write(
-            tables.REVOKED_KEY,
-            tables.add_rows(tables.REVOKED_KEY, tables.read_table(current), rows),
-        )
+        self.write(*tables.add_rows(self.records, tables.REVOKED_KEY, rows))
 
     def resolve(self, conflict):
         assert self.records.get(conflict.record_key).version.major == Stage.OPEN

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from functools import reduce
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -274,3 +275,37 @@ def test_a_host_that_is_restored_from_an_image_does_not_overwrite_its_later_writ
     converge(restored, other)
     (conflict,) = other.conflicts
     assert parse_version(conflict.displaced).fields == {"text": "acknowledged"}
+
+
+def write_after_restarts(replica, count):
+    for number in range(count):
+        replica.restart()
+        replica.write(FILE, {"text": f"{replica.key.id.hex()} {number}"})
+
+
+@pytest.mark.parametrize("writes_before_resolving", [0, SLOTS_MAX + 1])
+def test_a_conflict_closes_although_the_lineage_is_full(writes_before_resolving):
+    a, b = fork(FILE, {"text": "first"})
+    write_after_restarts(a, SLOTS_MAX + 1)
+    converge(a, b)
+    write_after_restarts(a, 2)
+    write_after_restarts(b, 1)
+    converge(a, b)
+    write_after_restarts(a, writes_before_resolving)
+    (conflict,) = a.conflicts
+    a.resolve(conflict)
+    write_after_restarts(a, 1)
+    assert a.records.list_conflict_records() == []
+
+
+def test_a_full_lineage_causes_no_needless_conflict():
+    a, b, witness = fork(FILE, {"text": "first"}, 3)
+    write_after_restarts(a, SLOTS_MAX + 1)
+    converge(a, b, witness)
+    write_after_restarts(a, 1)
+    write_after_restarts(b, 2)
+    witness.pull(a)
+    witness.pull(b)
+    write_after_restarts(a, 2)
+    converge(a, b, witness)
+    assert [conflict.author for conflict in witness.conflicts] == [b.key.public_key]
