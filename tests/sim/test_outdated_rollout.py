@@ -207,6 +207,20 @@ def test_an_earlier_revision_that_arrives_late_can_explain_the_state(fleet, monk
 
 
 @pytest.mark.long
+def test_a_service_that_is_loaded_pinned_starts_with_the_rolled_out_configuration(fleet):
+    fleet.publish("t/web/1")
+    fleet.load("t/web", strategy="rolling")
+    (host,) = fleet.add_hosts(1)
+    fleet.until_serving()
+    assert host.stead("config", "apply", "web.default", "word=rotated").returncode == 0
+    fleet.until_serving(word="rotated")
+    host.ask("unload", name="web")
+    newer = fleet.publish("t/web/2")
+    result = host.stead("svc", "load", str(newer), "--strategy", "rolling", "--wait", "60")
+    assert result.returncode == 0, result.stderr
+    assert host.serves(release=newer, word="rotated")
+
+
 def test_a_formerly_pinned_host_follows_a_rollout_that_a_peer_serves(fleet):
     release = fleet.publish("t/web/1")
     fleet.load("t/web", strategy="rolling", policy={"min_healthy_time": "2s"})

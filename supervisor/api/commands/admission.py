@@ -193,10 +193,10 @@ async def find_group_state(host: Host, spec: ServiceSpec) -> RolloutTarget | Non
     The result `ANY_STATE` means that the group does not determine the release.
     """
     local_service = host.services.get(spec.name)
-    if not can_follow_group(spec):
-        return ANY_STATE
     if local_service is not None and local_service.records.current.choice is not None:
         return ANY_STATE  # This host has already chosen a release for the service.
+    if not can_follow_group(spec):
+        return host.rollout_driver.find_first_state(spec)
     await host.sync.wait_for_initial_sync(INITIAL_SYNC_WAIT_S)
     if host.sync.hold_reason or (release_choice.needs_ring(spec) and host.sync.waiting_reason):
         return None

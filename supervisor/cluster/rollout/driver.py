@@ -41,7 +41,7 @@ from supervisor.cluster.rollout.core.proposal import (
     is_follow_up_urgent,
 )
 from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS
-from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.cluster.rollout.core.transitions import (
     apply_decision,
     mark_withdrawn,
@@ -156,7 +156,7 @@ class RolloutDriver(HostPart):
         """
         group = service.spec.service_group
         is_new = service.spec.should_run and service.records.current.choice is None
-        if is_new and (state := self.find_first_state(service.spec)).release is not None:
+        if is_new and (state := self.find_first_state(service.spec)) != ANY_STATE:
             self._apply_desired_state(service, state)
         kept = self.observed.find_kept_state(group)
         if kept is not None and kept.config != service.records.current.pin:

@@ -210,6 +210,12 @@ def test_people_queue_and_an_older_commit_is_refused(ann: Laptop, hosts: Lab) ->
         "its release has never started with the data of production"
     )
 
+    bob.stead("set", "MOOD=glad")
+    bob.stead("down", "--yes")
+    bob.commit("server.pl", '"three"', '"four"')
+    bob.stead("up")
+    assert hosts.get(host, DOMAIN) == "four glad"
+
 
 def test_a_release_gains_and_loses_a_needed_service_and_a_bad_size_is_taken_back(
     ann: Laptop, hosts: Lab

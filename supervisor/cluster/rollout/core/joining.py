@@ -29,7 +29,7 @@ def choose_first_state(
     `rollout` is the group's last rollout, and `others` are its other reachable members.
     """
     if not can_follow_group(spec):
-        return ANY_STATE
+        return _choose_pinned_state(spec, rollout)
     if rollout is not None:
         state = rollout.desired.with_defaults(_find_proven_release(rollout, others))
     else:
@@ -37,6 +37,16 @@ def choose_first_state(
         if spec.strategy is not Strategy.ROLLING or state.release is None:
             return ANY_STATE
     return ANY_STATE if explain_opt_out(spec, state, is_first_start=True) else state
+
+
+def _choose_pinned_state(spec: ServiceSpec, rollout: Rollout | None) -> RolloutTarget:
+    """Return the group's configuration if only a pinned release keeps a service from following.
+
+    The newest configuration that was applied without a rollout may be arbitrarily old.
+    """
+    if rollout is None or spec.is_job or spec.strategy is not Strategy.ROLLING:
+        return ANY_STATE
+    return RolloutTarget(config=rollout.desired.config or None)
 
 
 def _find_proven_release(rollout: Rollout, others: Sequence[RolloutCandidate]) -> RolloutTarget:
