@@ -249,6 +249,7 @@ def lock_hosts(hosts: Hosts, checkout: ProjectDirectory, request: Request) -> No
         hosts, checkout.previous_hosts, is_restore=request.restore_options is not None
     )
     hosts.lock(request.command_name)
+    operators.require_key(hosts)
     logins = [member.login for member in hosts.project_record.hosts.values()]
     labels = [Login.parse(login).label for login in (*logins, *hosts.project_record.abandoned)]
     for label in set(request.unlisted_hosts) - set(labels):
@@ -301,12 +302,12 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     join_ring(hosts)
     removal.save_last_hosts(hosts)
     removal.mark_lost_hosts_departed(hosts)
-    operators.apply_operators(hosts)
     application.await_rollout(hosts)
     states.record_state(hosts, command="")
     # The user has accepted any half-finished restore with --force.
     hosts.update_record(restoring="")
     deployment = choose_deployment(hosts, deployment, request)
+    operators.apply_operators(hosts)  # An outdated checkout has been refused by now.
     try:
         package = install_on_hosts(context, deployment.release)
         data.check_data_split(hosts, package, is_growing=is_growing)

@@ -35,6 +35,7 @@ from stead.project.steps import (
     backups,
     capabilities,
     health,
+    operators,
     refresh,
     settings,
     states,
@@ -155,7 +156,7 @@ def status(environment: str, *, as_json: bool) -> int:
         is_failing = bool(problems) and not hosts.unreachable
         problems += other_problems
         overview = {"health": "needs attention" if problems else "healthy", **overview}
-        warnings = capabilities.list_host_warnings(hosts)
+        warnings = capabilities.list_host_warnings(hosts) + operators.list_warnings(hosts)
         if not problems:  # The check can be slow, and must not delay the diagnosis of an outage.
             warnings += refresh.list_outdated_warnings(hosts)
         if as_json:
@@ -540,6 +541,7 @@ def down(environment: str, *, yes: bool, as_json: bool) -> None:
             yes=yes,
         )
         hosts.lock("down")
+        operators.require_key(hosts)  # Without it, the user could not start the project again.
         map_concurrently(hosts.configured, Host.refresh_services)
         show_equivalent_command(["svc", "unload", project.service], "each host")
         stopped = [host.label for host in hosts.running]

@@ -102,7 +102,7 @@ def stop(hosts: Hosts, host: Host) -> None:
 
 
 def describe_return(host: Host) -> str:
-    return f"{host.label} is back online with data from before the restore"
+    return f"{host.label} is back online with outdated data"
 
 
 def is_in_use(hosts: Hosts, host: Host) -> bool:

@@ -64,12 +64,16 @@ def require_all_reachable(
     """Raise the first login error, if any, with advice on replacing a host that has been lost."""
     project = hosts.project
     for login, error in hosts.unreachable.items():
-        if isinstance(error, UnavailableError) and connections and not checkout.is_changed:
-            host_options = "".join(f" --host {ssh.login}" for ssh in connections)
-            restore = f"{project.format_command('restore')}{host_options}"
+        is_new_host = checkout.is_changed and login not in checkout.previous_hosts
+        if isinstance(error, UnavailableError) and connections and not is_new_host:
+            reachable = [ssh.login for ssh in connections]
+            # The command must also name the hosts that are being removed just now.
+            lost = [host for host in checkout.previous_hosts or [login] if host not in reachable]
+            host_options = "".join(f" --host {host}" for host in reachable)
             error.next += (
                 f"; if the host is permanently lost: {project.format_command('host remove')} "
-                f"{login}; or, if it stored the data: {restore}"
+                f"{' '.join(map(str, lost))}; or, if it stored the data: "
+                f"{project.format_command('restore')}{host_options}"
             )
         raise error
 

@@ -4,13 +4,53 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import say, warn
+from steadlib.errors import DeniedError, ErrorCode, SteadError, UnavailableError
 from supervisor.model.lock.operator_list import OperatorList
 from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import GetLock, LockStatus, PinOperators
+from supervisor.ring.lock.client import KEY_VARIABLE, has_key
 from supervisor.ring.lock.replacement import replace_operators
+
+
+def read_lock(hosts: Hosts) -> LockStatus | None:
+    """Return the state of the ring's lock, or None if no supervisor can report it."""
+    members = [host for host in hosts.configured if host.id in hosts.project_record.hosts]
+    for host in members or hosts.configured:
+        try:
+            return host.send(GetLock())
+        except SteadError as error:
+            is_too_old = error.error_code == ErrorCode.UNKNOWN_COMMAND
+            if not is_too_old and not isinstance(error, UnavailableError):
+                raise
+    return None
+
+
+def require_key(hosts: Hosts) -> None:
+    """Raise DeniedError if the ring is locked and the user has no operator's key.
+
+    Some steps need no signature, so a command could otherwise stop services before it fails.
+    """
+    status = read_lock(hosts)
+    if status and status.locked and not has_key([row.fingerprint for row in status.operators]):
+        raise DeniedError(
+            hosts.project.service,
+            f"can be changed only by {', '.join(row.name for row in status.operators)}, "
+            "and you have none of their SSH keys",
+            next=f"add your key to the agent with ssh-add, or set {KEY_VARIABLE} to its file",
+        )
+
+
+def list_warnings(hosts: Hosts) -> list[str]:
+    wanted = hosts.project.operators
+    status = read_lock(hosts) if wanted is not None else None
+    if wanted is None or status is None or not list_changes(status, wanted):
+        return []
+    next_step = f"git pull, then {hosts.project.format_command('up')}"
+    return [f"the ring's lock differs from the operators in {PROJECT_FILE}; next: {next_step}"]
 
 
 def pin_on_new_hosts(hosts: Hosts, member: Host, new_hosts: list[Host]) -> None:

@@ -18,6 +18,14 @@ def test_a_locked_project_is_deployed_changed_and_restored(ann, hosts, tmp_path)
     ann.stead("set", "API_TOKEN", given=SECRET)
     ann.stead("set", "MOOD=glad")
     ann.stead("rollback")
+
+    write_key(tmp_path / "keys", "eve")
+    ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/eve")
+    for command in (["down"], ["host", "remove", second]):
+        ann.stead(*command, "--yes", code=8)
+    assert pages(hosts, [first, second]) == {"one fine"}
+    ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
+
     (third,) = hosts.boot(1)
     hosts.point(DOMAIN, first, second, third)
     ann.stead("host", "add", third)
@@ -31,5 +39,8 @@ def test_a_locked_project_is_deployed_changed_and_restored(ann, hosts, tmp_path)
     assert all(part in status for part in ('"locked": true', '"unpermitted": []'))
 
     ann.commit("stead.toml", f'["{line}"]', "[]")
+    assert any("operators" in warning for warning in ann.json("status")["warnings"])
     ann.stead("up", "--yes")
+    ann.git("checkout", "--quiet", "HEAD~1")
+    ann.stead("up", "--yes", code=6)
     assert '"locked": false' in hosts.run(third, "stead ring operators --json").stdout

@@ -381,9 +381,7 @@ def test_the_site_survives_an_interruption_after_each_step(
         until(
             "the old host has kept its data", lambda: read(hosts, old) == "current glad ['current']"
         )
-        assert "web1.test is back online with data from before the restore" in ann.stead(
-            "up", "--yes"
-        )
+        assert "web1.test is back online with outdated data" in ann.stead("up", "--yes")
         assert "greeter" not in hosts.run(old, "stead svc status").stdout
 
 
