@@ -290,7 +290,7 @@ def test_the_application_moves_with_its_database_to_its_second_host(
     )
     assert "that are not in any backup: thumbnail" in said
     assert re.search("have had access to these secrets.*STRIPE_KEY", said)
-    assert ("Exclude a host" in said) is (failure != "alive")
+    assert ("stead ring expel" in said) is (failure != "alive")
     assert "web1" not in hosts.run(second, "stead config secret-readers greeter.default").stdout
     assert read(hosts, second) == "fine ['saved']"
     password = ann.run("run", "printenv", "POSTGRESQL").stdout.strip()
