@@ -1,5 +1,6 @@
 """A host whose disk holds only old rollouts keeps its state, and reports the loss."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -207,18 +208,41 @@ def test_an_earlier_revision_that_arrives_late_can_explain_the_state(fleet, monk
 
 
 @pytest.mark.long
-def test_a_service_that_is_loaded_pinned_starts_with_the_rolled_out_configuration(fleet):
+def roll_out_and_unload(fleet):
+    """Return a host whose group has rolled out a configuration, and its former spec."""
     fleet.publish("t/web/1")
-    fleet.load("t/web", strategy="rolling")
-    (host,) = fleet.add_hosts(1)
+    fleet.load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
+    host = fleet.add_host()
     fleet.until_serving()
-    assert host.stead("config", "apply", "web.default", "word=rotated").returncode == 0
-    fleet.until_serving(word="rotated")
+    run(host, "config", "apply", GROUP, "word=rotated")
+    finish_rollout(fleet, word="rotated")
+    [spec_file] = host.root.path.rglob("specs/web.spec")
+    spec_text = spec_file.read_text()
     host.ask("unload", name="web")
-    newer = fleet.publish("t/web/2")
-    result = host.stead("svc", "load", str(newer), "--strategy", "rolling", "--wait", "60")
-    assert result.returncode == 0, result.stderr
-    assert host.serves(release=newer, word="rotated")
+    return host, spec_file, spec_text
+
+
+@pytest.mark.parametrize(
+    ("package", "strategy", "is_configured"),
+    [("t/web/2", "rolling", True), ("t/web/2", "none", True), ("t/other/1", "rolling", False)],
+)
+def test_a_pinned_service_starts_with_the_configuration_rolled_out_for_its_package(
+    fleet, package, strategy, is_configured
+):
+    host, *_ = roll_out_and_unload(fleet)
+    release = fleet.publish(package)
+    run(host, "svc", "load", release, "--name", "web", "--strategy", strategy, "--wait", "60")
+    assert host.serves(release=release)
+    assert host.serves(word="rotated") == is_configured
+
+
+def test_a_pinned_release_that_is_missing_is_retried_without_switching_again(fleet):
+    host, spec_file, spec_text = roll_out_and_unload(fleet)
+    spec_file.write_text(spec_text.replace("t/web", "t/web/9/20200101000000"))
+    fleet.wait(20)
+    entries = map(json.loads, host.log().splitlines())
+    changes = [entry["because"] for entry in entries if entry["kind"] == "change"]
+    assert sum("last good state" in text for text in changes) == 1
 
 
 def test_a_formerly_pinned_host_follows_a_rollout_that_a_peer_serves(fleet):

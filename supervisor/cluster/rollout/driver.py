@@ -156,7 +156,9 @@ class RolloutDriver(HostPart):
         """
         group = service.spec.service_group
         is_new = service.spec.should_run and service.records.current.choice is None
-        if is_new and (state := self.find_first_state(service.spec)) != ANY_STATE:
+        state = self.find_first_state(service.spec) if is_new else ANY_STATE
+        # A pinned service stays new until its release is installed, and each switch repeats this.
+        if state.release is not None or state.config not in (None, service.records.current.pin):
             self._apply_desired_state(service, state)
         kept = self.observed.find_kept_state(group)
         if kept is not None and kept.config != service.records.current.pin:

@@ -8,6 +8,7 @@ configuration.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from hart.version import ident_key
 from supervisor.cluster.rollout.core.document import Rollout
@@ -44,7 +45,10 @@ def _choose_pinned_state(spec: ServiceSpec, rollout: Rollout | None) -> RolloutT
 
     The newest configuration that was applied without a rollout may be arbitrarily old.
     """
-    if rollout is None or spec.is_job or spec.strategy is not Strategy.ROLLING:
+    unpinned = replace(spec, ident=spec.ident.family)
+    if rollout is None or not spec.ident.is_full or spec.is_job:
+        return ANY_STATE
+    if explain_opt_out(unpinned, rollout.desired, is_first_start=True):
         return ANY_STATE
     return RolloutTarget(config=rollout.desired.config or None)
 
