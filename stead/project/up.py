@@ -306,8 +306,8 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     states.record_state(hosts, command="")
     # The user has accepted any half-finished restore with --force.
     hosts.update_record(restoring="")
-    deployment = choose_deployment(hosts, deployment, request)
-    operators.apply_operators(hosts)  # An outdated checkout has been refused by now.
+    working_tree, deployment = deployment, choose_deployment(hosts, deployment, request)
+    operators.apply_operators(hosts, working_tree, force=request.force)
     try:
         package = install_on_hosts(context, deployment.release)
         data.check_data_split(hosts, package, is_growing=is_growing)

@@ -182,7 +182,6 @@ class Project:
             "certificates": self.certificate_authority,
             "backup-to": self.backup_location,
             "backup-at": self.backup_schedule,
-            "operators": self.operators and self.operators.id.hex(),
         }
         return {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
 

@@ -2,43 +2,52 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from msgspec.structs import replace
 
+from stead.project import commit, history
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import say, warn
-from steadlib.errors import DeniedError, ErrorCode, SteadError, UnavailableError
-from supervisor.model.lock.operator_list import OperatorList
+from steadlib.errors import ConflictError, DeniedError, NotFoundError, UnavailableError
+from supervisor.base.control.messages import OperatorRole
+from supervisor.model.lock.operator_list import OperatorList, matches_any
 from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import GetLock, LockStatus, PinOperators
+from supervisor.model.projects.record import Deployment
 from supervisor.ring.lock.client import KEY_VARIABLE, has_key
 from supervisor.ring.lock.replacement import replace_operators
 
 
 def read_lock(hosts: Hosts) -> LockStatus | None:
     """Return the state of the ring's lock, or None if no supervisor can report it."""
-    members = [host for host in hosts.configured if host.id in hosts.project_record.hosts]
+    members = [host for host in hosts.connected if host.id in hosts.project_record.hosts]
     for host in members or hosts.configured:
-        try:
+        # The supervisor may be stopped, or too old to know the command.
+        with suppress(UnavailableError, NotFoundError):
             return host.send(GetLock())
-        except SteadError as error:
-            is_too_old = error.error_code == ErrorCode.UNKNOWN_COMMAND
-            if not is_too_old and not isinstance(error, UnavailableError):
-                raise
     return None
 
 
 def require_key(hosts: Hosts) -> None:
-    """Raise DeniedError if the ring is locked and the user has no operator's key.
+    """Raise DeniedError if the ring is locked and the user has no key for the project.
 
     Some steps need no signature, so a command could otherwise stop services before it fails.
     """
     status = read_lock(hosts)
-    if status and status.locked and not has_key([row.fingerprint for row in status.operators]):
+    if status is None or not status.locked:
+        return
+    allowed = [
+        row
+        for row in status.operators
+        if row.role != OperatorRole.VIEW and matches_any(hosts.project.group, row.groups)
+    ]
+    if not has_key([row.fingerprint for row in allowed]):
         raise DeniedError(
             hosts.project.service,
-            f"can be changed only by {', '.join(row.name for row in status.operators)}, "
+            f"can be changed only by {', '.join(row.name for row in allowed)}, "
             "and you have none of their SSH keys",
             next=f"add your key to the agent with ssh-add, or set {KEY_VARIABLE} to its file",
         )
@@ -65,7 +74,7 @@ def pin_on_new_hosts(hosts: Hosts, member: Host, new_hosts: list[Host]) -> None:
             host.send(PinOperators(pin))
 
 
-def apply_operators(hosts: Hosts) -> None:
+def apply_operators(hosts: Hosts, checkout: Deployment, *, force: bool) -> None:
     """Make the ring's lock match the setting. Without the setting, the lock stays as it is."""
     wanted = hosts.project.operators
     if wanted is None:
@@ -73,8 +82,12 @@ def apply_operators(hosts: Hosts) -> None:
     host = hosts.configured[0]
     status = host.send(GetLock())
     changes = list_changes(status, wanted)
-    if not changes:
+    # After a recovery from lost keys, new hosts need a signed list to accept the ring's state.
+    is_recovered = status.pinned and all(other.send(GetLock()).pinned for other in hosts.connected)
+    if not changes and not is_recovered:
         return
+    if not force:
+        reject_outdated_checkout(hosts, checkout)
     if status.locked:  # Other projects and older clones may name other operators.
         confirm_plan(
             [f"for all projects on these hosts, {line}" for line in changes], yes=hosts.assume_yes
@@ -82,10 +95,25 @@ def apply_operators(hosts: Hosts) -> None:
     status = replace_operators(
         lambda request: host.send(request, told=host.say), wanted if wanted.is_locked else None
     )
+    hosts.update_record(operators_source=checkout)
     names = ", ".join(operator.name for operator in status.operators)
     say(f"the ring is locked for {names}" if status.locked else "the ring is unlocked")
     if status.unconfirmed:
         warn(f"{', '.join(status.unconfirmed)} did not confirm the operators yet")
+
+
+def reject_outdated_checkout(hosts: Hosts, checkout: Deployment) -> None:
+    """Raise ConflictError if the checkout would undo a newer change of the operators."""
+    if (source := hosts.project_record.operators_source) is None:
+        return
+    relation = commit.compare_commits(hosts.project_dir, source.commit, checkout.commit)
+    if history.is_outdated_clone(checkout, source, relation):
+        raise ConflictError(
+            PROJECT_FILE,
+            f"would revert the operators that {source.by} set from {source.source}, which your "
+            "checkout does not include",
+            next="git pull; or, to apply your file anyway, add --force",
+        )
 
 
 def list_changes(status: LockStatus, wanted: OperatorList) -> list[str]:

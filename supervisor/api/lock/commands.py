@@ -78,6 +78,7 @@ def build_status(host: Host) -> LockStatus:
     )
     return LockStatus(
         locked=operators.is_locked,
+        pinned=operators.is_pin,
         list_id=own_id.hex() or None,
         generation=operators.generation,
         operators=rows if operators.is_locked else [],

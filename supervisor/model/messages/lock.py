@@ -16,11 +16,13 @@ class OperatorRow(Struct, kw_only=True):
 class LockStatus(Struct, kw_only=True):
     """The lock as one host sees it.
 
+    `pinned` means that root has set the operators, and none of them has signed a list yet.
     `unconfirmed` names the members that trust another list, or none. `unpermitted` holds a
     `GROUP on HOST` for each service that the ring ignores.
     """
 
     locked: bool
+    pinned: bool
     list_id: str | None
     generation: int
     operators: list[OperatorRow]

@@ -114,6 +114,7 @@ class Record(Struct, frozen=True, kw_only=True):
     - `states` is the history of the project's changes, ordered from oldest to newest.
     - `default_jobs` is the value of the setting `jobs` if the project file has none.
     - `deployers` maps signing keys to users.
+    - `operators_source` is the checkout that has last changed the operators of the ring.
     - `options` (for `svc load`), `certificates`, `database` and `backup_at` are the most recently
       applied settings.
     - `changing` is true if a change of the options has begun but not finished, so that the options
@@ -136,6 +137,7 @@ class Record(Struct, frozen=True, kw_only=True):
     states: tuple[State, ...] = ()
     default_jobs: str = ""
     deployers: Mapping[str, str] = {}
+    operators_source: Deployment | None = None
     options: tuple[str, ...] = ()
     certificates: str = ""
     database: str = ""

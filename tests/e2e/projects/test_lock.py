@@ -38,9 +38,20 @@ def test_a_locked_project_is_deployed_changed_and_restored(ann, hosts, tmp_path)
     status = hosts.run(third, "stead ring operators --json").stdout
     assert all(part in status for part in ('"locked": true', '"unpermitted": []'))
 
-    ann.commit("stead.toml", f'["{line}"]', "[]")
+    # Root recovers from the loss of the key.
+    new_line = write_key(tmp_path / "keys", "new")
+    ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/new")
+    for host in (first, third):
+        hosts.feed(host, "tee /tmp/operators", new_line.encode())
+        assert hosts.run(host, "stead ring lock --pin /tmp/operators").returncode == 0
+    ann.commit("stead.toml", line, new_line)
+    ann.stead("up", "--yes")
+    assert '"pinned": false' in hosts.run(third, "stead ring operators --json").stdout
+
+    ann.commit("stead.toml", f'["{new_line}"]', "[]")
     assert any("operators" in warning for warning in ann.json("status")["warnings"])
     ann.stead("up", "--yes")
     ann.git("checkout", "--quiet", "HEAD~1")
     ann.stead("up", "--yes", code=6)
+    ann.stead("host", "remove", third, "--yes", code=6)  # This command deploys no commit.
     assert '"locked": false' in hosts.run(third, "stead ring operators --json").stdout
