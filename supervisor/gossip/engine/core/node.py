@@ -645,7 +645,13 @@ class Node:
             for member in self._detector.sample_members(
                 DEPARTURE_FANOUT * self._preset.gossip_fanout
             ):
-                self._packet_sender.send(MessageKind.GOSSIP, member.id, member.address)
+                # No later packet follows, so queued records must not take the announcement's place.
+                self._packet_sender.send(
+                    MessageKind.GOSSIP,
+                    member.id,
+                    member.address,
+                    announcements=(self.own_announcement,),
+                )
         return self._finish_call(now)
 
     def change_address(self, host: str, now: float) -> list[Effect]:

@@ -9,6 +9,7 @@ from steadlib.limits import RING_FACTS
 from steadlib.wire import encode
 from supervisor.gossip.engine.core.node import Node
 from supervisor.gossip.keys.identity import sign_record
+from supervisor.gossip.membership import broadcast_queue
 from supervisor.gossip.membership.member_state import MISSED_RESTARTS_MAX
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import (
@@ -693,6 +694,18 @@ def test_our_own_words_from_before_are_answered_with_what_we_say_now() -> None:
 
 
 # --- leaving
+
+
+def test_queued_records_never_crowd_out_a_departure(monkeypatch) -> None:
+    company = joined("a", "b")
+    monkeypatch.setattr(broadcast_queue, "RECORDS_FIRST_EVERY", 1)
+    node, now = company["b"], company.now
+    for name, length in (("small", 1), ("medium", 100), ("large", 900)):
+        node.adopt(node.draft(f"group/{name}.g/config", bytes(length), expect=None, now=now), now)
+    company.act(node, node.depart(now))
+    del company.nodes["b"]
+    company.run(PERIOD)
+    assert company.views()["a"] == "bx"
 
 
 def test_a_goodbye_is_heard_by_all_and_is_final_for_its_generation() -> None:
