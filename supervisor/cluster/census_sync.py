@@ -59,6 +59,7 @@ class CensusSync(HostPart):
         self.is_initial_sync_complete = False
         self._found_ring = False  # Also set when the wait for the ring times out.
         self._hold_reason = ""
+        self._is_closed = False  # Services can no longer start tasks when the supervisor exits.
         self.publish_errors: dict[str, str] = {}
         self.services_notified = ChangeCondition()
         self._encoded_facts: facts.EncodedFacts = {}
@@ -197,6 +198,7 @@ class CensusSync(HostPart):
         await self.run_initial_sync()
 
     async def close(self) -> None:
+        self._is_closed = True
         self.flush()
 
     async def run_initial_sync(self) -> None:
@@ -284,7 +286,7 @@ class CensusSync(HostPart):
                 )
         finally:  # Services receive the census even if publishing fails.
             census = self.refresh_render_census()
-            for service in list(host.services.values()):
+            for service in () if self._is_closed else list(host.services.values()):
                 with service.error_boundary.guard("reading the census"):
                     service.inputs_changed(census)
             host.rollout_wakeup.set()
