@@ -25,7 +25,12 @@ from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
 from supervisor.model.spec.spec import Strategy
 from supervisor.model.template_rendering.core import restart_or_reload
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
-from supervisor.model.template_rendering.core.timing import Change, Timing, choose_timing
+from supervisor.model.template_rendering.core.timing import (
+    Change,
+    Timing,
+    choose_timing,
+    has_new_leader,
+)
 from supervisor.model.template_rendering.other_version import (
     digest_inputs,
     find_added_legacy_hooks,
@@ -161,13 +166,12 @@ class Reconfiguration(ServicePart):
     def _describe_change(self, action: FileAction, rendering: Rendering) -> Change:
         service, previous = self._service, self._service.run.rendering
         record, document = service.records.current, service.configuration.state.document
-        has_new_leader = (
-            previous is not None
-            and previous.context["svc"]["leader_term"] != rendering.context["svc"]["leader_term"]
+        is_leader_new = previous is not None and has_new_leader(
+            previous.context["svc"], rendering.context["svc"]
         )
         return Change(
             action=action,
-            changes_leader=has_new_leader or rendering.term != record.run.term,
+            changes_leader=is_leader_new or rendering.term != record.run.term,
             changes_config=self._is_new_config(rendering),
             is_applied_at_once=document is not None
             and not document.uses_rollout

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
+from typing import Any
 
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
 
@@ -27,6 +29,15 @@ class Change:
     is_starting_up: bool = False
     has_workers: bool = False
     lacks_strict_bind: bool = False
+
+
+def has_new_leader(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+    """Return whether the template data `svc` names another leader than before.
+
+    A member can learn of a lease before it receives the leader's address.
+    """
+    has_become_known = before["leader"] is None and after["leader"] is not None
+    return has_become_known or before["leader_term"] != after["leader_term"]
 
 
 def choose_timing(change: Change) -> Timing:

@@ -3,7 +3,12 @@
 import pytest
 
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
-from supervisor.model.template_rendering.core.timing import Change, Timing, choose_timing
+from supervisor.model.template_rendering.core.timing import (
+    Change,
+    Timing,
+    choose_timing,
+    has_new_leader,
+)
 
 RESTART, RELOAD = FileAction.RESTART, FileAction.RECONFIGURE
 
@@ -26,3 +31,12 @@ RESTART, RELOAD = FileAction.RESTART, FileAction.RECONFIGURE
 )
 def test_a_change_waits_only_if_applying_it_now_could_cause_an_outage(action, flags, timing):
     assert choose_timing(Change(action=action, **dict.fromkeys(flags.split(), True))) is timing
+
+
+def test_a_leader_whose_address_arrives_after_its_lease_is_new():
+    lease_only = {"leader_term": 13, "leader": None}
+    complete = {"leader_term": 13, "leader": {"sys": {"ip": "192.0.2.1"}}}
+    assert has_new_leader(lease_only, complete)
+    assert has_new_leader(complete, {**complete, "leader_term": 14})
+    assert not has_new_leader(complete, complete)
+    assert not has_new_leader(complete, lease_only)
