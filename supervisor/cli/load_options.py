@@ -315,6 +315,16 @@ LOAD_OPTIONS: Final = {
             ),
         ),
     ),
+    "Isolation": (
+        option_spec(
+            "--isolate/--no-isolate",
+            default=None,
+            help=(
+                "Run the service as its own user, with a private view of the host and closed ports "
+                "[default: no]."
+            ),
+        ),
+    ),
     "Limits": (
         option_spec(
             "--limit",

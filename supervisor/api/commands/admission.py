@@ -493,6 +493,7 @@ def with_options(spec: ServiceSpec, options: LoadOptions) -> ServiceSpec:
         ),
         limits=merge_limits(spec.limits, options.limits or []),
         new_privileges=override(spec.new_privileges, options.new_privileges),
+        isolate=override(spec.isolate, options.isolate),
         share_data=override(spec.share_data, options.share_data),
         wait_for_memory=override(spec.wait_for_memory, options.wait_for_memory),
         restart_after=override(spec.restart_after, options.restart_after),

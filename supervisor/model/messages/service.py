@@ -51,6 +51,7 @@ class LoadOptions(Struct, kw_only=True, omit_defaults=True):
     jobs: str | None = None
     limits: list[str] | None = None
     new_privileges: bool | None = None
+    isolate: bool | None = None
     share_data: bool | None = None
     wait_for_memory: bool | None = None
 

@@ -185,6 +185,8 @@ class ServiceSpec:
     # Overrides for the package's limits (see hart/runtime/resource_limits.py).
     limits: Mapping[str, float] = field(default_factory=dict)
     new_privileges: bool | None = None  # None uses the package's setting.
+    # Whether the service has its own user, a private view of the host and closed ports.
+    isolate: bool = False
     # Overrides for the instance counts of the package's additional processes.
     instances: Mapping[str, int] = field(default_factory=dict)
     # The names or member IDs of the only hosts that run an additional process, by process.
@@ -266,6 +268,7 @@ class ServiceSpec:
             hook_timeouts=parse_timeouts(table.get("hook_timeouts", {}), subject=thing),
             limits=parse_limits(table.get("limits", {}), subject=thing),
             new_privileges=reader.flag("new_privileges", None),
+            isolate=reader.flag("isolate", False),
             instances=parse_instances(table.get("instances", {}), subject=thing),
             placement={
                 name: tuple(reader.subtable("run_on").texts(name, []))
@@ -318,6 +321,7 @@ class ServiceSpec:
             "hook_timeouts": dict(self.hook_timeouts) or None,
             "limits": dict(self.limits) or None,
             "new_privileges": self.new_privileges,
+            "isolate": self.isolate or None,
             "instances": dict(self.instances) or None,
             "run_on": {name: list(hosts) for name, hosts in self.placement.items()} or None,
             "jobs": str(self.jobs) if self.jobs is JobMode.ONCE else None,
