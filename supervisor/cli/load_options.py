@@ -324,6 +324,15 @@ LOAD_OPTIONS: Final = {
                 "[default: no]."
             ),
         ),
+        option_spec(
+            "--publish",
+            multiple=True,
+            metavar="[PORT=]SOURCE",
+            help=(
+                "Open the ports of an isolated service to SOURCE: any, an address, a CIDR block or "
+                "SERVICE.GROUP. Use '' to clear; may be repeated [default: only binds and routes]."
+            ),
+        ),
     ),
     "Limits": (
         option_spec(

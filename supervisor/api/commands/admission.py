@@ -50,6 +50,7 @@ from supervisor.model.lifecycle.processes import ProcessSettings, update_placeme
 from supervisor.model.messages.service import LoadOptions, LoadService
 from supervisor.model.spec import update_policy
 from supervisor.model.spec.load_balancer import LoadBalancer
+from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import (
     DEFAULT_CHANNEL,
     RESTART_AFTER_MAX,
@@ -77,7 +78,7 @@ from supervisor.service.depot.release_check import check_release
 RING_WAIT_S: Final = FIRST_JOIN_WAIT_S + 3 * INITIAL_SYNC_WAIT_S
 T = TypeVar("T")
 Choice = TypeVar("Choice", bound=StrEnum)
-Item = TypeVar("Item", Bind, LoadBalancer, str)
+Item = TypeVar("Item", Bind, LoadBalancer, Publication, str)
 
 
 class AdmissionContext(RenderHost, Protocol):
@@ -494,6 +495,7 @@ def with_options(spec: ServiceSpec, options: LoadOptions) -> ServiceSpec:
         limits=merge_limits(spec.limits, options.limits or []),
         new_privileges=override(spec.new_privileges, options.new_privileges),
         isolate=override(spec.isolate, options.isolate),
+        publish=override_list(spec.publish, options.publish, Publication.parse),
         share_data=override(spec.share_data, options.share_data),
         wait_for_memory=override(spec.wait_for_memory, options.wait_for_memory),
         restart_after=override(spec.restart_after, options.restart_after),

@@ -52,6 +52,7 @@ class LoadOptions(Struct, kw_only=True, omit_defaults=True):
     limits: list[str] | None = None
     new_privileges: bool | None = None
     isolate: bool | None = None
+    publish: list[str] | None = None
     share_data: bool | None = None
     wait_for_memory: bool | None = None
 

@@ -27,6 +27,7 @@ from steadlib.schedules import schedule
 from steadlib.schedules.schedule import Schedule
 from supervisor.model.spec import durations, update_policy
 from supervisor.model.spec.load_balancer import LoadBalancer
+from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
 
 DEFAULT_CHANNEL: Final = "stable"
@@ -187,6 +188,8 @@ class ServiceSpec:
     new_privileges: bool | None = None  # None uses the package's setting.
     # Whether the service has its own user, a private view of the host and closed ports.
     isolate: bool = False
+    # The additional sources that may connect to the ports of an isolated service.
+    publish: tuple[Publication, ...] = ()
     # Overrides for the instance counts of the package's additional processes.
     instances: Mapping[str, int] = field(default_factory=dict)
     # The names or member IDs of the only hosts that run an additional process, by process.
@@ -230,6 +233,7 @@ class ServiceSpec:
             load_balancers = tuple(
                 sorted(LoadBalancer.parse(text) for text in reader.texts("load_balancers", []))
             )
+            publish = tuple(sorted(set(map(Publication.parse, reader.texts("publish", [])))))
             name = validate_service_name(reader.text("name", ident.name))
             group = ServiceGroup.parse(f"{name}.{reader.text('group', 'default')}").group
             after = tuple(sorted(map(validate_service_name, reader.texts("after", []))))
@@ -269,6 +273,7 @@ class ServiceSpec:
             limits=parse_limits(table.get("limits", {}), subject=thing),
             new_privileges=reader.flag("new_privileges", None),
             isolate=reader.flag("isolate", False),
+            publish=publish,
             instances=parse_instances(table.get("instances", {}), subject=thing),
             placement={
                 name: tuple(reader.subtable("run_on").texts(name, []))
@@ -322,6 +327,7 @@ class ServiceSpec:
             "limits": dict(self.limits) or None,
             "new_privileges": self.new_privileges,
             "isolate": self.isolate or None,
+            "publish": [str(publication) for publication in self.publish] or None,
             "instances": dict(self.instances) or None,
             "run_on": {name: list(hosts) for name, hosts in self.placement.items()} or None,
             "jobs": str(self.jobs) if self.jobs is JobMode.ONCE else None,
@@ -345,6 +351,7 @@ NO_RESTART_FIELDS = frozenset(
         "shutdown_timeout_s",
         "drain_s",
         "load_balancers",
+        "publish",
         "restart_after",
         "hook_timeouts",
         "instances",
