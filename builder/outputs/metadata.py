@@ -220,7 +220,12 @@ def render_service_toml(service: Service) -> str | None:
     }
     tables |= {
         key: list(setting)
-        for key, setting in (("data", service.data), ("listen", service.listen))
+        for key, setting in (
+            ("data", service.data),
+            ("listen", service.listen),
+            ("readable_paths", service.readable_paths),
+            ("writable_paths", service.writable_paths),
+        )
         if setting
     }
     tables |= {

@@ -91,6 +91,9 @@ class Service:
     stop_timeout_s: int | None = None
     new_privileges: bool = False
     private_tmp: bool = False
+    # The paths of the host that an isolated service may use. Directories end with a slash.
+    readable_paths: tuple[str, ...] = ()
+    writable_paths: tuple[str, ...] = ()
     # Templates for the addresses whose listening sockets are passed to the program.
     listen: tuple[str, ...] = ()
     overlap: bool = False  # Whether two instances can run concurrently.

@@ -28,6 +28,7 @@ from builder.plan.table_reader import TableReader
 from hart.bundle import find_problems
 from hart.config.toml_lines import KeyPath, find_key_lines, find_line
 from hart.ident import NAME, ORIGIN, VERSION
+from hart.runtime.host_paths import HOST_PATH_KEYS
 from hart.runtime.resource_limits import LIMITS, LOG_SETTINGS
 from hart.toml import loads
 from steadlib.errors import FormatError, LimitError, PlanError
@@ -91,6 +92,7 @@ PLACES = {
     **dict.fromkeys(
         ("new_privileges", "private_tmp", "listen", "overlap", "routes"), "in [service]"
     ),
+    **dict.fromkeys(HOST_PATH_KEYS, "in [service]"),
     **dict.fromkeys(LIMITS, "in the [service.limits] table"),
     **dict.fromkeys(LOG_SETTINGS, "in the [service.logs] table"),
     **{

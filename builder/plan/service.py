@@ -16,6 +16,7 @@ from builder.plan.model import COUNTS, SIGNALS, Probe, Service
 from builder.plan.table_reader import TableReader, brief
 from hart.runtime import hook_timeouts
 from hart.runtime.assets import parse_assets
+from hart.runtime.host_paths import find_path_problem
 from hart.runtime.listen import parse_listen_address
 from hart.runtime.probes import (
     HEALTH_DEFAULTS,
@@ -59,6 +60,8 @@ def read_service(reader: TableReader) -> Service:
         stop_timeout_s=reader.take_whole("stop_timeout_s", low=0, high=DAY_S),
         new_privileges=reader.take("new_privileges", bool, default=False),
         private_tmp=reader.take("private_tmp", bool, default=False),
+        readable_paths=reader.take_texts("readable_paths") or (),
+        writable_paths=reader.take_texts("writable_paths") or (),
         listen=read_listen(reader),
         overlap=reader.take("overlap", bool, default=False),
         routes=reader.take("routes", bool, default=False),
@@ -72,6 +75,9 @@ def read_service(reader: TableReader) -> Service:
         timeouts=read_timeouts(reader),
     )
     _check_probes_against_listen(reader, service)
+    if problem := find_path_problem([*service.readable_paths, *service.writable_paths]):
+        is_readable_wrong = find_path_problem(service.readable_paths)
+        reader.problem("readable_paths" if is_readable_wrong else "writable_paths", problem)
     reader.finish()
     return service
 

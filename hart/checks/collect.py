@@ -30,6 +30,7 @@ from typing import Any, Final
 
 from hart.checks.core.compare import ERROR, HINT, CheckOutcome, CheckResult, evaluate_check
 from hart.checks.core.kinds import Check
+from hart.runtime.view import View, wrap_command
 from steadlib.http.connection import create_connection
 from steadlib.http.network_error import describe_network_error
 from steadlib.http.proxy import choose_proxy
@@ -53,13 +54,14 @@ class CheckEnvironment:
 
     `base_url` is the service's URL for HTTP checks that give only a path, and is empty if the
     service has none. `directory` is the base of relative file names and the working directory of
-    commands. Commands run as `account`, with `env` as their entire environment. `list_pids` returns
-    the service's PIDs.
+    commands. Commands run as `account` in `view`, with `env` as their entire environment.
+    `list_pids` returns the service's PIDs.
     """
 
     directory: Path
     env: Mapping[str, str]
     account: Account
+    view: View | None = None
     base_url: str = ""
     list_pids: Callable[[], Iterable[int]] = field(default=tuple)
 
@@ -188,16 +190,19 @@ def collect_exec_facts(check: Check, environment: CheckEnvironment) -> Facts:
     """Run a shell command, and report its exit code and combined stdout and stderr."""
     timeout_s = check.settings.get("timeout_s", CHECK_TIMEOUT_S)
     output = io.BytesIO()
+    command, account, env = wrap_command(
+        environment.view, ["/bin/sh", "-c", check.subject], environment.account, environment.env
+    )
     child = subprocess.Popen(
-        ["/bin/sh", "-c", check.subject],
+        command,
         cwd=environment.directory,
-        env=dict(environment.env),
+        env=env,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         start_new_session=True,
         umask=0o022,
-        **environment.account.get_popen_arguments(),
+        **account.get_popen_arguments(),
     )
     assert child.stdout is not None
     result = wait_for_child(

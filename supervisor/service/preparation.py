@@ -23,6 +23,7 @@ from hart.runtime.file_ownership import change_owner, is_ownership_current
 from hart.runtime.service_dir import is_directory, make_directories
 from steadlib.errors import ServiceError, SteadError
 from steadlib.limits import CRASH_LOOP_FAILURES, INITIAL_SYNC_WAIT_S
+from steadlib.linux.service_user import create_service_user, derive_user_name, has_service_user
 from steadlib.recovery import Recovery, classify_error
 from supervisor.base import clock
 from supervisor.base.condition import wait_for_event
@@ -143,6 +144,7 @@ class Preparation(ServicePart):
         self._require_group_state()
         service.host.rollout_driver.before_start(service)
         read_at = clock.wall()
+        await self._create_user()
         cached = self._get_cached_release()
         package = cached.package if cached is not None else await self._install_package()
         if cached is None:
@@ -164,6 +166,15 @@ class Preparation(ServicePart):
         service.run.set_release(prepared, rendering)
         service.state_trial.record_started(package.ident)
         return prepared
+
+    async def _create_user(self) -> None:
+        """Create the user of an isolated service before its first start."""
+        service, host = self._service, self._service.host
+        if service.spec.isolate and host.can_switch_user and not has_service_user(service.name):
+            await asyncio.to_thread(create_service_user, host.root.service(service.name))
+            host.journal.write(
+                "owner", service.name, f"created the user {derive_user_name(service.name)}"
+            )
 
     def _require_group_state(self) -> None:
         """Raise NotYetError if a first start must wait to learn which release its group runs."""
@@ -200,8 +211,16 @@ class Preparation(ServicePart):
         )
         if prepared.data_mount is not None:  # The mount point for the service's data must exist.
             make_directories(prepared.data_mount.mount_point.parent, prepared.account)
+        if prepared.private_view is not None:
+            await asyncio.to_thread(prepared.private_view.create_directories, prepared.account)
         # Check without a thread, which would delay a restart. The owner is almost always correct.
         if not is_ownership_current(prepared.service_dir, prepared.account):
+            # The old instance would lose access to its data, and add files with the old owner. A
+            # reverse proxy has no data, and stopping it would wait for all open streams.
+            if not prepared.receives_routes and service.overlap.has_old_instance_of_other_user(
+                prepared
+            ):
+                await service.overlap.stop_old_instance()
             message = await asyncio.to_thread(change_owner, prepared.service_dir, prepared.account)
             if message:
                 service.host.journal.write("owner", service.name, message)

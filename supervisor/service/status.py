@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import UNSET, structs
 
-from hart.runtime.processes import get_process_name
+from hart.runtime.processes import SECOND_RUN_LOG, get_log_name, get_process_name
 from hart.runtime.resource_limits import DEFAULTS, format_amount
 from steadlib import legacy_text
 from supervisor.base import clock
@@ -27,6 +27,7 @@ from supervisor.model.messages.service_status import (
 )
 from supervisor.ring import lock_notices
 from supervisor.ring.conflict_notices import list_conflict_notices
+from supervisor.service.isolation.notices import list_isolation_notices
 
 if TYPE_CHECKING:
     from supervisor.model.lifecycle.job_runs import Run
@@ -170,6 +171,10 @@ def list_unenforced_settings(service: Service) -> list[str]:
             for warning in part.run.process.unsupported_features
             if not (has_default_pids and legacy_text.is_pids_warning(warning))
         ]
+    if service.spec.isolate and service.run.prepared is not None:
+        processes = map(get_log_name, ("", *service.processes))
+        log_names = [*processes, SECOND_RUN_LOG, "init", "release"]
+        warnings += list_isolation_notices(service.run.prepared, log_names, service.secrets.redact)
     return list(dict.fromkeys(warnings))
 
 

@@ -1,142 +1,167 @@
-"""An unexpected error in one service: the others, its process and the supervisor go on, and a
-person finds out.
-"""
+"""Isolated services with real users, mounts and processes."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable
-from importlib import import_module
+import os
+import pwd
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import SERVICE_TOML, lay_package
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from hart.runtime.private_view import find_view_obstacle
+from steadlib.errors import ConfigError, ServiceError
+from steadlib.linux.service_user import derive_user_name, list_service_users
+from tests.supervisor.real_supervisor import STEAD, lay_package, supervised
 
-WEB, API = "t/web/1.0/20260101000000", "t/api/1.0/20260101000000"
-Break = Callable[[bool], None]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(os.geteuid() != 0, reason="creating users requires root"),
+]
+
+# The users are real, so their names must not collide with those of another test process.
+BANK, BLOG = (f"{name}{os.getpid()}" for name in ("bank", "blog"))
+RUN = """#!/bin/sh
+export API_KEY=secret-{{pkg.name}}
+[ -e data/note ] || echo secret-data > data/note
+echo secret-tmp > /tmp/note-{{pkg.name}}
+exec sleep 600
+"""
 
 
 @pytest.fixture
-def root(tmp_path: Path) -> Root:
-    return Root(tmp_path / "root")
+def root(tmp_path: Path) -> Iterator[Root]:
+    if obstacle := find_view_obstacle():
+        pytest.skip(obstacle)
+    root = Root(tmp_path / "root")
+    yield root
+    for user in list_service_users(root.path / "svc"):
+        subprocess.run(["userdel", user], check=True)
 
 
-@pytest.fixture
-def broken(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Break:
-    """Lets the function that the test names fail for the service `web`, and no longer."""
-    module, owner, method = request.param
-    kind, fails = getattr(import_module(module), owner), [False]
-    real = getattr(kind, method)
-
-    def planted(self: Any, *arguments: Any, **more: Any) -> Any:
-        service = getattr(self, "_service", None) or getattr(self, "service", None) or self
-        if fails[0] and service.name == "web":
-            raise KeyError("planted")
-        return real(self, *arguments, **more)
-
-    monkeypatch.setattr(kind, method, planted)
-
-    def set_to(now: bool) -> None:
-        fails[0] = now
-
-    return set_to
-
-
-def both(host: Simulated) -> None:
-    """Two services that run."""
-    host.load("t/api")
-    host.load("t/web", wait_s=0)
-
-
-@pytest.mark.parametrize(
-    ("broken", "early"),
-    [
-        (("supervisor.service.preparation", "Preparation", "_install_package"), True),
-        (("supervisor.service.driver", "ServiceDriver", "_start_process"), True),
-        (("supervisor.service.health_checks.health_monitor", "ServiceMonitor", "_get_probe"), True),
-        (
-            (
-                "supervisor.service.config_files.reconfigure",
-                "Reconfiguration",
-                "_choose_action",
-            ),
-            False,
-        ),
-        (
-            (
-                "supervisor.service.config_files.configuration",
-                "ServiceConfiguration",
-                "take_snapshot",
-            ),
-            False,
-        ),
-        (("supervisor.service.published_state", "PublishedState", "_publish"), False),
-    ],
-    ids=lambda value: value[2] if isinstance(value, tuple) else "",
-    indirect=["broken"],
-)
-def test_an_unexpected_error_stays_with_its_service(root: Root, broken: Break, early: bool) -> None:
-    """Wherever it happens; when its cause is gone the service is as it should be."""
-    lay_package(
-        root,
-        WEB,
-        files={"service.toml": SERVICE_TOML + "[health]\nexec = 'true'\ninterval_s = 0.1\n"},
+def lay(root: Root, name: str, settings: str = "", files=None, version: int = 1, **metafiles):
+    ready = "[ready]\nexec = 'test -e /tmp/note-{{pkg.name}}'\ninterval_s = 0.05\n"
+    content = {"hooks/run": RUN, "service.toml": settings + ready, **(files or {})}
+    return lay_package(
+        root, f"t/{name}/{version}/20260101000000", files=content, metafiles=metafiles
     )
-    lay_package(root, API)
-    with simulated(root) as host:
-        broken(early)
-        both(host)
-        if not early:
-            host.until_state("web", "ready")
-            broken(True)
-            root.user_config("web").parent.mkdir(parents=True)
-            root.user_config("web").write_text('word = "second"\n')
-        host.until("the error is shown", lambda: "internal error in " in host.row("web")["because"])
-        assert "KeyError: 'planted'" in host.row("web")["because"]
-        assert host.row("api")["state"] == "ready"
-        entries = [json.loads(line) for line in host.settings.journal.read_text().splitlines()]
-        assert any(
-            "planted" in str(entry.get("traceback"))
-            for entry in entries
-            if entry["subject"] == "web"
-        )
-        broken(False)
-        host.until_state("web", "ready")
-        assert host.ask("stop", name="web")["state"] == "down"
 
 
-@pytest.mark.parametrize(
-    "broken",
-    [
-        ("supervisor.cluster.rollout.member", "LocalMember", "collect_inputs"),
-        ("supervisor.cluster.rollout.preparation", "RolloutPreparation", "_install_and_render"),
-    ],
-    ids=lambda value: value[2],
-    indirect=True,
-)
-def test_an_unexpected_error_in_a_rollout_stays_with_its_group(root: Root, broken: Break) -> None:
-    """It goes on when the cause is gone."""
-    lay_package(root, WEB)
-    lay_package(root, API)
-    with simulated(root, in_ring=True) as host:
-        both(host)
-        host.load(
-            "t/web",
-            force=True,
-            strategy="rolling",
-            policy={"min_healthy_time": "0.1s", "deadline": "20s"},
+def run_in(root: Root, name: str, script: str) -> subprocess.CompletedProcess[str]:
+    command = [*STEAD, "svc", "exec", f"--root={root.path}", name, "sh", "-c", script]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+
+def get_owner(path: Path) -> str:
+    return pwd.getpwuid(path.stat().st_uid).pw_name
+
+
+def test_a_service_sees_nothing_of_its_neighbor_or_of_stead(root: Root) -> None:
+    for name in (BANK, BLOG):
+        lay(root, name)
+    with supervised(root) as host:
+        bank, blog = (host.load(f"t/{name}", isolate=True) for name in (BANK, BLOG))
+        assert get_owner(Path(f"/proc/{bank['pid']}")) == f"hab-{BANK}"
+        assert not [notice for notice in blog["less"] if "view" in notice]
+        listing = run_in(root, BLOG, f"cd ../..; ls -d * svc/* pkgs/t/* /proc/{bank['pid']}")
+        assert set(listing.stdout.split()) == {"pkgs", "svc", f"svc/{BLOG}", f"pkgs/t/{BLOG}"}
+        search = (
+            f"grep -rlas 'secret-{BANK[:3]}[k]' {root.path} /proc/[0-9]*/environ; ls /tmp/note*"
         )
-        broken(True)
-        host.ask("config apply", group="web.default", body=b'word = "second"\n', by="ann", wait_s=0)
+        assert run_in(root, BLOG, search).stdout == f"/tmp/note-{BLOG}\n"
+        assert run_in(root, BANK, search).stdout.count("\n") > 1
+        assert run_in(root, BLOG, f"kill -0 {bank['pid']}").returncode != 0
+        assert run_in(root, BLOG, f"kill -0 {blog['pid']}").returncode == 0
+        assert not Path(f"/tmp/note-{BLOG}").exists()
+
+
+def test_hooks_and_checks_run_in_the_same_view(root: Root) -> None:
+    script = f"test ! -e {root.sup} && grep -q 'NoNewPrivs:.1' /proc/self/status"
+    files = {
+        "hooks/init": f"#!/bin/sh\n{script} && touch /tmp/init\n",
+        "hooks/post-run": f"#!/bin/sh\n{script} && touch /tmp/post-run\n",
+    }
+    lay(root, BANK, files=files)
+    with supervised(root) as host:
+        host.load(f"t/{BANK}", isolate=True)
         host.until(
-            "the error is told", lambda: "KeyError: 'planted'" in host.settings.journal.read_text()
+            "both hooks ran",
+            lambda: not run_in(root, BANK, "ls /tmp/init /tmp/post-run").returncode,
         )
-        assert host.row("api")["state"] == "ready"
-        broken(False)
-        host.until(
-            "it is done", lambda: host.ask("deploy status", group="web.default")["result"] == "done"
-        )
+        checks = root.path / "checks.toml"
+        checks.write_text(f'[[check]]\nexec = "{script}"\n')
+        command = [*STEAD, "verify", f"--root={root.path}", BANK, f"--checks={checks}"]
+        assert subprocess.run(command, timeout=60, check=False).returncode == 0
+
+
+def test_a_refused_write_is_shown_until_the_plan_allows_it(root: Root, tmp_path: Path) -> None:
+    spool, media = tmp_path / "host/spool", tmp_path / "media"
+    media.mkdir()
+    (media / "logo").write_text("logo")
+    media.chmod(0o777)
+    run = RUN.replace("exec sleep", f"touch {media}/new\nexec sleep")
+    lay(root, BANK, f'readable_paths = ["{media}/"]\n', {"hooks/run": run})
+    with supervised(root) as host:
+        host.load(f"t/{BANK}", isolate=True)
+        setting = f'writable_paths = ["{media}/"]'
+        host.until("the hint", lambda: setting in str(host.row(BANK)["less"]))
+        assert run_in(root, BANK, f"cat {media}/logo").stdout == "logo"
+        assert not (media / "new").exists()
+        settings = f'writable_paths = ["{media}/", "{spool}/"]\n'
+        lay(root, BANK, settings, {"hooks/run": run}, version=2)
+        host.load(f"t/{BANK}/2", force=True)
+        host.until("the write succeeds", (media / "new").exists)
+        assert get_owner(spool) == f"hab-{BANK}"
+        assert "writable_paths" not in str(host.row(BANK)["less"])
+
+
+def test_data_follows_the_service_into_isolation_and_back(root: Root) -> None:
+    run = RUN.replace("/tmp/", "var/")
+    lay(root, BANK, files={"service.toml": "overlap = true\n", "hooks/run": run})
+    note = root.service(BANK) / "data/note"
+    with supervised(root) as host:
+        host.load(f"t/{BANK}")
+        host.until("the data exists", note.exists)
+        note.write_text("kept")
+        first_owner = get_owner(note)
+        for isolate, owner in ((True, f"hab-{BANK}"), (False, first_owner)):
+            row = host.load(f"t/{BANK}", force=True, isolate=isolate)
+            assert (get_owner(Path(f"/proc/{row['pid']}")), get_owner(note)) == (owner, owner)
+            assert note.read_text() == "kept"
+
+
+def test_a_second_service_of_a_package_gets_its_own_data(root: Root) -> None:
+    package = root.package(lay(root, BANK, 'data = ["kept/"]\n'))
+    (package / "kept").symlink_to(root.service(BANK) / "data")
+    with supervised(root) as host:
+        host.load(f"t/{BANK}", isolate=True)
+        host.load(f"t/{BANK}", name=BLOG, isolate=True)
+        assert run_in(root, BLOG, f"touch {package}/kept/staged").returncode == 0
+        assert (root.service(BLOG) / "data/staged").exists()
+        assert not (root.service(BANK) / "data/staged").exists()
+        with pytest.raises(ConfigError):
+            host.load(f"t/{BANK}", name=BLOG, force=True, share_data=True)
+
+
+def test_an_unrelated_user_with_the_same_name_is_not_used(root: Root) -> None:
+    lay(root, BANK)
+    subprocess.run(["useradd", "--system", derive_user_name(BANK)], check=True)
+    try:
+        with supervised(root) as host, pytest.raises(ServiceError):
+            host.load(f"t/{BANK}", isolate=True)
+    finally:
+        subprocess.run(["userdel", derive_user_name(BANK)], check=True)
+
+
+def test_a_host_without_mount_namespaces_still_separates_users_and_says_so(root: Root) -> None:
+    lay(
+        root, BANK, files={"service.toml": "[limits]\n", "hooks/run": "#!/bin/sh\nexec sleep 600\n"}
+    )
+    for directory in root.path.parents[:3]:
+        directory.chmod(directory.stat().st_mode | 0o011)
+    with supervised(root, within=["setpriv", "--bounding-set=-sys_admin"]) as host:
+        row = host.load(f"t/{BANK}", isolate=True)
+        assert get_owner(Path(f"/proc/{row['pid']}")) == f"hab-{BANK}"
+        assert any("private view" in notice for notice in row["less"])

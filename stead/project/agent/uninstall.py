@@ -29,9 +29,9 @@ from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from steadlib.linux import procfs
 from steadlib.linux.account import HABITAT_USER
 from steadlib.linux.program import run_program
+from steadlib.linux.service_user import NO_LOGIN, list_service_users
 from supervisor.cli.options import send
 from supervisor.cli.systemd.host_setup import (
-    NO_LOGIN,
     USER_COMMENT,
     SystemPaths,
     run_system_command,
@@ -206,7 +206,7 @@ def _is_empty(path: Path) -> bool:
 def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
     """Stop all services, delete the installation, and return the paths that could not be deleted.
 
-    The service user stays as long as data does, so that no other user inherits its ID.
+    The services' users stay as long as data does, so that no other user inherits their IDs.
     """
     root, system = installation.root, installation.system
     units = [path for name in UNITS if (path := system.unit.with_name(name)).exists()]
@@ -230,8 +230,10 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
     for directory in directories:
         with suppress(OSError):  # It may be in use, a symlink or a mount point.
             directory.rmdir()
-    if installation.owns_user and not any(path.exists() for path in installation.data):
-        run_program(["userdel", HABITAT_USER])
+    if not any(path.exists() for path in installation.data):
+        default_user = [HABITAT_USER] if installation.owns_user else []
+        for user in (*default_user, *list_service_users(root.path / "svc")):
+            run_program(["userdel", user])
     return remaining
 
 

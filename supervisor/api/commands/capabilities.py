@@ -21,7 +21,9 @@ from supervisor.holder.cgroup import describe_missing_limits, read_free_shared_m
 from supervisor.holder.processtree import iter_instance_pids
 from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
 from supervisor.model.spec.spec import ServiceSpec
+from supervisor.model.template_rendering.release import choose_account
 from supervisor.monitoring.capabilities.probes import find_replaced_library, probe_host
+from supervisor.service.isolation.notices import list_isolation_gaps
 from supervisor.service.status import list_unenforced_settings
 
 # The further processes of a service are nearly always workers with the same libraries.
@@ -89,6 +91,9 @@ def warn_about_unenforced_settings(
         table = loads(package.metadata.service, thing=subject).get("limits", {})
         limits = parse_limits(table, subject=subject) | limits
     warnings = describe_missing_limits(limits, get_missing_limits(host) or {})
+    if package is not None and spec.isolate:
+        account = choose_account(host.root, spec, package, can_switch=host.can_switch_user)
+        warnings += list_isolation_gaps(account, package.metadata.svc_user)
     if (service := host.services.get(spec.name)) is not None:
         warnings += list_unenforced_settings(service)
     for warning in dict.fromkeys(warnings):

@@ -29,7 +29,6 @@ from steadlib.errors import (
     StorageError,
     joined,
 )
-from steadlib.linux.account import resolve_account
 from steadlib.spelling import did_you_mean
 from supervisor.api.backing_services.unbound import find_needs, find_unbound, suggest_loading_needs
 from supervisor.api.commands import admission, bundle, deploy_view, host_file, name_suggestions
@@ -61,6 +60,7 @@ from supervisor.model.messages.service import (
 from supervisor.model.messages.service_status import INVALID_SPEC, GetStatus, ServiceRow
 from supervisor.model.spec.spec import DesiredState, ServiceSpec, Strategy
 from supervisor.model.template_rendering.core.context import list_members_with_self
+from supervisor.model.template_rendering.release import choose_account
 from supervisor.model.template_rendering.templates import list_joined_line_warnings
 from supervisor.service.instance import Service
 from supervisor.service.logs.query import suggest_log_command
@@ -221,7 +221,7 @@ def load_admitted(
         reconcile_all(host)
         say(admission.describe_load(spec, package))
         return
-    warn_about_package(host, spec.name, package, say)
+    warn_about_package(host, spec, package, say)
     host.specs.write(spec)
     select_release(host, spec, package.ident)
     reconcile_all(host)
@@ -241,18 +241,16 @@ async def needs(host: Host, request: FindNeeds, say: ProgressCallback) -> Needs:
 
 
 def warn_about_package(
-    host: Host, service_name: str, package: InstalledPackage, say: ProgressCallback
+    host: Host, spec: ServiceSpec, package: InstalledPackage, say: ProgressCallback
 ) -> None:
     """Warn if the service gets another user or other files than its package's author expects."""
     metadata = package.metadata
-    account = resolve_account(
-        metadata.svc_user, metadata.svc_group, can_switch=host.can_switch_user
-    )
+    account = choose_account(host.root, spec, package, can_switch=host.can_switch_user)
     if account.notice:
-        say(progress.warning(f"{service_name} {account.notice}"))
+        say(progress.warning(f"{spec.name} {account.notice}"))
     if not metadata.strict_templates:
         for warning in list_joined_line_warnings(package.path):
-            say(progress.warning(f"{service_name}: {warning}"))
+            say(progress.warning(f"{spec.name}: {warning}"))
 
 
 def warn_about_size(host: Host, spec: ServiceSpec, release: Ident, say: ProgressCallback) -> None:
@@ -322,7 +320,7 @@ async def load_bundle(
     refuse_while_stopping(host)
     validated = [(spec, package) for spec, package in admitted.values() if package is not None]
     for spec, package in validated:
-        warn_about_package(host, spec.name, package, say)
+        warn_about_package(host, spec, package, say)
     bundle.write(host, family, admitted)
     for spec, package in validated:
         select_release(host, spec, package.ident)

@@ -14,16 +14,22 @@ import click
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledTree
 from hart.root import Root
-from hart.runtime.data_mount import DataMount, wrap_command
+from hart.runtime.view import wrap_command
+from hart.toml import dumps
 from steadlib.cli import declare
 from steadlib.cli.options import root_option
 from steadlib.errors import NotFoundError, UsageError
 from steadlib.files import translate_os_errors
-from steadlib.linux.account import can_switch_user, clean_environment, resolve_account
+from steadlib.linux.account import can_switch_user, clean_environment
+from steadlib.linux.service_user import NOBODY
 from steadlib.linux.system_calls import memfd_create
 from supervisor.cli.options import choose_root
-from supervisor.model.spec.spec import validate_service_name
-from supervisor.model.template_rendering.release import declares_data
+from supervisor.model.spec.spec import ServiceSpec, validate_service_name
+from supervisor.model.template_rendering.release import (
+    build_data_mount,
+    build_private_view,
+    choose_account,
+)
 
 # Matches a first line such as "#!/bin/sh" or "#!/usr/bin/env bash".
 SHELL_SHEBANG: Final = re.compile(r"#! ?(?P<shell>\S*/(?:env )?(?:ba|da)?sh)\b.*\n")
@@ -125,29 +131,27 @@ def rewrite_run_hook(hook: str) -> tuple[list[str], str] | None:
 def build_popen_args(root: Root, name: str, argv: Sequence[str]) -> dict[str, Any]:
     """Return the `subprocess` arguments for running a command like a service's hooks.
 
-    The command gets the service's user, environment and data directory, although the supervisor
+    The command gets the service's user, environment and view of the host, although the supervisor
     does not start it. Raise NotFoundError if the service is not loaded.
     """
-    spec = read_table(root.sup / "specs" / f"{validate_service_name(name)}.spec")
+    spec_table = read_table(root.sup / "specs" / f"{validate_service_name(name)}.spec")
     running_record = read_table(root.sup / "running" / f"{name}.toml")
-    ident = ident_of(running_record.get("release")) or ident_of(spec.get("ident"))
-    if not spec or ident is None:
+    ident = ident_of(running_record.get("release")) or ident_of(spec_table.get("ident"))
+    if not spec_table or ident is None:
         raise NotFoundError(f"service {name}", "is not loaded", next="stead svc status")
     tree = InstalledTree(root)
     package = tree.get(ident)
-    account = resolve_account(
-        package.metadata.svc_user, package.metadata.svc_group, can_switch=can_switch_user()
-    )
+    spec = ServiceSpec.parse(dumps(spec_table), thing=f"spec of {name}")
+    account = choose_account(root, spec, package, can_switch=can_switch_user())
+    if spec.isolate and account.uid == NOBODY:
+        raise NotFoundError(f"service {name}", "has no user yet", next=f"stead why {name}")
     base_env = clean_environment(os.environ, account, extra_names=("TERM",))
-    # A service that is not named after its package has its own data directory, which is mounted
-    # at the path that the package expects.
-    needs_own_data = name != ident.name and declares_data(package) and not spec.get("share_data")
-    data_mount = (
-        DataMount(root.service(name) / "data", root.service(ident.name) / "data")
-        if needs_own_data
-        else None
-    )
+    if view := build_private_view(root, spec, package, account):
+        view.create_directories(account)
     command, account, env = wrap_command(
-        data_mount, argv, account, {**base_env, **tree.environment(package, base_env)}
+        view or build_data_mount(root, spec, package),
+        argv,
+        account,
+        {**base_env, **tree.environment(package, base_env)},
     )
     return {"args": command, "env": env, "cwd": root.service(name), **account.get_popen_arguments()}

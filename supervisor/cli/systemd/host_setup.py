@@ -17,9 +17,9 @@ from steadlib.files import make_dirs, translate_os_errors, write_atomic
 from steadlib.linux.account import HABITAT_USER
 from steadlib.linux.needrestart import NEEDRESTART_CONFIG, NEEDRESTART_PATH
 from steadlib.linux.program import run_program
+from steadlib.linux.service_user import NO_LOGIN
 from supervisor.cli.systemd_unit import adapt_to_selinux
 
-NO_LOGIN: Final = "/usr/sbin/nologin"
 USER_COMMENT: Final = "Stead services"  # Records that Stead has created the user.
 
 

@@ -29,9 +29,12 @@ from hart.root import Root
 from hart.runtime.assets import parse_assets
 from hart.runtime.data_mount import DataMount
 from hart.runtime.hook_timeouts import parse_timeouts
+from hart.runtime.host_paths import parse_host_paths
 from hart.runtime.listen import parse_listen
+from hart.runtime.private_view import PrivateView
 from hart.runtime.processes import get_hook_name, get_log_name
 from hart.runtime.resource_limits import Containment, build_containment
+from hart.runtime.view import View
 from hart.template.engine import compile_template
 from hart.toml import loads
 from steadlib.errors import ConfigError, FormatError, InputError, ServiceError
@@ -39,7 +42,8 @@ from steadlib.fields import Fields
 from steadlib.files import read_optional
 from steadlib.former_paths import make_forwarding_getattr
 from steadlib.limits import DRAIN_MAX_S, SHUTDOWN_TIMEOUT_S, TEMPLATES_MAX, TOML_MAX
-from steadlib.linux.account import Account, clean_environment, resolve_account
+from steadlib.linux.account import Account, clean_environment
+from steadlib.linux.service_user import resolve_service_account
 from steadlib.text import decode_text
 from supervisor.base.journal.writer import Journal
 from supervisor.model.groups.census import Sys
@@ -123,6 +127,7 @@ class PreparedRelease:
     hook_timeouts: Mapping[str, float] = field(default_factory=dict)  # The package's hook timeouts.
     # The mount that gives a second service of the same package its own data directory.
     data_mount: DataMount | None = None
+    private_view: PrivateView | None = None  # This includes the data mount.
     # The processes other than the main process.
     processes: Mapping[str, ProcessSettings] = field(default_factory=dict)
     process: str = ""
@@ -134,6 +139,13 @@ class PreparedRelease:
     assets: Mapping[str, str] = field(default_factory=dict)
     # Whether this runs alongside another instance, which uses the default log and files.
     is_second_instance: bool = False
+
+    @property
+    def view(self) -> View | None:
+        """The mounts with which the release's processes, hooks and checks run."""
+        if self.private_view is None:
+            return self.data_mount
+        return replace(self.private_view, new_privileges=self.containment.new_privileges)
 
     @property
     def declared_binds(self) -> set[str]:
@@ -211,9 +223,7 @@ def prepare_release(
     metadata = package.metadata
     _check_is_service(package)
     config_from = Path(spec.config_from) if spec.config_from else None
-    account = resolve_account(
-        metadata.svc_user, metadata.svc_group, can_switch=host.can_switch_user
-    )
+    account = choose_account(host.root, spec, package, can_switch=host.can_switch_user)
     templates = load_templates(
         package.path, config_from=config_from, strict=metadata.strict_templates
     )
@@ -257,6 +267,7 @@ def prepare_release(
         ),
         hook_timeouts=timeouts,
         data_mount=build_data_mount(host.root, spec, package),
+        private_view=build_private_view(host.root, spec, package, account),
         processes=parse_processes(
             settings, new_privileges=spec.new_privileges, subject=source_name
         ),
@@ -309,6 +320,45 @@ def prepare_extra_process(
     )
     release = replace(prepared, process=process, processes={}, listen=(), is_second_instance=False)
     return replace(release, probes=settings.probes, plan=plan, containment=settings.containment)
+
+
+def choose_account(
+    root: Root, spec: ServiceSpec, package: InstalledPackage, *, can_switch: bool
+) -> Account:
+    """Return the account with which a service runs a package, or raise ServiceError."""
+    user, group = package.metadata.svc_user, package.metadata.svc_group
+    return resolve_service_account(
+        root.service(spec.name), user, group, isolate=spec.isolate, can_switch=can_switch
+    )
+
+
+def build_private_view(
+    root: Root, spec: ServiceSpec, package: InstalledPackage, account: Account
+) -> PrivateView | None:
+    """Return the view of an isolated service, or None if it sees the whole host."""
+    if not spec.isolate or account.uid is None:
+        return None
+    if spec.share_data and spec.instance:
+        raise ConfigError(
+            f"service {spec.name}",
+            "cannot be isolated while it shares the data of another service",
+            next="load it with --no-share-data or with --no-isolate",
+        )
+    subject = f"service.toml of {package.ident}"
+    settings = loads(package.metadata.service or "", thing=subject)
+    packages = [root.package(ident) for ident in (package.ident, *package.metadata.tdeps)]
+    if Fields(settings, subject).flag("routes", False):
+        packages = [root.pkgs]  # A reverse proxy serves the assets of other packages.
+    return PrivateView(
+        root=root.path,
+        service_dir=root.service(spec.name),
+        packages=tuple(packages),
+        paths=parse_host_paths(settings, subject=subject),
+        data_mount=build_data_mount(root, spec, package),
+        new_privileges=build_containment(
+            settings, {}, new_privileges=spec.new_privileges, subject=subject
+        ).new_privileges,
+    )
 
 
 def build_data_mount(root: Root, spec: ServiceSpec, package: InstalledPackage) -> DataMount | None:

@@ -157,6 +157,7 @@ def build_check_environment(service: Service) -> CheckEnvironment:
         directory=Path(prepared.service_dir),
         env=service.hooks.environment(),
         account=prepared.account,
+        view=prepared.view,
         base_url=service_url(
             tables,
             build_check_context(service),

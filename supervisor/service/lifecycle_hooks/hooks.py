@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import asyncio
 
-from hart.runtime.data_mount import wrap_command
 from hart.runtime.hook_timeouts import resolve_timeout_s
+from hart.runtime.view import wrap_command
 from supervisor.model.lifecycle.events import Event
 from supervisor.model.lifecycle.hook_failures import HookFailures
 from supervisor.model.spec.restart_backoff import get_restart_delay
@@ -91,9 +91,7 @@ class ServiceHooks(ServicePart):
         """Run a command in the same way as the service's hooks."""
         prepared = self._service.run.prepared
         assert prepared is not None
-        argv, account, env = wrap_command(
-            prepared.data_mount, argv, prepared.account, self.environment()
-        )
+        argv, account, env = wrap_command(prepared.view, argv, prepared.account, self.environment())
         return await hook_runner.run(
             argv,
             name=name,

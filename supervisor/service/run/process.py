@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from hart.runtime import service_dir
-from hart.runtime.data_mount import wrap_command
+from hart.runtime.view import wrap_command
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from supervisor.base import clock
@@ -70,7 +70,7 @@ def build_start_request(
 
     `log` is the name of the log. Extra keyword arguments become fields of the request.
     """
-    argv, account, env = wrap_command(prepared.data_mount, list(command), prepared.account, env)
+    argv, account, env = wrap_command(prepared.view, list(command), prepared.account, env)
     # The reverse proxy must keep serving while an application exhausts the shared memory.
     shared_memory = None
     if not prepared.receives_routes:
@@ -169,7 +169,7 @@ class ServiceProcess:
             log_rate=containment.log_rate,
             limits=dict(containment.limits),
             no_new_privs=not containment.new_privileges,
-            tmp=tmp,
+            tmp=tmp if prepared.private_view is None else None,  # The view has its own /tmp.
             notify=str(prepared.get_process_file("notify"))
             if prepared.probes.uses_sd_notify
             else None,

@@ -104,6 +104,10 @@ class Overlap(ServicePart):
         """Whether an old instance exists."""
         return self._old_run is not None
 
+    def has_old_instance_of_other_user(self, prepared: PreparedRelease) -> bool:
+        old_release = self._old_run.prepared if self._old_run is not None else None
+        return old_release is not None and old_release.account.uid != prepared.account.uid
+
     @property
     def is_old_available(self) -> bool:
         """Whether the old instance is serving or could resume serving at any moment."""

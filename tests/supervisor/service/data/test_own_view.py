@@ -13,6 +13,7 @@ import pytest
 
 from hart.root import Root
 from hart.runtime.data_mount import DataMount, can_bind_mount
+from hart.runtime.view import wrap_command
 from steadlib.errors import ConflictError
 from steadlib.linux.account import Account, can_switch_user
 from steadlib.linux.program import ProgramResult, run_program
@@ -105,12 +106,12 @@ def test_variables_of_a_package_do_not_reach_what_root_runs() -> None:
         DataMount(Path("/own"), Path("/shown")),
         Account(user="hab", group="hab", home="/", uid=7, gid=8, groups=(8, 9)),
     )
-    command, starter, env = view.wrap(
-        ["/run", "now"], account, {"LD_PRELOAD": "x.so", "PATH": "/bin"}
+    command, starter, env = wrap_command(
+        view, ["/run", "now"], account, {"LD_PRELOAD": "x.so", "PATH": "/bin"}
     )
     assert command[-7:] == ["/own", "/shown", "7", "8", "8,9", "/run", "now"]
     assert starter.uid is None
-    assert list(env) == ["STEAD_SERVICE_ENVIRONMENT"]
+    assert list(env) == ["STEAD_VIEW_LD_PRELOAD", "STEAD_VIEW_PATH"]
 
 
 @pytest.mark.slow
@@ -119,8 +120,8 @@ def test_a_second_service_does_not_inherit_the_signals_that_python_ignores(tmp_p
     if not can_bind_mount(tmp_path):
         pytest.skip("this host allows no mounts")
     account = Account(user="", group="", home="")
-    command, _, env = DataMount(tmp_path, tmp_path).wrap(
-        ["/bin/cat", "/proc/self/status"], account, {}
+    command, _, env = wrap_command(
+        DataMount(tmp_path, tmp_path), ["/bin/cat", "/proc/self/status"], account, {}
     )
     status = run_program(command, environ=env, timeout_s=60).text
     ignored = int(re.search(r"^SigIgn:\s*(\w+)$", status, re.MULTILINE)[1], 16)  # type: ignore[index]
@@ -164,5 +165,5 @@ def test_an_attempt_to_mount_that_fails_is_repeated(
 ) -> None:
     """It may have been too slow on a busy host."""
     answers = [ProgramResult(code=None), ProgramResult(code=0)]
-    monkeypatch.setattr("hart.runtime.data_mount.run_program", lambda *_, **__: answers.pop(0))
+    monkeypatch.setattr("hart.runtime.view.run_program", lambda *_, **__: answers.pop(0))
     assert [can_bind_mount(tmp_path) for _ in range(3)] == [False, True, True]

@@ -1,0 +1,56 @@
+"""Wrap a command so that it runs with its own mounts, which are called its view of the host."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, Protocol
+
+from hart.runtime.enter_view import VARIABLE_PREFIX, Step
+from steadlib.linux.account import Account
+from steadlib.linux.program import ProgramResult, run_program
+
+WRAPPER_SCRIPT: Final = Path(__file__).with_name("enter_view.py")
+PROBE_TIMEOUT_S: Final = 20.0
+
+WrappedCommand = tuple[list[str], Account, dict[str, str]]
+
+
+class View(Protocol):
+    def list_steps(self) -> list[Step]:
+        """Return the steps for enter_view.py, or none if the command needs no namespace."""
+
+
+def wrap_command(
+    view: View | None, argv: Sequence[str], account: Account, env: Mapping[str, str]
+) -> WrappedCommand:
+    """Return the command, account and environment that run `argv` in a view."""
+    steps = view.list_steps() if view is not None else []
+    return _wrap(steps, argv, account, env) if steps else (list(argv), account, dict(env))
+
+
+def try_steps(steps: Sequence[Step]) -> ProgramResult:
+    """Run an empty command with the given steps."""
+    command, _, env = _wrap(steps, ["/bin/sh", "-c", ":"], Account(user="", group="", home=""), {})
+    return run_program(command, cwd=Path("/"), environ=env, timeout_s=PROBE_TIMEOUT_S)
+
+
+def _wrap(
+    steps: Sequence[Step], argv: Sequence[str], account: Account, env: Mapping[str, str]
+) -> WrappedCommand:
+    """Build the call of the wrapper.
+
+    The wrapper may run as root, so package variables such as LD_PRELOAD must not affect it.
+    """
+    if account.uid is None:
+        user = ["-", "-", ""]  # This tells the wrapper to keep the current user.
+    else:
+        user = [str(account.uid), str(account.gid), ",".join(map(str, account.groups))]
+    words = [word for step in steps for word in step]
+    return (
+        [sys.executable, "-I", "-S", str(WRAPPER_SCRIPT), str(len(steps)), *words, *user, *argv],
+        replace(account, uid=None, gid=None, groups=()),
+        {VARIABLE_PREFIX + name: value for name, value in env.items()},
+    )

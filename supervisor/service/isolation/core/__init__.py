@@ -1,0 +1,1 @@
+"""Decisions about isolated services. These modules perform no I/O."""

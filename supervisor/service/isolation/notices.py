@@ -1,0 +1,102 @@
+"""Describe the parts of a service's isolation that are not in force, or that get in its way."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from hart.runtime.host_paths import is_inside
+from hart.runtime.private_view import PrivateView, find_view_obstacle
+from steadlib.limits import KIB
+from steadlib.linux.account import Account
+from steadlib.linux.service_user import needs_root
+from supervisor.base import clock
+from supervisor.holder.log_writer import format_timestamp
+from supervisor.model.template_rendering.release import PreparedRelease
+from supervisor.service.isolation.core import refused_writes
+
+LOG_TAIL: Final = 256 * KIB  # Each status reads this much of each log.
+REFUSED_WRITE_SHOWN_S: Final = 24 * 3600.0
+REFUSED_WRITES_MAX: Final = 3
+
+
+def list_isolation_gaps(account: Account, package_user: str | None) -> list[str]:
+    """Describe the isolation that a service asks for but does not get."""
+    if account.uid is None:
+        reason = (
+            "its package runs as root"
+            if needs_root(package_user)
+            else "the supervisor does not run as root"
+        )
+        return [f"no user of its own and no private view: {reason}"]
+    if obstacle := find_view_obstacle():
+        return [f"no private view, which needs Linux 5.12 and CAP_SYS_ADMIN: {obstacle}"]
+    return []
+
+
+def list_isolation_notices(
+    prepared: PreparedRelease, log_names: Sequence[str], redact: Callable[[str], str]
+) -> list[str]:
+    """Return the notices for the status of an isolated service."""
+    gaps = list_isolation_gaps(prepared.account, prepared.package.metadata.svc_user)
+    if gaps or prepared.private_view is None:
+        return gaps
+    view = prepared.private_view
+    writes = dict(_iter_refused_writes(prepared, view, log_names, redact))
+    return [*_iter_foreign_paths(view, prepared.account), *writes.values()][:REFUSED_WRITES_MAX]
+
+
+def _iter_foreign_paths(view: PrivateView, account: Account) -> Iterator[str]:
+    """Describe the writable paths whose permissions exclude the service's user."""
+    for path in view.paths.writable:
+        with suppress(OSError):
+            path_stat = Path(path).stat()
+            is_group_writable = path_stat.st_gid in account.groups and path_stat.st_mode & 0o020
+            if not (path_stat.st_uid == account.uid or is_group_writable or path_stat.st_mode & 2):
+                yield (
+                    f"cannot write to {path}, which belongs to another user; next: "
+                    f"chown -R {account.user}: {path}"
+                )
+
+
+def _iter_refused_writes(
+    prepared: PreparedRelease,
+    view: PrivateView,
+    log_names: Sequence[str],
+    redact: Callable[[str], str],
+) -> Iterator[tuple[str, str]]:
+    """Yield a suggested setting and a notice for each write that this release has been refused."""
+    package_dir = prepared.package.path
+    since = clock.wall() - REFUSED_WRITE_SHOWN_S
+    with suppress(OSError):
+        since = max(since, package_dir.stat().st_ctime)
+    oldest_prefix = format_timestamp(since)
+    for log_name in log_names:
+        for line in _read_refusals(view.service_dir / "logs" / f"{log_name}.log"):
+            path = refused_writes.find_refused_path(redact(line.decode(errors="replace")))
+            if path is None or line < oldest_prefix:
+                continue
+            if any(is_inside(path, writable) for writable in view.paths.writable):
+                continue
+            if setting := refused_writes.suggest_setting(path, str(package_dir)):
+                notice = f"a write to {path} was refused; next: add {setting} to [service]"
+                yield setting, f"{notice} in the plan"
+
+
+def _read_refusals(log: Path) -> list[bytes]:
+    """Return the lines at the end of a log that mention a read-only file system."""
+    message = refused_writes.MESSAGE.encode()
+    try:
+        with open(os.open(log, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+            start = file.seek(max(0, os.fstat(file.fileno()).st_size - LOG_TAIL))
+            tail = file.read(LOG_TAIL)
+    except OSError:
+        return []
+    if message not in tail.lower():
+        return []
+    lines = tail.splitlines()[1 if start else 0 :]  # The first line may be incomplete.
+    # A service can repeat the error on every request, so only the latest ones are parsed.
+    return [line for line in lines if message in line.lower()][-10 * REFUSED_WRITES_MAX :]
