@@ -350,6 +350,7 @@ HEADER_FIELDS: Final = frozenset(
         "earlier",
         "summary",
         "as_root",
+        "isolation",
     }
 )
 # These fields are omitted from piped output because other lines contain the same information. The

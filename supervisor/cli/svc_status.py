@@ -176,7 +176,8 @@ def show_status(
         for row in rows:
             for warning in row.less:
                 warn(f"{row.service}: {warning}")
-    notices = (notice for row in rows for notice in (*(row.conflicts or ()), *(row.lock or ())))
+    notices = [notice for row in rows for notice in (*(row.conflicts or ()), *(row.lock or ()))]
+    notices += [f"{row.service}: {notice}" for row in rows for notice in row.isolation or ()]
     for notice in dict.fromkeys(notices):
         if not as_json:
             warn(notice)

@@ -21,6 +21,7 @@ from supervisor.model.lifecycle.overlap import STATE_DESCRIPTIONS
 from supervisor.model.messages.service_status import (
     DecisionRow,
     InstanceRow,
+    IsolationNotice,
     ProcessRow,
     RunRow,
     ServiceRow,
@@ -72,6 +73,7 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
         data="; ".join(service.data_notices) or None,
         containment=describe_containment(service),
         less=list_unenforced_settings(service),
+        isolation=describe_isolation(service) if spec.isolate else UNSET,
         conflicts=list_conflict_notices(service.host.records, str(spec.service_group)) or UNSET,
         lock=list_lock_notices(service) or UNSET,
         channel=spec.channel,
@@ -171,11 +173,14 @@ def list_unenforced_settings(service: Service) -> list[str]:
             for warning in part.run.process.unsupported_features
             if not (has_default_pids and legacy_text.is_pids_warning(warning))
         ]
-    if service.spec.isolate and service.run.prepared is not None:
-        processes = map(get_log_name, ("", *service.processes))
-        log_names = [*processes, SECOND_RUN_LOG, "init", "release"]
-        warnings += list_isolation_notices(service.run.prepared, log_names, service.secrets.redact)
     return list(dict.fromkeys(warnings))
+
+
+def describe_isolation(service: Service) -> list[IsolationNotice]:
+    if service.run.prepared is None:
+        return []
+    log_names = [*map(get_log_name, ("", *service.processes)), SECOND_RUN_LOG, "init", "release"]
+    return list_isolation_notices(service.run.prepared, log_names, service.secrets.redact)
 
 
 def describe_containment(service: Service) -> str | None:

@@ -64,7 +64,7 @@ def test_a_service_sees_nothing_of_its_neighbor_or_of_stead(root: Root) -> None:
     with supervised(root) as host:
         bank, blog = (host.load(f"t/{name}", isolate=True) for name in (BANK, BLOG))
         assert get_owner(Path(f"/proc/{bank['pid']}")) == f"hab-{BANK}"
-        assert not [notice for notice in blog["less"] if "view" in notice]
+        assert blog["isolation"] == []
         listing = run_in(root, BLOG, f"cd ../..; ls -d * svc/* pkgs/t/* /proc/{bank['pid']}")
         assert set(listing.stdout.split()) == {"pkgs", "svc", f"svc/{BLOG}", f"pkgs/t/{BLOG}"}
         search = (
@@ -91,8 +91,8 @@ def test_hooks_and_checks_run_in_the_same_view(root: Root) -> None:
             lambda: not run_in(root, BANK, "ls /tmp/init /tmp/post-run").returncode,
         )
         checks = root.path / "checks.toml"
-        checks.write_text(f'[[check]]\nexec = "{script}"\n')
-        command = [*STEAD, "verify", f"--root={root.path}", BANK, f"--checks={checks}"]
+        checks.write_text(f'[exec]\n"{script}" = 0\n')
+        command = [*STEAD, "verify", f"--root={root.path}", BANK, f"--checks-from={checks}"]
         assert subprocess.run(command, timeout=60, check=False).returncode == 0
 
 
@@ -106,7 +106,7 @@ def test_a_refused_write_is_shown_until_the_plan_allows_it(root: Root, tmp_path:
     with supervised(root) as host:
         host.load(f"t/{BANK}", isolate=True)
         setting = f'writable_paths = ["{media}/"]'
-        host.until("the hint", lambda: setting in str(host.row(BANK)["less"]))
+        host.until("the hint", lambda: setting in str(host.row(BANK)["isolation"]))
         assert run_in(root, BANK, f"cat {media}/logo").stdout == "logo"
         assert not (media / "new").exists()
         settings = f'writable_paths = ["{media}/", "{spool}/"]\n'
@@ -114,7 +114,7 @@ def test_a_refused_write_is_shown_until_the_plan_allows_it(root: Root, tmp_path:
         host.load(f"t/{BANK}/2", force=True)
         host.until("the write succeeds", (media / "new").exists)
         assert get_owner(spool) == f"hab-{BANK}"
-        assert "writable_paths" not in str(host.row(BANK)["less"])
+        assert host.row(BANK)["isolation"] == []
 
 
 def test_data_follows_the_service_into_isolation_and_back(root: Root) -> None:
@@ -164,4 +164,4 @@ def test_a_host_without_mount_namespaces_still_separates_users_and_says_so(root:
     with supervised(root, within=["setpriv", "--bounding-set=-sys_admin"]) as host:
         row = host.load(f"t/{BANK}", isolate=True)
         assert get_owner(Path(f"/proc/{row['pid']}")) == f"hab-{BANK}"
-        assert any("private view" in notice for notice in row["less"])
+        assert row["isolation"]

@@ -132,6 +132,9 @@ async def find_needs(host: Host, request: FindNeeds, say: ProgressCallback) -> N
     binds = [str(bind) for bind in existing_spec.binds] if existing_spec is not None else []
     # A bind has the form NAME:GROUP.
     bound_groups = {*(row.group for row in rows), *(bind.partition(":")[2] for bind in binds)}
+    isolate = options.isolate
+    if isolate is None and existing_spec is not None:
+        isolate = existing_spec.isolate
     return Needs(
         service=service_name,
         group=str(group),
@@ -139,7 +142,7 @@ async def find_needs(host: Host, request: FindNeeds, say: ProgressCallback) -> N
         binds=binds,
         secret_keys=find_unset_secrets(host, group, package) if existing_spec is None else [],
         required_services=rows,
-        depot_options=LoadOptions(channel=channel, url=url or None),
+        depot_options=LoadOptions(channel=channel, url=url or None, isolate=isolate or None),
         sharing_host_ids=sharing_member_ids,
         shared_services=build_sharing_configs(host, group, bound_groups, password_binds)
         if sharing_member_ids

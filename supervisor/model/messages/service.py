@@ -193,7 +193,7 @@ class Needs(Struct, kw_only=True):
     # The application's configuration keys that need a random value.
     secret_keys: list[str] = field(name="secrets")
     required_services: list[Need] = field(name="needs")
-    # The channel and depot URL from which to load the needed services.
+    # The options that the needed services inherit: the channel, the depot URL and the isolation.
     depot_options: LoadOptions = field(name="depot")
     # The member IDs of the hosts in `FindNeeds.share_with`.
     sharing_host_ids: list[str] = field(name="sharing")

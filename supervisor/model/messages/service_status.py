@@ -27,6 +27,17 @@ class RunRow(Struct, kw_only=True):
     signal: int | None = None
 
 
+class IsolationNotice(Struct, frozen=True):
+    """A part of a service's isolation that is not in force, or that gets in the service's way."""
+
+    problem: str
+    impact: str
+    fix: str
+
+    def __str__(self) -> str:
+        return f"{self.problem}, so {self.impact}; next: {self.fix}"
+
+
 class BalancerRow(Struct, omit_defaults=True):
     """The last response of a load balancer. `ok` is None until it has responded."""
 
@@ -103,6 +114,7 @@ class ServiceRow(Struct, kw_only=True):
     data: str | None = None  # Notices about the service's data.
     containment: str | None = None  # How the service's processes are grouped and limited.
     less: list[str] = []  # The resource limits that cannot be enforced.
+    isolation: list[IsolationNotice] | UnsetType = UNSET  # Only an isolated service has this.
     conflicts: list[str] | UnsetType = UNSET  # The group's changes that lost to concurrent ones.
     lock: list[str] | UnsetType = UNSET  # What the ring lock keeps from being in effect.
     channel: str | None = None

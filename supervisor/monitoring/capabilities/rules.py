@@ -44,6 +44,7 @@ def compare(host: HostCapabilities, requirements: Requirements) -> list[HostFind
     """Return a finding for each capability, and for each request that is not in force."""
     return [
         *check_limits(host, requirements),
+        *check_isolation(requirements),
         *check_security_modules(host, requirements),
         *check_updates(host, requirements),
         *check_network(host, requirements),
@@ -75,6 +76,13 @@ def check_limits(host: HostCapabilities, requirements: Requirements) -> Iterator
                 continue  # Older hosts also report the default limit.
             impact = "the setting is not in force"
             yield HostFinding("limits", WARN, f"{row.service}: {warning}", impact, next_step)
+
+
+def check_isolation(requirements: Requirements) -> Iterator[HostFinding]:
+    for row in requirements.services:
+        for notice in row.isolation or ():
+            summary = f"{row.service}: {notice.problem}"
+            yield HostFinding("isolation", WARN, summary, notice.impact, notice.fix)
 
 
 def check_security_modules(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from steadlib.linux.account import Account
 from steadlib.linux.service_user import needs_root
 from supervisor.base import clock
 from supervisor.holder.log_writer import format_timestamp
+from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.isolation.core import refused_writes
 
@@ -23,43 +25,44 @@ REFUSED_WRITE_SHOWN_S: Final = 24 * 3600.0
 REFUSED_WRITES_MAX: Final = 3
 
 
-def list_isolation_gaps(account: Account, package_user: str | None) -> list[str]:
+def list_isolation_gaps(account: Account, package_user: str | None) -> list[IsolationNotice]:
     """Describe the isolation that a service asks for but does not get."""
     if account.uid is None:
-        reason = (
-            "its package runs as root"
-            if needs_root(package_user)
-            else "the supervisor does not run as root"
-        )
-        return [f"no user of its own and no private view: {reason}"]
+        impact = "the service has no user of its own and no private view"
+        if needs_root(package_user):
+            return [
+                IsolationNotice("its package runs as root", impact, "remove user from the plan")
+            ]
+        return [IsolationNotice("the supervisor cannot change users", impact, "run it as root")]
     if obstacle := find_view_obstacle():
-        return [f"no private view, which needs Linux 5.12 and CAP_SYS_ADMIN: {obstacle}"]
+        fix = "run the supervisor with CAP_SYS_ADMIN, on Linux 5.12 or later"
+        return [IsolationNotice(obstacle, "the service has no private view", fix)]
     return []
 
 
 def list_isolation_notices(
     prepared: PreparedRelease, log_names: Sequence[str], redact: Callable[[str], str]
-) -> list[str]:
+) -> list[IsolationNotice]:
     """Return the notices for the status of an isolated service."""
     gaps = list_isolation_gaps(prepared.account, prepared.package.metadata.svc_user)
     if gaps or prepared.private_view is None:
         return gaps
     view = prepared.private_view
-    writes = dict(_iter_refused_writes(prepared, view, log_names, redact))
+    writes = {
+        notice.fix: notice for notice in _iter_refused_writes(prepared, view, log_names, redact)
+    }
     return [*_iter_foreign_paths(view, prepared.account), *writes.values()][:REFUSED_WRITES_MAX]
 
 
-def _iter_foreign_paths(view: PrivateView, account: Account) -> Iterator[str]:
+def _iter_foreign_paths(view: PrivateView, account: Account) -> Iterator[IsolationNotice]:
     """Describe the writable paths whose permissions exclude the service's user."""
     for path in view.paths.writable:
         with suppress(OSError):
             path_stat = Path(path).stat()
             is_group_writable = path_stat.st_gid in account.groups and path_stat.st_mode & 0o020
             if not (path_stat.st_uid == account.uid or is_group_writable or path_stat.st_mode & 2):
-                yield (
-                    f"cannot write to {path}, which belongs to another user; next: "
-                    f"chown -R {account.user}: {path}"
-                )
+                fix = f"chown -R {account.user}: {shlex.quote(path)}"
+                yield IsolationNotice(f"{path} belongs to another user", "writes to it fail", fix)
 
 
 def _iter_refused_writes(
@@ -67,8 +70,8 @@ def _iter_refused_writes(
     view: PrivateView,
     log_names: Sequence[str],
     redact: Callable[[str], str],
-) -> Iterator[tuple[str, str]]:
-    """Yield a suggested setting and a notice for each write that this release has been refused."""
+) -> Iterator[IsolationNotice]:
+    """Yield a notice for each write that this release has been refused."""
     package_dir = prepared.package.path
     since = clock.wall() - REFUSED_WRITE_SHOWN_S
     with suppress(OSError):
@@ -82,8 +85,8 @@ def _iter_refused_writes(
             if any(is_inside(path, writable) for writable in view.paths.writable):
                 continue
             if setting := refused_writes.suggest_setting(path, str(package_dir)):
-                notice = f"a write to {path} was refused; next: add {setting} to [service]"
-                yield setting, f"{notice} in the plan"
+                fix = f"add {setting} to [service] in the plan"
+                yield IsolationNotice(f"{path} is read-only", "a write to it has failed", fix)
 
 
 def _read_refusals(log: Path) -> list[bytes]:

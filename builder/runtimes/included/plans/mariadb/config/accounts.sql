@@ -1,5 +1,8 @@
 -- Applied at every start before the first connection, and when the configuration changes.
 SET SESSION sql_mode = 'NO_BACKSLASH_ESCAPES';
+-- Hooks and backups log in as the service's user, which can change after the first start.
+CREATE USER IF NOT EXISTS '{{pkg.svc_user}}'@'localhost' IDENTIFIED VIA unix_socket;
+GRANT ALL PRIVILEGES ON *.* TO '{{pkg.svc_user}}'@'localhost' WITH GRANT OPTION;
 {{#each cfg.accounts}}
 CREATE DATABASE IF NOT EXISTS `{{@key}}`;
 CREATE USER IF NOT EXISTS '{{@key}}'@'%' IDENTIFIED BY '{{strReplace password "'" "''"}}';
