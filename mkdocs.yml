@@ -108,6 +108,7 @@ nav:
           - reference/depot-api.md
       - Services:
           - reference/services.md
+          - reference/isolation.md
           - reference/secrets.md
           - reference/leader-election.md
           - reference/operations.md

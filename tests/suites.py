@@ -55,6 +55,7 @@ SUITES = {
     "aws": Suite(("stead/aws", "steadlib/clouds", "supervisor/clouds")),
     "up": Suite(("e2e/projects", "stead/project"), dist="load"),
     "health": project_suite("health"),
+    "isolation": project_suite("isolation"),
     "history": project_suite("history_sequences"),
     "upgrade": project_suite("upgrade", "release", "existing"),
     "backup": project_suite("backup", "restore"),

@@ -34,6 +34,7 @@ ALL_INTERFACES = "0.0.0.0"  # noqa: S104  The proxies of other hosts must be abl
 LOOPBACK = "127.0.0.1"
 NO_RECORD: Final = Record()
 NEWER_OPTIONS: Final = ("--traffic-check=", "--jobs=", "--run-on=")
+ISOLATE_OPTION: Final = "--isolate=true"
 
 
 def build_load_options(project: Project, record: Record = NO_RECORD) -> tuple[str, ...]:
@@ -57,7 +58,24 @@ def build_load_options(project: Project, record: Record = NO_RECORD) -> tuple[st
         *(f"--limit={name}={value}" for name, value in sorted(project.limits.items())),
         *(f"--instances={name}={count}" for name, count in sorted(project.instances.items())),
         *(f"--run-on={name}={hosts}" for name, hosts in sorted(placement.items())),
+        *(list_isolation_options(project) if is_isolated(project, record) else ()),
     )
+
+
+def is_isolated(project: Project, record: Record) -> bool:
+    """Return whether the project's services are to be isolated. Only the setting changes that."""
+    return ISOLATE_OPTION in record.options if project.isolate is None else project.isolate
+
+
+def list_isolation_options(project: Project) -> list[str]:
+    """Return the options of an isolated application, whose port is public if it has no domains."""
+    sources = project.published_networks or ([""] if project.domains else ["any"])
+    return [ISOLATE_OPTION, *(f"--publish={source}" for source in sources)]
+
+
+def build_server_options(project: Project, name: str, *, isolate: bool) -> LoadOptions:
+    """Return the options of a backing service, which the application may use without a bind."""
+    return LoadOptions(name=name, isolate=isolate, publish=[project.group] if isolate else None)
 
 
 def omit_newer_options(options: Sequence[str]) -> tuple[str, ...]:
@@ -100,6 +118,8 @@ def read_load_options(stored: Sequence[str]) -> LoadOptions:
         instances=[value for name, value in pairs if name == "instances"] or None,
         run_on=[value for name, value in pairs if name == "run-on"] or None,
         jobs=last_values.get("jobs"),
+        isolate=last_values["isolate"] == "true" if "isolate" in last_values else None,
+        publish=[value for name, value in pairs if name == "publish"] or None,
     )
 
 
@@ -158,6 +178,8 @@ def build_reload_options(old_options: Sequence[str], new_options: Sequence[str])
     """
     # For example, `--limit=memory=1G` is reset by `--limit=memory=`.
     resets = [option.rpartition("=")[0] + "=" for option in old_options if option.count("=") == 2]
+    if ISOLATE_OPTION in old_options and ISOLATE_OPTION not in new_options:
+        resets += ["--isolate=false", "--publish="]
     return [
         *new_options,
         *(reset for reset in resets if not any(option.startswith(reset) for option in new_options)),

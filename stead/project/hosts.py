@@ -20,6 +20,7 @@ from stead.project.agent_protocol.operations import Forward, Lock, ReadRecord, S
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.commit import get_deployer_name
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
+from stead.project.desired_state import is_isolated
 from stead.project.history import is_fork
 from stead.project.preflight import PROGRAM
 from stead.project.signing import sign_for_agent
@@ -133,6 +134,10 @@ class Hosts(ExitStack):
     def running(self) -> list[Host]:
         """The hosts on which the application is loaded."""
         return [host for host in self.connected if self.project.service in host.services]
+
+    @property
+    def is_isolated(self) -> bool:
+        return is_isolated(self.project, self.project_record)
 
     @property
     def data_host(self) -> Host:

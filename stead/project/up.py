@@ -32,6 +32,7 @@ from stead.project.steps import (
     claims,
     connect,
     data,
+    isolation,
     operators,
     packages,
     refresh,
@@ -319,6 +320,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         prepare_hosts(hosts)
         if context.builder is not None:
             refresh.restart_servers(hosts, context.builder, context.updates)
+        isolation.convert_servers(hosts, context.builder)
         start_release(context, deployment, package)
     except ServiceError:
         if not any(
@@ -385,6 +387,7 @@ def confirm_and_save_changes(context: RunContext) -> None:
             raise ConflictError(project.service, "has an unfinished restore", next=next_step)
         plan.append("start with data that may be only partially restored")
     plan += refresh.plan_restarts(hosts, context.updates)
+    plan += isolation.plan_restarts(hosts)
     confirm_plan(plan, yes=request.assume_yes)
     is_risky_change = bool(plan) or "certificates" in context.checkout.changed_keys
     if not has_been_deployed(hosts.project_record) or not is_risky_change:

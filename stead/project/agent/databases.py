@@ -15,7 +15,8 @@ from stead.project.agent.control import send
 from stead.project.agent.database_backups import mariadb, postgresql, redis
 from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ROOT
-from steadlib.linux.account import Account, can_switch_user, clean_environment, resolve_account
+from steadlib.linux.account import Account, can_switch_user, clean_environment
+from steadlib.linux.service_user import create_service_user, resolve_service_account
 from supervisor.model.messages.service import StartService, StopService
 from supervisor.model.messages.service_status import GetStatus
 
@@ -58,16 +59,31 @@ def find_package(name: str, fallback_ident: str = "") -> InstalledPackage:
     return InstalledTree(ROOT).get(running or configured)
 
 
-def find_account(package: InstalledPackage) -> Account:
-    return resolve_account(
-        package.metadata.svc_user, package.metadata.svc_group, can_switch=can_switch_user()
+def find_account(name: str, package: InstalledPackage, *, isolate: bool = False) -> Account:
+    """Return a service's account, and create it if the service is isolated.
+
+    `isolate` applies only to a service that is not loaded.
+    """
+    if is_loaded(name):
+        isolate = read_table(ROOT.sup / "specs" / f"{name}.spec").get("isolate") is True
+    can_switch = can_switch_user()
+    if isolate and can_switch:
+        create_service_user(ROOT.service(name))
+    user, group = package.metadata.svc_user, package.metadata.svc_group
+    return resolve_service_account(
+        ROOT.service(name), user, group, isolate=isolate, can_switch=can_switch
     )
 
 
 def create_program_runner(
-    name: str, package: InstalledPackage, directory: Path, guard: DiskGuard
+    name: str,
+    package: InstalledPackage,
+    directory: Path,
+    guard: DiskGuard,
+    *,
+    isolate: bool = False,
 ) -> ProgramRunner:
-    account = find_account(package)
+    account = find_account(name, package, isolate=isolate)
     env = clean_environment(os.environ, account)
     return ProgramRunner(
         service=name,

@@ -22,6 +22,7 @@ from stead.project.agent.backup_and_restore import backups, cutover, staging
 from stead.project.agent.channel import Channel
 from stead.project.agent.dispatch import index_handlers, respond
 from stead.project.agent_protocol.protocol import (
+    ISOLATION,
     PROJECT_HEALTH,
     PROTOCOL_VERSION,
     SIGNING,
@@ -56,7 +57,7 @@ def serve(channel: Channel, host_id: str) -> None:
         Hello(
             protocol=PROTOCOL_VERSION,
             id=host_id,
-            abilities=[TYPED_COMMANDS, PROJECT_HEALTH, SIGNING],
+            abilities=[TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION],
         )
     )
     while True:

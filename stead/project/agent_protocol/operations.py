@@ -231,6 +231,7 @@ class LoadNeeds(Operation[None], tag="needs"):
     ident: str
     name: str
     share_with: Sequence[str]  # The member IDs of the other hosts that use these services.
+    isolate: bool = False
 
 
 class GetDatabasePassword(Operation[str], tag="database_password"):
@@ -404,6 +405,7 @@ class StageBackup(Operation[StagedBackup], tag="stage_backup"):
     key: str
     snapshot: str
     packages: Mapping[str, str]  # The package ident for each of the project's services.
+    isolate: bool = False  # Whether the services that are not loaded yet will be isolated.
 
 
 class DiscardStaged(Operation[None], tag="discard_snapshot"):

@@ -34,6 +34,7 @@ TYPED_COMMANDS: Final = "typed-commands"
 # A host with this capability checks traffic, places processes, and knows claims and site rules.
 PROJECT_HEALTH: Final = "project-health"
 SIGNING: Final = "signing"  # An agent with this capability knows the operation OfferSigning.
+ISOLATION: Final = "isolation"  # A host with this capability can isolate services.
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0
 # The chunk size in bytes. A chunk arrives within `IDLE_TIMEOUT_S` even at 70 kbit/s.

@@ -57,6 +57,8 @@ ENVIRONMENT_KEYS: Final = (
     "builder",
     "depot",
     "operators",
+    "isolate",
+    "publish",
 )
 NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
 # Names reserved for Stead's own origins and services.
@@ -154,6 +156,8 @@ class Project:
     builder: Login | None = None  # The machine on which packages are built.
     depot_url: str = ""  # The URL of a package server.
     operators: OperatorList | None = None  # The ring's lock, or None to leave it as it is.
+    isolate: bool | None = None  # None keeps the setting of the last deployment.
+    published_networks: tuple[str, ...] = ()  # These can reach an isolated application's ports.
 
     @property
     def service(self) -> str:
@@ -182,6 +186,8 @@ class Project:
             "certificates": self.certificate_authority,
             "backup-to": self.backup_location,
             "backup-at": self.backup_schedule,
+            "isolate": self.isolate,
+            "publish": sorted(self.published_networks),
         }
         return {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
 
@@ -298,7 +304,7 @@ def build_project(fields: Fields, environment: str) -> Project:
         jobs=fields.choice("jobs", JobMode, JobMode.ONCE) if "jobs" in fields else "",
         placement=parse_placement(fields.subtable("run-on"), hosts),
         canonical_domain=parse_canonical_domain(fields),
-        allowed_networks=tuple(map(parse_network, fields.texts("allow-from", []))),
+        allowed_networks=parse_networks(fields, "allow-from"),
         requires_password=fields.flag("password", False),
         database=fields.text("database", ""),
         allows_separate_data=fields.flag("separate-data", False),
@@ -309,6 +315,8 @@ def build_project(fields: Fields, environment: str) -> Project:
         builder=Login.parse(builder) if builder else None,
         depot_url=fields.text("depot", ""),
         operators=parse_operator_lines(fields.texts("operators", None)),
+        isolate=fields.flag("isolate", None),
+        published_networks=parse_networks(fields, "publish"),
     )
 
 
@@ -337,12 +345,16 @@ def parse_canonical_domain(fields: Fields) -> str:
     return domain
 
 
-def parse_network(text: str) -> str:
+def parse_networks(fields: Fields, key: str) -> tuple[str, ...]:
+    return tuple(parse_network(text, key) for text in fields.texts(key, []))
+
+
+def parse_network(text: str, key: str) -> str:
     try:
         return str(ipaddress.ip_network(text, strict=False))
     except ValueError:
         raise FormatError(
-            f"{PROJECT_FILE}: allow-from {text[:80]!r}",
+            f"{PROJECT_FILE}: {key} {text[:80]!r}",
             "is not an IP address or network",
             next='use a value such as "192.0.2.7" or "10.0.0.0/8"',
         ) from None

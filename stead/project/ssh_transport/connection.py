@@ -19,6 +19,7 @@ from stead.project.agent_protocol.protocol import (
     CHUNK_SIZE,
     GREETING,
     HEARTBEAT_INTERVAL_S,
+    ISOLATION,
     PROJECT_HEALTH,
     PROTOCOL_VERSION,
     SIGNING,
@@ -85,6 +86,7 @@ class Agent:
         self.id = hello.id
         self._lacks_typed_commands = TYPED_COMMANDS not in hello.abilities
         self.supports_project_health = PROJECT_HEALTH in hello.abilities
+        self.supports_isolation = ISOLATION in hello.abilities
         self._accepts_signing = SIGNING in hello.abilities
         self._sign: SignForAgent = lambda *_: b""
 

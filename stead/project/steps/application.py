@@ -73,10 +73,13 @@ def require_supported_settings(hosts: Hosts) -> None:
     }
     used = [key for key, value in newer_settings.items() if value]
     for host in hosts.configured:
-        if used and not host.supports_project_health:
+        unsupported = [] if host.supports_project_health else list(used)
+        if hosts.is_isolated and not host.supports_isolation:
+            unsupported.append("isolate")
+        if unsupported:
             raise ConflictError(
                 f"Stead on {host.label}",
-                f"is too old for the setting {used[0]}",
+                f"is too old for the setting {unsupported[0]}",
                 next="install a newer release of Stead on this machine, and run the command again",
             )
 

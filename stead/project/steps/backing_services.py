@@ -13,7 +13,7 @@ from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import packages, settings
 from stead.project.steps.build import Builder
-from supervisor.model.messages.service import LoadOptions, LoadService, StartService
+from supervisor.model.messages.service import LoadService, StartService
 
 READY_TIMEOUT_S = 300
 
@@ -61,7 +61,14 @@ def start_backing_services(
     if any(app_host not in hosts.running for app_host in hosts.configured):
         share_with = other_members if set(kinds) & set(package.binds) else []
         # This also replaces any secrets that are hard-coded in a new application.
-        host.call(LoadNeeds(ident=release, name=project.service, share_with=share_with))
+        host.call(
+            LoadNeeds(
+                ident=release,
+                name=project.service,
+                share_with=share_with,
+                isolate=hosts.is_isolated,
+            )
+        )
     if "postgresql" in kinds:
         restrict_postgresql_clients(hosts, host)
 
@@ -159,7 +166,9 @@ def start_postgresql(hosts: Hosts, host: Host, password: str, taken_ports: set[i
         host.send(
             LoadService(
                 ident=f"{project.name}/{postgresql.name}",
-                options=LoadOptions(name=name),
+                options=desired_state.build_server_options(
+                    project, name, isolate=hosts.is_isolated
+                ),
                 wait_s=READY_TIMEOUT_S,
             )
         )

@@ -80,26 +80,27 @@ def plan_restarts(hosts: Hosts, updates: Sequence[PackageUpdate]) -> list[str]:
 
 def restart_servers(hosts: Hosts, builder: Builder, updates: Sequence[PackageUpdate]) -> None:
     """Restart each backing service that has been rebuilt, with its new release."""
-    host, releases = hosts.data_host, list_server_releases(hosts, updates)
-    for name, release in releases.items():
-        packages.copy_from_builder(hosts, builder, release, [host])
-        family = Ident.parse(release).family
-        # A service that is loaded again starts the newest installed release.
-        installed = map(Ident.parse, host.call(GetInventory()).installed)
-        newest = max((ident for ident in installed if ident.family == family), key=ident_key)
-        if str(newest) != release:
-            raise ServiceError(
-                name,
-                f"would start {newest} instead of {release}, and might not open its data",
-                next=f"on {host.label}: stead svc load {release} --name {name} --force",
-            )
-        host.say(f"restarting {name} with {format_package(release)}")
-        options = LoadOptions(name=name)
-        host.send(
-            LoadService(ident=str(family), options=options, force=True, wait_s=READY_TIMEOUT_S)
+    for name, release in list_server_releases(hosts, updates).items():
+        restart_server(hosts, builder, name, release)
+
+
+def restart_server(hosts: Hosts, builder: Builder, name: str, release: str) -> None:
+    host = hosts.data_host
+    packages.copy_from_builder(hosts, builder, release, [host])
+    family = Ident.parse(release).family
+    # A service that is loaded again starts the newest installed release.
+    installed = map(Ident.parse, host.call(GetInventory()).installed)
+    newest = max((ident for ident in installed if ident.family == family), key=ident_key)
+    if str(newest) != release:
+        raise ServiceError(
+            name,
+            f"would start {newest} instead of {release}, and might not open its data",
+            next=f"on {host.label}: stead svc load {release} --name {name} --force",
         )
-    if releases:
-        host.refresh_services()
+    host.say(f"restarting {name} with {format_package(release)}")
+    options = LoadOptions(name=name)
+    host.send(LoadService(ident=str(family), options=options, force=True, wait_s=READY_TIMEOUT_S))
+    host.refresh_services()
 
 
 def list_outdated_warnings(hosts: Hosts) -> list[str]:

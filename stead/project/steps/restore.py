@@ -245,6 +245,7 @@ def stage_backup(
             key=backup.key,
             snapshot=backup.id,
             packages=packages,
+            isolate=hosts.is_isolated,
         ),
         told=host.say,
     )

@@ -30,7 +30,7 @@ from supervisor.model.messages.certificate import (
     ListCertificates,
     RenewCertificates,
 )
-from supervisor.model.messages.service import LoadService, StartService
+from supervisor.model.messages.service import LoadOptions, LoadService, StartService
 from supervisor.model.projects.services import WEB_SERVER
 
 PROXY_GROUP: Final = authority.PROXY_GROUP
@@ -51,12 +51,22 @@ def set_up_proxy(hosts: Hosts) -> None:
         installed = host.call(GetInventory()).installed
         proxy_releases = [ident for ident in installed if ident.startswith(f"stead/{WEB_SERVER}/")]
         newest = max(proxy_releases, key=extract_release)
-        # Do not upgrade a proxy that an operator has loaded with another ident.
-        if proxy is None or (proxy.ident == f"stead/{WEB_SERVER}" and proxy.release != newest):
+        ident = proxy.ident if proxy is not None and proxy.ident else f"stead/{WEB_SERVER}"
+        # The proxy is shared, so it stays isolated once any project has asked for that.
+        options = LoadOptions(isolate=hosts.is_isolated or None)
+        if proxy is None:
             host.say("starting the reverse proxy")
-            host.send(LoadService(ident=f"stead/{WEB_SERVER}", force=True, wait_s=120))
+            host.send(LoadService(ident=ident, options=options, force=True, wait_s=120))
+            return
+        # Do not upgrade a proxy that an operator has loaded with another ident.
+        if ident == f"stead/{WEB_SERVER}" and proxy.release != newest:
+            host.say("starting the reverse proxy")
+            host.send(LoadService(ident=ident, force=True, wait_s=120))
         elif proxy.desired == "down":
             host.send(StartService(name=WEB_SERVER))
+        if hosts.is_isolated and proxy.isolation is UNSET:
+            host.say("restarting the reverse proxy as its own user")
+            host.send(LoadService(ident=ident, options=options, force=True, wait_s=120))
 
     if hosts.project.domains:
         map_concurrently(hosts.configured, load)

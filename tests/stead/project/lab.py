@@ -25,7 +25,7 @@ from tests.supervisor.cluster.certificates.pebble import Pebble, pebble, program
 from tests.waiting import until
 
 # the last two are in the smallest system of debootstrap
-PACKAGES = ("systemd", "openssh-server", "sudo", "apt", "tzdata")
+PACKAGES = ("systemd", "openssh-server", "sudo", "apt", "tzdata", "nftables")
 ROUTER = "192.0.2.1"
 # A system on the kernel of this machine: what belongs to all of its systems is read-only.
 BOOT = r"""

@@ -58,10 +58,15 @@ JOURNAL_FILE: Final = "cutover.json"
 
 @dataclass(frozen=True, slots=True)
 class StagingArea:
-    """The directories in which a project's data is staged for a restore or a restore test."""
+    """The directories in which a project's data is staged for a restore or a restore test.
+
+    A backup stores numeric owners, which differ between hosts. The staged data is therefore given
+    to the user of its service. `isolate` selects that user for services that are not loaded yet.
+    """
 
     service: str
     purpose: str
+    isolate: bool = False
 
     @property
     def directories(self) -> list[DataDirectory]:
@@ -155,8 +160,8 @@ class StagingArea:
             if name == self.service:
                 differences += sqlite.restore_copies(copies_dir / "sqlite", data, settings.sqlite)
             if packages is not None:
-                account = databases.find_account(databases.find_package(name, packages[name]))
-                chown_tree(data, account)
+                package = databases.find_package(name, packages[name])
+                chown_tree(data, databases.find_account(name, package, isolate=self.isolate))
         return differences
 
     def _download_directory(
@@ -171,14 +176,18 @@ class StagingArea:
         """Load a dump into a new, staged database server, and return the differences."""
         directory = DataDirectory.locate(self.service, f"{self.service}-{kind}")
         server = databases.SERVERS[kind]
-        account = databases.find_account(package)
+        account = databases.find_account(directory.name, package, isolate=self.isolate)
         dump = copies_dir / "servers" / kind
         scratch = directory.make_scratch(self.purpose)
         scratch.chmod(0o711)  # The server's user must be able to reach the staged directory.
         self.get_staged_path(directory).mkdir(mode=0o700)
         chown_tree(self.get_staged_path(directory), account)
         runner = databases.create_program_runner(
-            directory.name, package, self.get_staged_path(directory), DiskGuard(scratch, copies_dir)
+            directory.name,
+            package,
+            self.get_staged_path(directory),
+            DiskGuard(scratch, copies_dir),
+            isolate=self.isolate,
         )
         is_whole_server = dump.exists()  # This is false for a format 1 backup.
         differences: list[str] = []
@@ -260,7 +269,7 @@ def _find_key_and_snapshots(request: FindBackup) -> tuple[str, list[Snapshot]]:
 def stage_backup(request: StageBackup, channel: Channel) -> StagedBackup:
     """Stage a backup for a cutover (the switch to the restored data), and return its settings."""
     add_user()
-    area = StagingArea(request.service, RESTORE_PURPOSE)
+    area = StagingArea(request.service, RESTORE_PURPOSE, request.isolate)
     for directory in area.directories:
         directory.check_replaceable()
     with lock_backups(request.service):

@@ -45,6 +45,11 @@ READ_OPTIONS_QUERY: Final = (
 )
 # A grant on one table or routine, such as GRANT SELECT ON `app`.`users`.
 OBJECT_GRANT: Final = re.compile(rb"GRANT .* ON (?:[A-Z ]+ )?`(?:[^`]|``)+`\.`")
+# MariaDB gives this privilege to root and to the user that initializes a server, who may differ
+# between the saved and the new server. A dump also prints it ambiguously.
+BUILT_IN_GRANT: Final = re.compile(
+    rb"GRANT PROXY ON ``@`%` TO `[^`]+`@`localhost` WITH GRANT OPTION;\n"
+)
 # MariaDB keeps a privilege after its table or routine is dropped, but granting it again fails with
 # error 1146 (table) or 1305 (routine).
 MISSING_OBJECT_ERROR: Final = re.compile(
@@ -121,10 +126,12 @@ def load(runner: ProgramRunner, source: Path, *, compare: bool) -> list[str]:
     server = runner.with_directory(runner.directory / DATA_SUBDIRECTORY)
     client = build_client_command(server, "mariadb")
     options = (source / "options").read_text().split() if (source / "options").exists() else []
-    statements = (source / "accounts.sql").read_bytes().splitlines(keepends=True)
+    lines = (source / "accounts.sql").read_bytes().splitlines(keepends=True)
+    statements = [line for line in lines if not BUILT_IN_GRANT.fullmatch(line)]
     # Grants on tables and routines can only be applied after the databases have been loaded.
     object_grants = [line for line in statements if OBJECT_GRANT.match(line)]
-    (source / "before.sql").write_bytes(_build_accounts_script(statements, runner.account.user))
+    early_statements = (line for line in statements if not OBJECT_GRANT.match(line))
+    (source / "before.sql").write_bytes(b"".join(early_statements))
     with server.serve(
         [*server_command, *LOAD_SERVER_OPTIONS, *options],
         is_ready=lambda: server.try_run(*client, "--execute=DO 1").ok,
@@ -163,18 +170,6 @@ def _create_empty_server(runner: ProgramRunner) -> list[str]:
     )
     runner.run("chmod", "700", DATA_SUBDIRECTORY)
     return ["mariadbd", *path_options, f"--user={user}"]
-
-
-def _build_accounts_script(statements: list[bytes], user: str) -> bytes:
-    """Return the statements of `accounts.sql` that can run before the databases exist."""
-    # Skip these privileges. The new server already has them, and a dump prints them ambiguously.
-    built_in = [
-        f"GRANT PROXY ON ``@`%` TO `{name}`@`localhost` WITH GRANT OPTION;\n".encode()
-        for name in ("root", user)
-    ]
-    return b"".join(
-        line for line in statements if line not in built_in and not OBJECT_GRANT.match(line)
-    )
 
 
 def grant_on_objects(server: ProgramRunner, source: Path, grants: list[bytes]) -> set[bytes]:
