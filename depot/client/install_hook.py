@@ -31,6 +31,7 @@ from typing import IO, Final
 from hart.config.layers import host_layers, layered
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree, install_hooks_due
+from hart.runtime.file_ownership import belongs_to_service_user
 from hart.runtime.hook_timeouts import parse_timeouts, resolve_timeout_s
 from hart.runtime.package_view import PackageView, build_pkg_context
 from hart.runtime.service_dir import make_directories, write_rendered_files
@@ -39,9 +40,10 @@ from hart.toml import loads
 from steadlib.errors import ConfigError, FormatError, LimitError, ServiceError, SteadError
 from steadlib.files import translate_os_errors, write_atomic
 from steadlib.limits import MIB
-from steadlib.linux.account import Account, clean_environment, resolve_account
+from steadlib.linux.account import Account, clean_environment
 from steadlib.linux.child_process import LimitedSink, wait_for_child
 from steadlib.linux.leftover_processes import Program
+from steadlib.linux.service_user import resolve_service_account
 from steadlib.text import decode_text
 
 # The maximum size of a hook or configuration template before rendering.
@@ -202,12 +204,18 @@ def _run_hook(
     cfg, _ = layered(
         host_layers(metadata.ident, metadata.default_config, name, environ, root.user_config(name))
     )
-    account = resolve_account(metadata.svc_user, metadata.svc_group, can_switch=switch_user)
+    service_dir = root.service(name)
+    account = resolve_service_account(
+        service_dir,
+        metadata.svc_user,
+        metadata.svc_group,
+        isolate=belongs_to_service_user(service_dir),
+        can_switch=switch_user,
+    )
     inherited = clean_environment(environ, account, extra_names=PROXY_VARIABLES)
     environment = tree.environment(package, inherited)
     # Templates see only the variables that the package adds or changes.
     package_env = {key: value for key, value in environment.items() if inherited.get(key) != value}
-    service_dir = root.service(name)
     view = PackageView(
         metadata=metadata,
         path=package.path,

@@ -12,6 +12,7 @@ so the next start can resume the work after a crash.
 from __future__ import annotations
 
 import os
+import pwd
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -24,6 +25,7 @@ from hart.runtime.service_dir import USER_DIRECTORIES
 from steadlib.errors import StorageError
 from steadlib.files import translate_os_errors, write_atomic
 from steadlib.linux.account import Account, can_switch_user, get_user_name
+from steadlib.linux.service_user import derive_user_name
 
 OWNER_FILE: Final = ".owner"  # A file of UID:GID lines in the service directory.
 OWNER_FILE_MAX: Final = 1024  # Size limit of that file in bytes. A line has at most 22 bytes.
@@ -50,6 +52,14 @@ def is_ownership_current(service_dir: Path, account: Account) -> bool:
     """
     with translate_os_errors(service_dir):
         return not can_switch_user() or read_recorded_owners(service_dir) == [_get_owner(account)]
+
+
+def belongs_to_service_user(service_dir: Path) -> bool:
+    """Return whether a service's files belong to its own user, as they do if it is isolated."""
+    with suppress(KeyError), translate_os_errors(service_dir):
+        user = pwd.getpwnam(derive_user_name(service_dir.name))
+        return read_recorded_owners(service_dir)[-1:] == [(user.pw_uid, user.pw_gid)]
+    return False
 
 
 def change_owner(service_dir: Path, account: Account) -> str:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import stat
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -22,6 +23,7 @@ from hart.runtime import enter_view
 from hart.runtime.data_mount import DataMount
 from hart.runtime.enter_view import HIDE, NO_NEW_PRIVILEGES, READ, SCRATCH, SEAL, WRITE, Step
 from hart.runtime.host_paths import HostPaths
+from hart.runtime.service_dir import USER_DIRECTORIES
 from hart.runtime.view import try_steps
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.linux.account import Account
@@ -70,7 +72,14 @@ class PrivateView:
         yield from ((WRITE, path, path) for path in _select_existing(*self.paths.writable))
 
     def create_directories(self, account: Account) -> None:
-        """Create the private /tmp and the missing writable paths, or raise StorageError."""
+        """Create the private /tmp and the missing writable paths, or raise StorageError.
+
+        Also close the service's directories to other users, in case they were open before.
+        """
+        for directory in (self.service_dir / name for name in USER_DIRECTORIES):
+            with translate_os_errors(directory), suppress(FileNotFoundError):
+                if (mode := stat.S_IMODE(directory.stat().st_mode)) & stat.S_IRWXO:
+                    directory.chmod(mode & ~stat.S_IRWXO)
         tmp = self.tmp_directory
         with translate_os_errors(tmp):
             if not tmp.exists():

@@ -19,6 +19,7 @@ from stead.project.configuration.project_file import PROJECT_FILE, Login, Projec
 from steadlib.errors import ConflictError
 from steadlib.schedules.schedule import read_duration
 from supervisor.model.messages.service import LoadOptions
+from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.projects.record import Record
 from supervisor.model.spec.spec import JobMode
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, TrafficCheck
@@ -37,7 +38,9 @@ NEWER_OPTIONS: Final = ("--traffic-check=", "--jobs=", "--run-on=")
 ISOLATE_OPTION: Final = "--isolate=true"
 
 
-def build_load_options(project: Project, record: Record = NO_RECORD) -> tuple[str, ...]:
+def build_load_options(
+    project: Project, record: Record = NO_RECORD, *, isolate: bool = False
+) -> tuple[str, ...]:
     """Return the `svc load` options in the form in which the hosts store them."""
     member_ids = {
         Login.parse(host.login).label: host.member_id
@@ -58,13 +61,19 @@ def build_load_options(project: Project, record: Record = NO_RECORD) -> tuple[st
         *(f"--limit={name}={value}" for name, value in sorted(project.limits.items())),
         *(f"--instances={name}={count}" for name, count in sorted(project.instances.items())),
         *(f"--run-on={name}={hosts}" for name, hosts in sorted(placement.items())),
-        *(list_isolation_options(project) if is_isolated(project, record) else ()),
+        *(list_isolation_options(project) if isolate else ()),
     )
 
 
-def is_isolated(project: Project, record: Record) -> bool:
-    """Return whether the project's services are to be isolated. Only the setting changes that."""
-    return ISOLATE_OPTION in record.options if project.isolate is None else project.isolate
+def is_isolated(project: Project, record: Record, rows: Sequence[ServiceRow]) -> bool:
+    """Return whether the project's services are to be isolated. Only the setting changes that.
+
+    `rows` has the application's status on each host. An older version of Stead drops the option
+    from the record, but does not change the services.
+    """
+    if project.isolate is not None:
+        return project.isolate
+    return ISOLATE_OPTION in record.options or (bool(rows) and all(row.is_isolated for row in rows))
 
 
 def list_isolation_options(project: Project) -> list[str]:

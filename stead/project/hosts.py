@@ -137,7 +137,8 @@ class Hosts(ExitStack):
 
     @property
     def is_isolated(self) -> bool:
-        return is_isolated(self.project, self.project_record)
+        rows = [host.services[self.project.service] for host in self.running]
+        return is_isolated(self.project, self.project_record, rows)
 
     @property
     def data_host(self) -> Host:

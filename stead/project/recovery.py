@@ -23,6 +23,7 @@ from stead.project.steps import (
     backing_services,
     backups,
     data,
+    isolation,
     removal,
     restore,
     restore_settings,
@@ -79,6 +80,7 @@ def restore_project(
         with application.explain_failure(hosts):
             application.unpin_services(hosts)
             application.await_ready(hosts)
+        isolation.convert_servers(hosts, context.builder)
     finish_deployment(hosts, context.checkout, context.request)
     states.record_state(hosts, "restore", deployment)
     result = build_result(hosts, deployment, web.await_addresses(hosts))
@@ -101,7 +103,12 @@ def run_restore(
             plan.append(f"stop {project.service} and replace its data and settings with {backup}")
         check_can_deploy(hosts, deployment, context.request)
         confirm_plan(
-            [*plan, *removal.plan_removal(hosts, may_abandon_data=True)], yes=hosts.assume_yes
+            [
+                *plan,
+                *isolation.plan_restarts(hosts),
+                *removal.plan_removal(hosts, may_abandon_data=True),
+            ],
+            yes=hosts.assume_yes,
         )
         package = install_on_hosts(context, deployment.release)
         data_rules.reject_split_data(project, package)

@@ -310,7 +310,7 @@ class Service:
         return (
             self.machine.state is ServiceState.DOWN
             and not self.overlap.has_old_instance
-            and all(process.is_down for process in self.processes.values())
+            and self.are_extra_processes_down
         )
 
     @property
@@ -387,6 +387,7 @@ class Service:
             basis=rendering.inputs,
             revision=self.configuration.state.effective_version,
             second=self.run.is_second_instance,
+            isolated=prepared.private_view is not None,
             term=rendering.term,
             restarts=self.machine.restarts_after_failures,
             all_restarts=self.machine.restarts,
@@ -593,6 +594,10 @@ class Service:
             for process in self.processes.values()
             if process.job is None and not process.machine.serving
         ]
+
+    @property
+    def are_extra_processes_down(self) -> bool:
+        return all(process.is_down for process in self.processes.values())
 
     @property
     def has_workers(self) -> bool:

@@ -16,10 +16,11 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
-from hart.runtime.file_ownership import change_owner, is_ownership_current
+from hart.runtime.file_ownership import change_owner, is_ownership_current, read_recorded_owners
 from hart.runtime.service_dir import is_directory, make_directories
 from steadlib.errors import ServiceError, SteadError
 from steadlib.limits import CRASH_LOOP_FAILURES, INITIAL_SYNC_WAIT_S
@@ -50,6 +51,9 @@ def _format_hint(error: Exception) -> str:
     return ""
 
 
+STOP_POLL_S: Final = 0.1
+
+
 class Preparation(ServicePart):
     """The component that prepares a start and posts a PREPARED or BLOCKED event."""
 
@@ -60,6 +64,7 @@ class Preparation(ServicePart):
         # Whether the start is blocked by another service or the ring rather than by an error.
         self.is_waiting = False
         self._cache_key: object = None  # The cache key of the prepared release.
+        self._is_changing_user = False
         # The task that installs the release for a changed spec.
         self._fetch_task: asyncio.Task[None] | None = None
 
@@ -205,7 +210,6 @@ class Preparation(ServicePart):
         self, package: InstalledPackage, prepared: PreparedRelease
     ) -> None:
         """Create the service's directories and give them to the service's user."""
-        service = self._service
         make_directories(
             prepared.service_dir, prepared.account, packages=self._list_package_dirs(package)
         )
@@ -215,15 +219,35 @@ class Preparation(ServicePart):
             await asyncio.to_thread(prepared.private_view.create_directories, prepared.account)
         # Check without a thread, which would delay a restart. The owner is almost always correct.
         if not is_ownership_current(prepared.service_dir, prepared.account):
-            # The old instance would lose access to its data, and add files with the old owner. A
-            # reverse proxy has no data, and stopping it would wait for all open streams.
-            if not prepared.receives_routes and service.overlap.has_old_instance_of_other_user(
-                prepared
-            ):
+            await self._change_owner(prepared)
+
+    @property
+    def is_changing_user(self) -> bool:
+        """Whether the workers and jobs must stop, because their files are getting a new owner."""
+        return self._is_changing_user
+
+    async def _change_owner(self, prepared: PreparedRelease) -> None:
+        """Stop the processes of the previous user, and give its files to the new one.
+
+        Those processes would lose access to their data, and add files with the previous owner.
+        """
+        service, changed = self._service, self._service.host.changed
+        # Without a record, an older version of Stead has started the service as the same user.
+        self._is_changing_user = bool(read_recorded_owners(prepared.service_dir))
+        try:
+            if self._is_changing_user and not service.are_extra_processes_down:
+                service.queue_rerender()
+                while not service.are_extra_processes_down:
+                    await changed.wait_for_change_since(changed.count, STOP_POLL_S)
+            # A reverse proxy has no data, and stopping it would wait for all open streams.
+            must_stop = service.overlap.has_old_instance_of_other_user(prepared)
+            if must_stop and not prepared.receives_routes:
                 await service.overlap.stop_old_instance()
             message = await asyncio.to_thread(change_owner, prepared.service_dir, prepared.account)
-            if message:
-                service.host.journal.write("owner", service.name, message)
+        finally:
+            self._is_changing_user = False
+        if message:
+            service.host.journal.write("owner", service.name, message)
 
     def require_leader(self) -> None:
         """Raise NotYetError if the service's group requires a leader and has none."""

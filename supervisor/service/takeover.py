@@ -158,7 +158,17 @@ async def retry_adoption(host: ServicesHost) -> None:
         service.run.pop_unadopted()
         if stop_reason:
             service.send(Event.WANTED_DOWN, stop_reason)
+        elif has_outdated_isolation(service):
+            service.send(Event.RESTART, "the spec changed: isolate")
     await adopt_extra_processes(host)
+
+
+def has_outdated_isolation(service: Service) -> bool:
+    """Return whether an adopted process was started before its isolation was turned on or off."""
+    prepared = service.run.prepared
+    if prepared is None or service.spec.is_job:  # The change applies to a job's next run.
+        return False
+    return service.records.current.run.isolated != (prepared.private_view is not None)
 
 
 async def register_unadopted_process(

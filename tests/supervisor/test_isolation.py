@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,8 +13,10 @@ import pytest
 
 from hart.root import Root
 from hart.runtime.private_view import find_view_obstacle
+from hart.runtime.processes import get_hook_name
 from steadlib.errors import ConfigError, ServiceError
-from steadlib.linux.service_user import derive_user_name, list_service_users
+from steadlib.linux.service_user import derive_user_name, has_service_user, list_service_users
+from supervisor.cli.backup.this_host import build_account_commands, read_users
 from tests.supervisor.real_supervisor import STEAD, lay_package, supervised
 
 pytestmark = [
@@ -29,6 +32,7 @@ export API_KEY=secret-{{pkg.name}}
 echo secret-tmp > /tmp/note-{{pkg.name}}
 exec sleep 600
 """
+SLEEP = "#!/bin/sh\nexec sleep 600\n"
 
 
 @pytest.fixture
@@ -132,6 +136,69 @@ def test_data_follows_the_service_into_isolation_and_back(root: Root) -> None:
             assert note.read_text() == "kept"
 
 
+def test_workers_change_their_user_with_the_service(root: Root) -> None:
+    files = {
+        "service.toml": "overlap = true\n[process.worker]\n",
+        "hooks/run": SLEEP,
+        f"hooks/{get_hook_name('worker')}": SLEEP,
+    }
+    lay(root, BANK, files=files)
+    with supervised(root) as host:
+        host.load(f"t/{BANK}")
+        host.until("the worker runs", lambda: host.row(BANK)["processes"][0]["pid"])
+        host.load(f"t/{BANK}", force=True, isolate=True)
+        host.until("the worker runs again", lambda: host.row(BANK)["processes"][0]["pid"])
+        worker_pid = host.row(BANK)["processes"][0]["pid"]
+        host.until(
+            "it is isolated", lambda: get_owner(Path(f"/proc/{worker_pid}")) == f"hab-{BANK}"
+        )
+
+
+def test_a_process_that_predates_its_isolation_is_not_adopted_as_isolated(root: Root) -> None:
+    lay(root, BANK, files={"service.toml": "[limits]\n", "hooks/run": SLEEP})
+    with supervised(root) as host:
+        host.load(f"t/{BANK}")
+        supervisor_pid = host.ask("sup status")["pid"]
+        os.kill(supervisor_pid, signal.SIGSTOP)
+        spec = root.sup / f"specs/{BANK}.spec"
+        spec.write_text("isolate = true\n" + spec.read_text())
+        host.kill_supervisor(supervisor_pid)
+        host.until(
+            "it is isolated",
+            lambda: get_owner(Path(f"/proc/{host.row(BANK)['pid']}")) == f"hab-{BANK}",
+        )
+        host.until_state(BANK, "ready")
+        pid = host.row(BANK)["pid"]
+        host.kill_supervisor()
+        host.until_state(BANK, "ready")
+        assert host.row(BANK)["pid"] == pid
+
+
+def test_later_releases_and_restored_hosts_keep_the_user(root: Root) -> None:
+    lay(root, BANK)
+    (root.service(BANK) / "data").mkdir(parents=True, mode=0o755)
+    with supervised(root) as host:
+        host.load(f"t/{BANK}", isolate=True)
+        assert not (root.service(BANK) / "data").stat().st_mode & 0o007
+        for directory in root.path.parents[:3]:  # The install hook runs outside the view.
+            directory.chmod(directory.stat().st_mode | 0o011)
+        hook = "#!/bin/sh\ntouch {{sh pkg.svc_var_path}}/installed\n"
+        lay(root, BANK, files={"hooks/install": hook}, version=2)
+        host.load(f"t/{BANK}/2", force=True)
+        assert get_owner(root.service(BANK) / "var/installed") == f"hab-{BANK}"
+    ((entry_id, table),) = read_users([f"hab-{BANK}"])
+    subprocess.run(["userdel", entry_id.name], check=True)
+    for command in build_account_commands(entry_id.name, table, {}, ()):
+        subprocess.run(command, check=True)
+    assert has_service_user(BANK)
+
+
+def test_a_plan_cannot_ask_for_the_files_of_another_service(root: Root) -> None:
+    lay(root, BLOG, f'readable_paths = ["{root.service(BANK)}/data/uploads/"]\n')
+    with supervised(root) as host, pytest.raises(ConfigError):
+        host.load(f"t/{BLOG}", isolate=True)
+
+
 def test_a_second_service_of_a_package_gets_its_own_data(root: Root) -> None:
     package = root.package(lay(root, BANK, 'data = ["kept/"]\n'))
     (package / "kept").symlink_to(root.service(BANK) / "data")
@@ -156,9 +223,7 @@ def test_an_unrelated_user_with_the_same_name_is_not_used(root: Root) -> None:
 
 
 def test_a_host_without_mount_namespaces_still_separates_users_and_says_so(root: Root) -> None:
-    lay(
-        root, BANK, files={"service.toml": "[limits]\n", "hooks/run": "#!/bin/sh\nexec sleep 600\n"}
-    )
+    lay(root, BANK, files={"service.toml": "[limits]\n", "hooks/run": SLEEP})
     for directory in root.path.parents[:3]:
         directory.chmod(directory.stat().st_mode | 0o011)
     with supervised(root, within=["setpriv", "--bounding-set=-sys_admin"]) as host:

@@ -183,7 +183,8 @@ class Exchange:
 
     def apply(self) -> None:
         if not self.data.exists():
-            make_dirs(self.data, mode=0o755)
+            make_dirs(self.data.parent, mode=0o755)
+            self.data.mkdir(0o700)
             os.chown(self.data, self.staged.stat().st_uid, self.staged.stat().st_gid)
         make_dirs(self.former, mode=0o700)
         move_entries(self.data, self.former)

@@ -56,7 +56,9 @@ LOG_LINES: Final = 15
 
 def get_load_options(hosts: Hosts) -> tuple[str, ...]:
     """Return the load options for the project's settings, as far as all hosts support them."""
-    options = desired_state.build_load_options(hosts.project, hosts.project_record)
+    options = desired_state.build_load_options(
+        hosts.project, hosts.project_record, isolate=hosts.is_isolated
+    )
     is_supported = all(host.supports_project_health for host in hosts.connected)
     return options if is_supported else desired_state.omit_newer_options(options)
 
@@ -314,8 +316,14 @@ def apply_load_options(hosts: Hosts, options: tuple[str, ...]) -> None:
     """
     service = hosts.project.service
     old_options = hosts.project_record.options
+    # A host rolls back on its own if the application fails soon after it has become ready.
+    has_other_isolation = (hosts.project.isolate is not None or hosts.is_isolated) and any(
+        host.services[service].is_isolated != hosts.is_isolated for host in hosts.running
+    )
     # `changing` is true if an earlier attempt was interrupted or failed.
-    may_differ_on_hosts = hosts.project_record.changing
+    may_differ_on_hosts = hosts.project_record.changing or has_other_isolation
+    if has_other_isolation and not hosts.is_isolated:
+        old_options = (*old_options, desired_state.ISOLATE_OPTION)
     if old_options == options and not may_differ_on_hosts:
         return
     wait_s = START_TIMEOUT_S if has_ever_been_healthy(hosts) else 0
@@ -340,6 +348,7 @@ def apply_load_options(hosts: Hosts, options: tuple[str, ...]) -> None:
             hosts.update_record(options=old_options)
             raise
     hosts.update_record(options=options, changing=False)
+    map_concurrently(hosts.running, Host.refresh_services)
 
 
 @contextmanager

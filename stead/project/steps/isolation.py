@@ -18,6 +18,7 @@ from supervisor.model.messages.service import LoadOptions, LoadService
 from supervisor.model.spec.spec import ServiceSpec
 
 READY_TIMEOUT_S: Final = 300
+MARIADB: Final = "mariadb"
 
 
 def read_specs(host: Host) -> dict[str, ServiceSpec]:
@@ -37,10 +38,13 @@ def find_servers_to_convert(hosts: Hosts) -> list[ServiceSpec]:
 
 def plan_restarts(hosts: Hosts) -> list[str]:
     user = "its own user" if hosts.is_isolated else "the shared user"
-    return [
-        f"restart {spec.name} on {hosts.data_host.label} as {user}, which closes its connections"
-        for spec in find_servers_to_convert(hosts)
-    ]
+    plan = []
+    for spec in find_servers_to_convert(hosts):
+        server = f"{spec.name} on {hosts.data_host.label}"
+        if spec.ident.name == MARIADB:
+            plan.append(f"rebuild and restart {server}, which may upgrade MariaDB permanently")
+        plan.append(f"restart {server} as {user}, which closes its connections")
+    return plan
 
 
 def convert_servers(hosts: Hosts, builder: Builder | None) -> None:
@@ -51,7 +55,7 @@ def convert_servers(hosts: Hosts, builder: Builder | None) -> None:
             hosts.project, spec.name, isolate=hosts.is_isolated
         )
         options.publish = [*map(str, spec.publish), *(options.publish or ())] or None
-        if spec.ident.name == "mariadb":
+        if spec.ident.name == MARIADB:
             _rebuild_mariadb(hosts, builder, spec)
         host.say(f"restarting {spec.name} as another user")
         try:
@@ -65,7 +69,8 @@ def convert_servers(hosts: Hosts, builder: Builder | None) -> None:
 
 def _reload(host: Host, spec: ServiceSpec, options: LoadOptions) -> None:
     wait_s = READY_TIMEOUT_S if spec.should_run else 0
-    host.send(LoadService(ident=str(spec.ident), options=options, force=True, wait_s=wait_s))
+    ident = host.services[spec.name].ident or str(spec.ident)  # A rebuild may have unpinned it.
+    host.send(LoadService(ident=ident, options=options, force=True, wait_s=wait_s))
 
 
 def _rebuild_mariadb(hosts: Hosts, builder: Builder | None, spec: ServiceSpec) -> None:
@@ -76,6 +81,6 @@ def _rebuild_mariadb(hosts: Hosts, builder: Builder | None, spec: ServiceSpec) -
             "must be rebuilt before its user can change",
             next=hosts.project.format_command("up"),
         )
-    release = builder.build_package("mariadb")
+    release = builder.build_package(MARIADB)
     if release != hosts.data_host.services[spec.name].release:
         refresh.restart_server(hosts, builder, spec.name, release)

@@ -64,7 +64,7 @@ def set_up_proxy(hosts: Hosts) -> None:
             host.send(LoadService(ident=ident, force=True, wait_s=120))
         elif proxy.desired == "down":
             host.send(StartService(name=WEB_SERVER))
-        if hosts.is_isolated and proxy.isolation is UNSET:
+        if hosts.is_isolated and not proxy.is_isolated:
             host.say("restarting the reverse proxy as its own user")
             host.send(LoadService(ident=ident, options=options, force=True, wait_s=120))
 

@@ -22,6 +22,7 @@ from steadlib.errors import FormatError, ServiceError
 from steadlib.files import make_dirs, translate_os_errors, write_atomic
 from steadlib.limits import CHANNEL_STATE_MAX, KEY_TEXT_MAX, TOML_MAX
 from steadlib.linux.program import run_program
+from steadlib.linux.service_user import COMMENT_PREFIX
 from supervisor.cli.backup.entries import EntryId, EntryKind, Restoration, Value
 from supervisor.model.spec.spec import validate_service_name
 
@@ -126,6 +127,8 @@ def read_users(accounts: Iterable[str]) -> Iterator[tuple[EntryId, Value]]:
                 "home": user.pw_dir,
                 "shell": user.pw_shell,
             }
+            if user.pw_gecos.startswith(COMMENT_PREFIX):  # This marks an isolated service's user.
+                table["comment"] = user.pw_gecos
             yield EntryId(EntryKind.ACCOUNT, "", name), table
 
 
@@ -183,7 +186,7 @@ def build_account_commands(
     extra_groups = [group_name for group_name in table.get("groups", ()) if group_name in groups]
     if extra_groups:
         options += ["--groups", ",".join(extra_groups)]
-    for option, key in (("--home-dir", "home"), ("--shell", "shell")):
+    for option, key in (("--home-dir", "home"), ("--shell", "shell"), ("--comment", "comment")):
         if table.get(key):
             options += [option, str(table[key])]
     return [*commands, ["useradd", "--system", *options, "--", name]]

@@ -154,6 +154,10 @@ class ServiceRow(Struct, kw_only=True):
     can_overlap: bool | UnsetType = UNSET
     can_count_warm_up: bool | UnsetType = UNSET
 
+    @property
+    def is_isolated(self) -> bool:
+        return self.isolation is not UNSET
+
     def for_process(self, process: ProcessRow) -> "ServiceRow":
         """Convert a process row to a service row that is named after the process."""
         fields = asdict(process)

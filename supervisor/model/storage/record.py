@@ -86,6 +86,7 @@ class RunRecord:
     basis: RenderInputs | None = None
     revision: int = 0  # The version of the group's configuration in the files.
     second: bool = False  # Whether the process uses the log and files of a second instance.
+    isolated: bool = False  # Whether the process runs as the service's own user.
     # The lease token in the process's files or in LEADER_TERM, or 0 if it is not configured as the
     # leader.
     term: int = 0
@@ -101,6 +102,7 @@ class RunRecord:
             "post_run": self.post_run,
             "term": self.term,
             "second": self.second or None,
+            "isolated": self.isolated or None,
             "by": self.by or None,
             "revision": self.revision,
             # Early releases of Stead restart a service if the files they render differ from the key
@@ -135,6 +137,7 @@ class RunRecord:
             basis=RenderInputs.parse(table.get("basis")),
             revision=int(table.get("revision", 0)),
             second=table.get("second") is True,
+            isolated=table.get("isolated") is True,
             term=int(table.get("term", 0)),
         )
 

@@ -53,6 +53,7 @@ VOLATILE_FIELDS = frozenset(
         "inputs",
         "former",
         "second",
+        "isolated",
     }
 )
 

@@ -349,11 +349,20 @@ def build_private_view(
     packages = [root.package(ident) for ident in (package.ident, *package.metadata.tdeps)]
     if Fields(settings, subject).flag("routes", False):
         packages = [root.pkgs]  # A reverse proxy serves the assets of other packages.
+    paths = parse_host_paths(settings, subject=subject)
+    for path in (*paths.readable, *paths.writable):
+        # Root mounts the path, so the permissions of its parents would not protect it.
+        if Path(path).resolve().is_relative_to(root.path.resolve()):
+            raise ConfigError(
+                subject,
+                f"asks for {path}, which belongs to Stead or to another service",
+                next=f"keep shared files outside {root.path}",
+            )
     return PrivateView(
         root=root.path,
         service_dir=root.service(spec.name),
         packages=tuple(packages),
-        paths=parse_host_paths(settings, subject=subject),
+        paths=paths,
         data_mount=build_data_mount(root, spec, package),
         new_privileges=build_containment(
             settings, {}, new_privileges=spec.new_privileges, subject=subject

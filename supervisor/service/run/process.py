@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from hart.runtime import service_dir
+from hart.runtime.private_view import find_view_obstacle
 from hart.runtime.view import wrap_command
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
@@ -145,6 +146,7 @@ class ServiceProcess:
         env = dict(prepared.env)
         if term:
             env[LEADER_TERM] = str(term)
+        has_private_view = prepared.private_view is not None and not find_view_obstacle()
         tmp = None
         if containment.private_tmp:
             tmp = str(
@@ -169,7 +171,7 @@ class ServiceProcess:
             log_rate=containment.log_rate,
             limits=dict(containment.limits),
             no_new_privs=not containment.new_privileges,
-            tmp=tmp if prepared.private_view is None else None,  # The view has its own /tmp.
+            tmp=None if has_private_view else tmp,  # The view has its own /tmp.
             notify=str(prepared.get_process_file("notify"))
             if prepared.probes.uses_sd_notify
             else None,

@@ -1,0 +1,51 @@
+import pytest
+
+from stead.project import desired_state
+from stead.project.configuration.project_file import PRODUCTION, parse
+from supervisor.model.messages.service_status import ServiceRow
+from supervisor.model.projects.record import Record
+
+ISOLATED_ROW, SHARED_ROW = ServiceRow(service="a", isolation=[]), ServiceRow(service="a")
+
+
+def read_project(settings: str):
+    return parse(f'name = "shop"\n{settings}', PRODUCTION)
+
+
+@pytest.mark.parametrize(
+    ("settings", "was_recorded", "rows", "expected"),
+    [
+        ("", False, [SHARED_ROW], False),
+        ("", False, [SHARED_ROW, ISOLATED_ROW], False),
+        ("", True, [], True),
+        ("", False, [ISOLATED_ROW], True),
+        ("isolate = true", False, [SHARED_ROW], True),
+        ("isolate = false", True, [ISOLATED_ROW], False),
+    ],
+)
+def test_only_the_setting_converts_a_project(settings, was_recorded, rows, expected) -> None:
+    project = read_project(settings)
+    record = Record(options=desired_state.build_load_options(project, isolate=was_recorded))
+    assert desired_state.is_isolated(project, record, rows) is expected
+
+
+@pytest.mark.parametrize(
+    ("settings", "sources"),
+    [
+        ("", ["any"]),
+        ('domains = ["shop.example.org"]', [""]),
+        ('publish = ["10.1.0.0/16", "192.0.2.7"]', ["10.1.0.0/16", "192.0.2.7/32"]),
+    ],
+)
+def test_the_port_is_public_only_without_domains(settings, sources) -> None:
+    options = desired_state.build_load_options(read_project(settings), isolate=True)
+    assert desired_state.read_load_options(options).publish == sources
+
+
+def test_reverting_the_options_turns_isolation_off() -> None:
+    shared, isolated = (
+        desired_state.build_load_options(read_project(""), isolate=flag) for flag in (False, True)
+    )
+    reverted = desired_state.read_load_options(desired_state.build_reload_options(isolated, shared))
+    assert (reverted.isolate, reverted.publish) == (False, [""])
+    assert desired_state.read_load_options(shared).isolate is None
