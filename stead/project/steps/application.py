@@ -348,7 +348,6 @@ def apply_load_options(hosts: Hosts, options: tuple[str, ...]) -> None:
             hosts.update_record(options=old_options)
             raise
     hosts.update_record(options=options, changing=False)
-    map_concurrently(hosts.running, Host.refresh_services)
 
 
 @contextmanager

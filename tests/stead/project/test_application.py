@@ -61,6 +61,7 @@ def connect(host: RecordingHost) -> Hosts:
     record = SimpleNamespace(options=(), changing=False)
     hosts = SimpleNamespace(
         project=PROJECT,
+        is_isolated=False,
         running=[host],
         connected=[],
         data_host=host,

@@ -5,7 +5,8 @@ from stead.project.configuration.project_file import PRODUCTION, parse
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.projects.record import Record
 
-ISOLATED_ROW, SHARED_ROW = ServiceRow(service="a", isolation=[]), ServiceRow(service="a")
+SHARED_ROW = ServiceRow(service="shop", state="ready", because="")
+ISOLATED_ROW = ServiceRow(service="shop", state="ready", because="", isolation=[])
 
 
 def read_project(settings: str):
