@@ -254,6 +254,50 @@ def write_rendered_files(
                 os.unlink(name, dir_fd=directory)
 
 
+def write_protected_files(
+    service_dir: Path, directory_name: str, files: Mapping[str, bytes], gid: int | None
+) -> None:
+    """Write files that the group `gid` can read, but that only the current user can change.
+
+    The files are written in the given order to a subdirectory of `service_dir`, unless they are
+    unchanged. Raise StorageError if a write fails.
+    """
+    permissions = FilePermissions(None, gid, 0o600 if gid is None else 0o640, is_user_owned=False)
+    with (
+        translate_os_errors(service_dir),
+        _add_path_to_errors(service_dir / directory_name),
+        _open_directory(service_dir) as root_fd,
+        _open_subdirectory(root_fd, [directory_name], owner=(None, None)) as directory,
+    ):
+        for name, content in files.items():
+            if _describe_difference(directory, name, content, permissions):
+                _write_file(directory, name, content, permissions)
+
+
+def read_protected_file(
+    service_dir: Path, directory_name: str, name: str, limit: int
+) -> bytes | None:
+    """Read a file that `write_protected_files` wrote.
+
+    Return None if the file is unreadable or another user could have replaced it.
+    """
+    with suppress(OSError), _open_directory(service_dir / directory_name) as directory:
+        if os.fstat(directory).st_uid == os.geteuid():
+            return _read_content(directory, name, limit)
+    return None
+
+
+def remove_files(service_dir: Path, directory_name: str, names: Iterable[str]) -> None:
+    """Remove files from a subdirectory of `service_dir`, and the subdirectory if it is empty."""
+    path = service_dir / directory_name
+    with translate_os_errors(path), suppress(FileNotFoundError), _open_directory(path) as directory:
+        for name in names:
+            with suppress(FileNotFoundError):
+                os.unlink(name, dir_fd=directory)
+        with suppress(OSError):
+            path.rmdir()
+
+
 @contextmanager
 def _add_path_to_errors(path: Path) -> Iterator[None]:
     """Add the full path to errors from calls that use a directory descriptor."""

@@ -29,6 +29,7 @@ class Feature(StrEnum):
     LIFECYCLE = "lifecycle"  # Selected by an option's name, such as --auto-scaling.
     LOGS = "logs"  # Selected by an option's name, such as --cloudwatch.
     PACKAGES = "packages"  # Selected by the URL scheme of a depot's package storage.
+    ROLES = "roles"  # Selected by an option's name, such as --aws-role.
     SECRETS = "secrets"  # Selected with { secret = … } in a configuration.
     SNAPSHOTS = "snapshots"  # Selected by the URL scheme of --ring-snapshot.
 
@@ -46,6 +47,7 @@ CLOUDS: Final[dict[str, Mapping[Feature, tuple[str, ...]]]] = {
         Feature.LOGS: ("cloudwatch",),
         Feature.IDENTITY: ("aws-sts", "aws-instance"),
         Feature.PACKAGES: ("s3",),
+        Feature.ROLES: ("aws",),
         Feature.SECRETS: ("aws-sm", "aws-ssm"),
         Feature.SNAPSHOTS: ("s3",),
     },

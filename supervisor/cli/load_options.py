@@ -333,6 +333,14 @@ LOAD_OPTIONS: Final = {
                 "SERVICE.GROUP. Use '' to clear; may be repeated [default: only binds and routes]."
             ),
         ),
+        option_spec(
+            "--aws-role",
+            metavar="ARN",
+            help=(
+                "IAM role whose credentials only this service receives. Requires --isolate. "
+                "Use '' to remove the role [default: none]."
+            ),
+        ),
     ),
     "Limits": (
         option_spec(

@@ -25,6 +25,7 @@ from supervisor.gossip.discovery.source import LogCallback, PeerSource
 from supervisor.gossip.membership.members import Members, RingMember
 from supervisor.gossip.messages import MemberId
 from supervisor.gossip.records.records import Records
+from supervisor.model.aws_role import RoleSession
 from supervisor.model.lifecycle.registration import TargetReading
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.model.spec.spec import ServiceGroup
@@ -337,6 +338,10 @@ class Cloud(Protocol):
 
         The function returns the accepted events, and an error if not all of them were accepted.
         """
+        ...
+
+    async def assume_role(self, role: str, session_name: str) -> RoleSession:
+        """Return temporary credentials for a service's role, using those of the host."""
         ...
 
     async def read_check_values(self, kind: str, subject: str) -> Mapping[str, object]:

@@ -71,6 +71,7 @@ from supervisor.service.lifecycle_hooks.release_hook import ReleaseHook
 from supervisor.service.port_conflict import PortConflict
 from supervisor.service.preparation import Preparation
 from supervisor.service.published_state import PublishedState
+from supervisor.service.role_credentials import RoleCredentials
 from supervisor.service.run import hook_runner
 from supervisor.service.run.run import ServiceRun
 from supervisor.service.task import ServiceTask
@@ -142,6 +143,7 @@ class Service:
         self.start_log = StartLog(self)
         self.failure_reporter = FailureReporter(self)
         self.data_notices = DataNotices(self)
+        self.role = RoleCredentials(self)
         # The components that receive the lifecycle callbacks, in this order.
         self.parts: tuple[ServicePart, ...] = (
             self.monitor, self.registration, self.hooks, self.files, self.reconfiguration,
@@ -178,6 +180,7 @@ class Service:
         self.records.save(
             spec=spec.render(), pin=self.records.current.pin if is_same_group else None
         )
+        self.role.on_spec_changed()
         if self.job is not None and not spec.is_job:
             self.job.stop_scheduler()
             self.job = None

@@ -14,6 +14,7 @@ from typing import Protocol
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
+from steadlib.linux.account import Account
 from supervisor.base.journal.writer import Level
 from supervisor.model.groups.census import (
     ConfigReport,
@@ -162,6 +163,12 @@ class Notices(Protocol):
     """The warnings about a service's data. See `DataNotices`."""
 
     async def before_start(self, package: InstalledPackage) -> None: ...
+
+
+class Role(Protocol):
+    """The credentials of the service's AWS role. See `RoleCredentials`."""
+
+    async def before_start(self, account: Account) -> None: ...
 
 
 class ReleaseTrial(Protocol):
@@ -320,6 +327,8 @@ class ServicePort(Protocol):
     def published(self) -> Published: ...
     @property
     def data_notices(self) -> Notices: ...
+    @property
+    def role(self) -> Role: ...
     @property
     def monitor(self) -> HealthMonitor: ...
     @property

@@ -83,6 +83,7 @@ def add_service(host: ServicesHost, name: str, spec: ServiceSpec | None) -> Serv
         if host.services.get(service.name) is service:
             del host.services[service.name]
             host.secrets.set_references(service.name, ())
+            service.role.on_unloaded()
             # Flush now, so that a pending write cannot recreate the file after its removal.
             service.records.flush()
             try:

@@ -166,6 +166,7 @@ class Preparation(ServicePart):
             await service.host.secrets.read(error.missing)
             rendering = service.configuration.render(prepared, waiting=True)
         await self._create_directories(package, prepared)
+        await service.role.before_start(prepared.account)
         service.configuration.write_files(prepared, rendering)
         service.files.write(prepared, force=True)
         service.run.set_release(prepared, rendering)

@@ -90,6 +90,7 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
         after=list(spec.after),
         requires_ready=list(spec.requires_ready),
         bundle=spec.bundle or None,
+        aws_role=spec.aws_role or UNSET,
         processes=process_rows or UNSET,
         config=service.records.current.run.revision,
         hooks=dict(service.hooks.results),
@@ -173,6 +174,8 @@ def list_unenforced_settings(service: Service) -> list[str]:
             for warning in part.run.process.unsupported_features
             if not (has_default_pids and legacy_text.is_pids_warning(warning))
         ]
+    if service.role.unenforced_reason:
+        warnings.append(service.role.unenforced_reason)
     return list(dict.fromkeys(warnings))
 
 
@@ -288,6 +291,7 @@ def list_problems(service: Service) -> list[str]:
         service.registration.last_error,
         service.hooks.failures.failure_summary,
         service.files.last_error,
+        service.role.problem,
         service.records.write_error,
         service.error_boundary.recent_error,
         publish_error,

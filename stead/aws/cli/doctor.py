@@ -9,10 +9,11 @@ import click
 from stead.aws.doctor.core.findings import run_checks
 from stead.aws.doctor.probes import gather_facts
 from steadlib.cli import declare
-from steadlib.cli.options import json_option
+from steadlib.cli.options import json_option, root_option
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import UsageError
 from supervisor.cli.doctor import show_findings
+from supervisor.cli.options import choose_root
 from supervisor.clouds.aws.permissions import load_permissions
 
 
@@ -35,13 +36,16 @@ from supervisor.clouds.aws.permissions import load_permissions
     ),
 )
 @click.option("-q", "--quiet", is_flag=True, help="Show problems only.")
+@root_option
 @json_option
-def doctor(ring: str, features: tuple[str, ...], *, quiet: bool, as_json: bool) -> int:
+def doctor(
+    ring: str, features: tuple[str, ...], root: str | None, *, quiet: bool, as_json: bool
+) -> int:
     """Check that this EC2 instance meets the requirements for a host of a ring.
 
-    The command checks the clock, the metadata service, the IAM role, routes, permissions and
-    security groups. It changes nothing. The exit code is 12 if it finds an error, and otherwise 0,
-    even if there are warnings.
+    The command checks the clock, the metadata service, the IAM roles of the host and its services,
+    routes, permissions and security groups. It changes nothing. The exit code is 12 if it finds an
+    error, and otherwise 0, even if there are warnings.
     """
     if unknown := [name for name in features if name not in load_permissions()]:
         raise UsageError(
@@ -50,7 +54,7 @@ def doctor(ring: str, features: tuple[str, ...], *, quiet: bool, as_json: bool) 
             next=f"use one of {', '.join(load_permissions())}",
         )
 
-    facts = with_aws(
-        lambda aws: gather_facts(aws, ring or os.environ.get("STEAD_RING") or "", features)
-    )
+    ring_name = ring or os.environ.get("STEAD_RING") or ""
+    stead_root = choose_root(root)
+    facts = with_aws(lambda aws: gather_facts(aws, ring_name, features, stead_root))
     return show_findings(run_checks(facts), quiet=quiet, as_json=as_json)

@@ -24,6 +24,7 @@ from stead.aws.stack_update import TEMPLATE_MAX, preview_changes
 from stead.aws.template.changes import read_changes
 from stead.aws.template.elements import Template
 from stead.aws.template.fleet import Fleet
+from stead.aws.template.service_roles import add_service_roles
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.module import render_module
 from stead.aws.template.yaml_text import render_yaml
@@ -185,11 +186,21 @@ TEMPLATE_OPTIONS: Final = {
             help="EC2 instance type [default: t3.small, or t4g.small for arm64].",
         ),
         option_spec(
+            "--service-role",
+            "service_roles",
+            multiple=True,
+            metavar="SERVICE[=POLICY]",
+            help=(
+                "Isolate a service and create an IAM role that only this service can use, with the "
+                "managed policy whose ARN is POLICY. Can be repeated [default: none]."
+            ),
+        ),
+        option_spec(
             "--services-use-role",
             is_flag=True,
             help=(
-                "Let services use the hosts' IAM role with all its permissions [default: "
-                "only root can use the role]."
+                "Let services that are not isolated use the hosts' IAM role with all its "
+                "permissions. Prefer --service-role [default: only root can use the role]."
             ),
         ),
         option_spec(
@@ -498,6 +509,7 @@ def build_fleet(
         decode_text(host_file.read(), subject=host_file.name) if host_file is not None else ""
     )
     operators_file = options.pop("operators_file")
+    role_options = options.pop("service_roles")
     # Click passes None if --token is omitted, but Fleet expects a string.
     fleet = Fleet(**options | {"depot_token": options["depot_token"] or ""})
     # Each host applies the contents of --file, followed by one table for each --service.
@@ -510,6 +522,7 @@ def build_fleet(
     desired = parse(
         fleet.host_file, thing=f"--file {host_file.name}" if host_file is not None else "--service"
     )
+    fleet = add_service_roles(fleet, role_options, desired.services)
     packages = [spec.ident for spec in desired.services.values()]
     _check_depot(fleet, [spec.ident for spec in desired.services.values() if not spec.url])
     _warn_about_missing_settings(fleet, has_file=bool(file_text))
@@ -555,6 +568,12 @@ def _warn_about_missing_settings(fleet: Fleet, *, has_file: bool) -> None:
         warn(
             "no service will receive requests from the load balancer: "
             f'none has load_balancers = ["{fleet.load_balancer}"]'
+        )
+    if fleet.services_use_role:
+        warn(
+            "with --services-use-role, every service that is not isolated can read the ring key "
+            "and all secrets, and can assume the roles of other services; next: use "
+            "--service-role SERVICE=POLICY instead"
         )
     if fleet.wheel and fleet.vpc_endpoints and not fleet.nat_gateways:
         warn(

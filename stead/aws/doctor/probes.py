@@ -6,11 +6,14 @@ core/findings.py evaluates the facts.
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from email.utils import parsedate_to_datetime
 from typing import Any, Final
 
+from hart.installed.pins import read_table
+from hart.root import Root
 from stead.aws.doctor.core.findings import AwsFacts, PermissionFact, Problem
 from stead.aws.doctor.core.permission_probes import (
     Access,
@@ -27,6 +30,8 @@ from steadlib.errors import SteadError, UnavailableError
 from supervisor.base import clock
 from supervisor.clouds.aws.join.core.selector import GROUP_TAG
 from supervisor.clouds.aws.permissions import OPTION_BY_SERVICE, OPTIONAL_FEATURES, load_permissions
+from supervisor.clouds.aws.service_role import assume_role
+from supervisor.model.aws_role import build_session_name
 
 # The timeout for one call, including retries. It is short because a user is waiting.
 CALL_TIMEOUT_S: Final = 20.0
@@ -95,11 +100,14 @@ class Probes:
         )
 
 
-async def gather_facts(aws: Aws, ring: str, features: Collection[str]) -> AwsFacts:
+async def gather_facts(
+    aws: Aws, ring: str, features: Collection[str], root: Root | None = None
+) -> AwsFacts:
     """Gather all facts about this instance, within a minute.
 
     Without credentials, return only the facts that do not require them. `ring` is the name of the
-    Stead cluster. If it is empty, read it from the instance's tag.
+    Stead cluster. If it is empty, read it from the instance's tag. If `root` is given, also test
+    the roles of the services that are loaded there.
     """
     probes = Probes(aws)
     try:
@@ -118,6 +126,8 @@ async def gather_facts(aws: Aws, ring: str, features: Collection[str]) -> AwsFac
     facts = replace(
         facts, caller=caller["Arn"], skew_s=measure_clock_skew(caller), region=await aws.region()
     )
+    if root is not None and (not features or "service-roles" in features):
+        facts = replace(facts, service_role_problems=await check_service_roles(aws, root))
     instance = await describe_instance(probes, facts.instance)
     resources = await _find_probe_resources(probes, instance, ring)
     permissions = await _check_permissions(probes, features, resources)
@@ -128,6 +138,24 @@ async def gather_facts(aws: Aws, ring: str, features: Collection[str]) -> AwsFac
         ring=resources.ring,
         unresponsive_services=tuple(sorted(probes.unresponsive_services)),
     )
+
+
+async def check_service_roles(aws: Aws, root: Root) -> dict[str, Problem | None]:
+    """Try to assume the role of each loaded service that has one, and discard the credentials."""
+    problems: dict[str, Problem | None] = {}
+    for path in sorted((root.sup / "specs").glob("*.spec")):
+        spec = read_table(path)
+        if not (role := spec.get("aws_role")):
+            continue
+        # Use the supervisor's session name, because a trust policy can require it.
+        service_group = f"{path.stem}.{spec.get('group', 'default')}"
+        try:
+            await assume_role(aws, role, build_session_name(service_group, socket.gethostname()))
+        except SteadError as error:
+            problems[path.stem] = Problem(description=str(error), fix=error.next)
+        else:
+            problems[path.stem] = None
+    return problems
 
 
 async def _find_probe_resources(

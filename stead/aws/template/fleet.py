@@ -9,12 +9,14 @@ This module performs no I/O.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from ipaddress import IPv4Network
 from typing import Final
 
 from depot.routes import DEFAULT_PORT as DEPOT_PORT
 from steadlib.errors import UsageError
+from supervisor.model.spec.spec import ROLE_ARN
 
 # Every host has this tag. The join source `ec2:tag:ring=NAME` and the IAM conditions rely on
 # it.
@@ -28,8 +30,8 @@ TERMINATE_HOOK: Final = "stead-terminating"
 RING_NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,24}[A-Za-z0-9])?")
 # Text that a shell does not interpret.
 SHELL_SAFE: Final = re.compile(r"[\w./:@#%?=&+,~*-]+", re.ASCII)
-# For example, `arn:aws:iam::123456789012:role/members`.
-ROLE_ARN: Final = re.compile(r"arn:[\w-]+:iam::[0-9]{12}:role/[\w+=,.@/-]+", re.ASCII)
+# For example, `arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess`.
+POLICY_ARN: Final = re.compile(r"arn:[\w-]+:iam::(?:[0-9]{12}|aws):policy/[\w+=,.@/-]+", re.ASCII)
 EVENTBRIDGE_TARGET: Final = re.compile(r"eventbridge(?::[\w./:-]+)?", re.ASCII)
 FINGERPRINT: Final = re.compile(r"[0-9a-f]{32,64}")
 LISTENER_ARN: Final = re.compile(
@@ -129,6 +131,10 @@ class Fleet:
     # The ARNs of roles in other accounts where hosts look for ring members.
     member_roles: tuple[str, ...] = ()
     services_use_role: bool = False  # Whether users other than root may use the IAM role.
+    # Maps each service for which the stack creates a role to the ARNs of the role's policies.
+    service_roles: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    # The ARNs of the existing roles that services in the host file have.
+    existing_service_roles: tuple[str, ...] = ()
     cloudwatch: bool = False  # Whether to send logs, decisions and metrics to a log group.
     existing_log_group: str = ""  # A log group name. If empty, the stack creates a group.
     # The destinations of the ring's events, as `eventbridge` or `eventbridge:BUS`.
@@ -458,6 +464,10 @@ class Fleet:
     @property
     def creates_balancer(self) -> bool:
         return bool(self.port) and not self.listener and not self.existing_target_group
+
+    @property
+    def has_service_roles(self) -> bool:
+        return bool(self.service_roles or self.existing_service_roles)
 
     @property
     def is_private(self) -> bool:

@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 from stead.aws.template.elements import IamScope, Resource, Statement, Value, ref, resource
 from stead.aws.template.fleet import PARAMETER_PREFIX, RING_TAG, S3_WHEEL, Fleet
 from stead.aws.template.launch_report import get_failure_parameter
+from stead.aws.template.service_roles import list_service_role_arns
 from supervisor.clouds.aws.permissions import OPTIONAL_FEATURES
 
 # Maps each feature to its actions, and each action to the reason it is needed.
@@ -47,6 +48,8 @@ def choose_scope(action: str, fleet: Fleet, feature: str = "") -> IamScope:
         if action == "s3:ListBucket":
             return {"Resource": arn("s3:::${RingBucket}")}
         return {"Resource": arn(fleet.snapshot_url.replace("s3://", "s3:::"))}
+    if feature == "service-roles":
+        return {"Resource": list_service_role_arns(fleet)}
     if feature == "launch" and action == "ssm:PutParameter":
         return {
             "Resource": arn(f"ssm:{REGION_AND_ACCOUNT}:parameter{get_failure_parameter(fleet)}")
@@ -141,7 +144,7 @@ def _group_actions_by_scope(
     """Return (scope, actions) pairs for the needed actions. A scope cannot be a dictionary key."""
     groups: list[tuple[IamScope, list[str]]] = []
     for action in actions:
-        if not is_action_needed(action, fleet):
+        if not is_action_needed(action, fleet, feature):
             continue
         action_scope = choose_scope(action, fleet, feature)
         for scope, scope_actions in groups:
@@ -153,14 +156,14 @@ def _group_actions_by_scope(
     return groups
 
 
-def is_action_needed(action: str, fleet: Fleet) -> bool:
+def is_action_needed(action: str, fleet: Fleet, feature: str) -> bool:
     """Return whether the fleet's options require the action.
 
     Actions for features that operators can enable later, such as alarms and secrets, are always
     allowed.
     """
     setting_by_service: dict[str, object] = {
-        "sts": fleet.member_roles,
+        "sts": fleet.has_service_roles if feature == "service-roles" else fleet.member_roles,
         "logs": fleet.cloudwatch,
         "events": fleet.event_buses,
     }

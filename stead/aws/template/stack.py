@@ -22,6 +22,7 @@ from stead.aws.template.roles import (
     build_session_manager_statements,
     build_wheel_statements,
 )
+from stead.aws.template.service_roles import build_service_role_outputs, build_service_roles
 
 
 def build_fleet_template(fleet: Fleet, permissions: Permissions) -> Template:
@@ -46,6 +47,7 @@ def build_fleet_template(fleet: Fleet, permissions: Permissions) -> Template:
                     *build_session_manager_statements(fleet),
                 ],
             ),
+            **build_service_roles(fleet),
             **build_depot_resources(fleet, permissions),
             **build_interface_endpoints(fleet),
             **build_s3_endpoint(fleet),
@@ -53,7 +55,7 @@ def build_fleet_template(fleet: Fleet, permissions: Permissions) -> Template:
             **build_snapshot_bucket(fleet),
             **build_host_resources(fleet),
         },
-        "Outputs": build_outputs(fleet),
+        "Outputs": build_outputs(fleet) | build_service_role_outputs(fleet),
     }
 
 

@@ -21,6 +21,7 @@ from stead.aws.template.launch_report import (
     UNIT_TEXT,
     render_launch_script,
 )
+from stead.aws.template.service_roles import render_host_file
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.errors import LimitError
 
@@ -72,7 +73,7 @@ def render_install_script(fleet: Fleet, *extras: str) -> str:
 def render_host_script(fleet: Fleet) -> str:
     """Return the script that installs Stead on a host and runs `stead aws bootstrap`."""
     script = render_install_script(fleet)
-    if fleet.archive and not fleet.services_use_role:
+    if fleet.archive and (fleet.has_service_roles or not fleet.services_use_role):
         script += INSTALL_NFTABLES
     if fleet.origin_keys:
         script += IMPORT_KEYS.format(files=KEY_FILE.format("*"), stead=INSTALL_DIR)
@@ -152,9 +153,9 @@ def render_host_user_data(fleet: Fleet) -> str:
         key_name = key_text.splitlines()[1]  # The second line of a key file is the key's name.
         files[KEY_FILE.format(key_name)] = key_text
     if fleet.host_file:
-        # Escape `${`, so that Fn::Sub does not treat it as a placeholder.
-        files[HOST_FILE] = fleet.host_file.replace("${", "${!")
+        files[HOST_FILE] = render_host_file(fleet)
     if fleet.operators:
+        # Escape `${`, so that Fn::Sub does not treat it as a placeholder.
         files[OPERATORS_FILE] = fleet.operators.replace("${", "${!")
     config = build_cloud_config(fleet, render_host_script(fleet), **files)
     config["write_files"] += [

@@ -60,6 +60,7 @@ from supervisor.model.spec.spec import (
     ServiceSpec,
     Strategy,
     check_binds,
+    validate_aws_role,
     validate_service_name,
 )
 from supervisor.model.spec.windows import describe_missing_dst
@@ -73,6 +74,7 @@ from supervisor.model.template_rendering.release import (
 from supervisor.service.data.foreign_data import build_shared_data_error, find_foreign_data
 from supervisor.service.depot.depot_access import Depots
 from supervisor.service.depot.release_check import check_release
+from supervisor.service.role_credentials import assume_service_role
 
 # This is longer than the initial search for the ring.
 RING_WAIT_S: Final = FIRST_JOIN_WAIT_S + 3 * INITIAL_SYNC_WAIT_S
@@ -217,6 +219,7 @@ async def admit_member(
     Return None if installation and validation are deferred until the first start. A new
     configuration (`document`) affects the whole group, so its validation is never deferred.
     """
+    await check_changed_role(host, spec)
     if document is not None:
         await await_ring(host, say)
     state = await find_group_state(host, spec)
@@ -239,6 +242,15 @@ async def admit_member(
             )
     check_policy(spec, say)
     return None
+
+
+async def check_changed_role(host: Host, spec: ServiceSpec) -> None:
+    """Raise SteadError if a running service would be stopped for a role that it cannot get."""
+    service = host.services.get(spec.name)
+    if service is None or not service.is_running_or_starting:
+        return
+    if spec.aws_role and spec.aws_role != service.spec.aws_role:
+        await assume_service_role(host, spec)
 
 
 async def try_install(host: Host, spec: ServiceSpec, release: Ident, say: ProgressCallback) -> bool:
@@ -496,6 +508,11 @@ def with_options(spec: ServiceSpec, options: LoadOptions) -> ServiceSpec:
         new_privileges=override(spec.new_privileges, options.new_privileges),
         isolate=override(spec.isolate, options.isolate),
         publish=override_list(spec.publish, options.publish, Publication.parse),
+        aws_role=validate_aws_role(
+            override(spec.aws_role, options.aws_role),
+            isolate=override(spec.isolate, options.isolate),
+            subject=f"service {spec.name}",
+        ),
         share_data=override(spec.share_data, options.share_data),
         wait_for_memory=override(spec.wait_for_memory, options.wait_for_memory),
         restart_after=override(spec.restart_after, options.restart_after),

@@ -24,6 +24,7 @@ from steadlib.linux.account import can_switch_user, clean_environment
 from steadlib.linux.service_user import NOBODY
 from steadlib.linux.system_calls import memfd_create
 from supervisor.cli.options import choose_root
+from supervisor.model.aws_role import build_role_environment
 from supervisor.model.spec.spec import ServiceSpec, validate_service_name
 from supervisor.model.template_rendering.release import (
     build_data_mount,
@@ -146,12 +147,13 @@ def build_popen_args(root: Root, name: str, argv: Sequence[str]) -> dict[str, An
     if spec.isolate and account.uid == NOBODY:
         raise NotFoundError(f"service {name}", "has no user yet", next=f"stead why {name}")
     base_env = clean_environment(os.environ, account, extra_names=("TERM",))
+    role_env = build_role_environment(spec.aws_role, root.service(name))
     if view := build_private_view(root, spec, package, account):
         view.create_directories(account)
     command, account, env = wrap_command(
         view or build_data_mount(root, spec, package),
         argv,
         account,
-        {**base_env, **tree.environment(package, base_env)},
+        {**base_env, **tree.environment(package, base_env), **role_env},
     )
     return {"args": command, "env": env, "cwd": root.service(name), **account.get_popen_arguments()}

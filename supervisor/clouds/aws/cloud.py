@@ -18,9 +18,11 @@ from supervisor.clouds.aws.identity import AwsIdentity
 from supervisor.clouds.aws.instances import AwsInstances
 from supervisor.clouds.aws.join.discovery import AwsDiscovery
 from supervisor.clouds.aws.scaling.auto_scaling import AutoScaling
+from supervisor.clouds.aws.service_role import assume_role
 from supervisor.clouds.aws.stored_object import S3Object
 from supervisor.clouds.aws.txt_records import Route53TxtRecords
 from supervisor.cluster.rollout.observed import ObservedRollouts
+from supervisor.model.aws_role import RoleSession
 from supervisor.monitoring.notifications.targets import Send
 from supervisor.service.host import HostResources
 from supervisor.service.host_interfaces import Sync
@@ -92,6 +94,9 @@ class AwsCloud:
     def event_sender(self, destination: str, ring: str) -> Send:
         """Return a function that sends events to the EventBridge bus named `destination`."""
         return EventBridge(self.aws, bus=destination, ring=ring).send
+
+    async def assume_role(self, role: str, session_name: str) -> RoleSession:
+        return await assume_role(self.aws, role, session_name)
 
     async def read_check_values(self, kind: str, subject: str) -> Mapping[str, object]:
         """Return the attributes of a resource, such as an S3 bucket, for a package check."""

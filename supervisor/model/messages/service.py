@@ -53,6 +53,7 @@ class LoadOptions(Struct, kw_only=True, omit_defaults=True):
     new_privileges: bool | None = None
     isolate: bool | None = None
     publish: list[str] | None = None
+    aws_role: str | None = None
     share_data: bool | None = None
     wait_for_memory: bool | None = None
 

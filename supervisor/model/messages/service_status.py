@@ -129,6 +129,7 @@ class ServiceRow(Struct, kw_only=True):
     after: list[str] = []
     requires_ready: list[str] = []
     bundle: str | None = None
+    aws_role: str | UnsetType = UNSET
 
     # Only jobs have these fields.
     schedule: str | UnsetType = UNSET

@@ -82,6 +82,8 @@ class Secrets(HostPart):
         self._unannounced: set[SecretReference] = set()
         self._wake = asyncio.Event()
         self._read_slots = asyncio.Semaphore(MAX_CONCURRENT_READS)
+        # The credentials that the supervisor has given to each service, which are only redacted.
+        self._credentials_by_service: dict[str, Collection[str]] = {}
         self.values = SecretValues()
         self.texts_to_redact: frozenset[str] = frozenset()
 
@@ -92,6 +94,14 @@ class Secrets(HostPart):
             self._references_by_service[service] = frozenset(references)
         if before != frozenset(references):
             self._wake.set()
+
+    def set_credentials(self, service: str, credentials: Collection[str]) -> None:
+        """Set the credentials of a service's role, so that they are redacted like secrets."""
+        before = self._credentials_by_service.pop(service, ())
+        if credentials:
+            self._credentials_by_service[service] = credentials
+        if before != credentials:
+            self._rebuild_values()
 
     async def read(self, references: Iterable[SecretReference]) -> None:
         """Read those of the secrets that have no value yet or whose last read failed."""
@@ -256,7 +266,10 @@ class Secrets(HostPart):
             except NotFoundError:
                 continue
         self.values = SecretValues(values, errors)
-        self.texts_to_redact = frozenset(list_quoted_forms([*values.values(), *previous_values]))
+        credentials = [text for texts in self._credentials_by_service.values() for text in texts]
+        self.texts_to_redact = frozenset(
+            list_quoted_forms([*values.values(), *previous_values, *credentials])
+        )
 
     def _iter_references(self) -> Iterator[tuple[SecretReference, CachedSecret]]:
         return (

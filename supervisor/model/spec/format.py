@@ -118,7 +118,9 @@ def effective_value(key: str, value: Any) -> Any:
 def is_valid_alone(key: str, value: object) -> bool:
     """Return whether a field is valid in an otherwise minimal spec."""
     # A schedule option, such as the time zone, is valid only together with a schedule.
-    required_fields = {"cron": "0 0 * * *"} if key in OPTION_KEYS else {}
+    required_fields: dict[str, object] = {"cron": "0 0 * * *"} if key in OPTION_KEYS else {}
+    if key == "aws_role":
+        required_fields["isolate"] = True
     try:
         ServiceSpec.parse(
             dumps({"ident": "stead/some", **required_fields, key: value}), thing="spec"

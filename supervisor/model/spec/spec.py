@@ -10,6 +10,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
@@ -35,6 +36,8 @@ DEFAULT_CHANNEL: Final = "stable"
 PUBLIC_DEPOT: Final = "https://bldr.habitat.sh"
 # The limit for `restart_after`. At one check per second, this is eleven days.
 RESTART_AFTER_MAX: Final = 1_000_000
+# For example, `arn:aws:iam::123456789012:role/web`.
+ROLE_ARN: Final = re.compile(r"arn:[\w-]+:iam::[0-9]{12}:role/[\w+=,.@/-]+", re.ASCII)
 
 
 class Strategy(StrEnum):
@@ -140,6 +143,23 @@ def validate_service_name(text: str) -> str:
         ) from None
 
 
+def validate_aws_role(role: str, *, isolate: bool, subject: str) -> str:
+    """Return the ARN of a service's role, or "" for none. Raise FormatError if it is unusable."""
+    if role and not ROLE_ARN.fullmatch(role):
+        raise FormatError(
+            subject,
+            f"the AWS role {role!r} is not the ARN of an IAM role",
+            next="use an ARN such as arn:aws:iam::123456789012:role/web",
+        )
+    if role and not isolate:
+        raise FormatError(
+            subject,
+            "an AWS role requires isolation, because other services could read its credentials",
+            next="pass --isolate (isolate = true in a file), or remove the role with --aws-role ''",
+        )
+    return role
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceSpec:
     """The desired state of one service. Durations are in seconds.
@@ -190,6 +210,7 @@ class ServiceSpec:
     isolate: bool = False
     # The additional sources that may connect to the ports of an isolated service.
     publish: tuple[Publication, ...] = ()
+    aws_role: str = ""  # The ARN of the IAM role whose credentials the service receives.
     # Overrides for the instance counts of the package's additional processes.
     instances: Mapping[str, int] = field(default_factory=dict)
     # The names or member IDs of the only hosts that run an additional process, by process.
@@ -274,6 +295,9 @@ class ServiceSpec:
             new_privileges=reader.flag("new_privileges", None),
             isolate=reader.flag("isolate", False),
             publish=publish,
+            aws_role=validate_aws_role(
+                reader.text("aws_role", ""), isolate=reader.flag("isolate", False), subject=thing
+            ),
             instances=parse_instances(table.get("instances", {}), subject=thing),
             placement={
                 name: tuple(reader.subtable("run_on").texts(name, []))
@@ -328,6 +352,7 @@ class ServiceSpec:
             "new_privileges": self.new_privileges,
             "isolate": self.isolate or None,
             "publish": [str(publication) for publication in self.publish] or None,
+            "aws_role": self.aws_role or None,
             "instances": dict(self.instances) or None,
             "run_on": {name: list(hosts) for name, hosts in self.placement.items()} or None,
             "jobs": str(self.jobs) if self.jobs is JobMode.ONCE else None,

@@ -46,6 +46,7 @@ from steadlib.linux.account import Account, clean_environment
 from steadlib.linux.service_user import resolve_service_account
 from steadlib.text import decode_text
 from supervisor.base.journal.writer import Journal
+from supervisor.model.aws_role import build_role_environment
 from supervisor.model.groups.census import Sys
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, GroupConfigs
 from supervisor.model.groups.web_table import (
@@ -245,7 +246,11 @@ def prepare_release(
         package=package,
         service_dir=host.root.service(spec.name),
         account=account,
-        env={**base_env, **host.installed_packages.environment(package, base_env)},
+        env={
+            **base_env,
+            **host.installed_packages.environment(package, base_env),
+            **build_role_environment(spec.aws_role, host.root.service(spec.name)),
+        },
         templates=templates,
         probes=probes,
         plan=build_service_plan(

@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from hart.installed.tree import InstalledPackage
 from steadlib.errors import ServiceError
+from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, Event, ServiceState
 from supervisor.model.lifecycle.order import NotYetError
 from supervisor.model.lifecycle.processes import (
@@ -52,6 +53,7 @@ def derive_process_spec(
         requires_ready=(),
         drain_s=None,
         restart_after=None,
+        aws_role="",  # The service provides the credentials for all of its processes.
     )
 
 
@@ -104,6 +106,9 @@ class ExtraProcess(Service):
         if service_run.prepared is None or record.release is None:
             return True
         if record.release != service_run.prepared.package.ident:
+            return False
+        own_env = (self.run.prepared or service_run.prepared).env
+        if own_env.get(ROLE_VARIABLE) != service_run.prepared.env.get(ROLE_VARIABLE):
             return False
         if service_run.rendering is None:
             return True

@@ -55,6 +55,8 @@ class AwsFacts:
     metadata_options: Mapping[str, Any] | None = None  # As returned by DescribeInstances.
     caller: str = ""  # The ARN of the caller's identity.
     caller_problem: Problem | None = None
+    # For each loaded service that has its own role: why the host cannot assume that role, if so.
+    service_role_problems: Mapping[str, Problem | None] = field(default_factory=dict)
     permissions: tuple[PermissionFact, ...] = ()
     unresponsive_services: tuple[str, ...] = ()  # The AWS services whose API did not respond.
     ring: str = ""
@@ -133,6 +135,17 @@ def check_role(facts: AwsFacts) -> Iterator[HostFinding]:
         )
     elif facts.caller:
         yield HostFinding("role", FindingLevel.OK, facts.caller)
+
+
+def check_service_roles(facts: AwsFacts) -> Iterator[HostFinding]:
+    for service, problem in facts.service_role_problems.items():
+        if problem is None:
+            yield HostFinding("service role", FindingLevel.OK, f"{service} can use its role")
+        else:
+            consequence = f"{service} gets no new AWS credentials"
+            yield HostFinding(
+                "service role", FindingLevel.BAD, problem.description, consequence, problem.fix
+            )
 
 
 def check_permissions(facts: AwsFacts) -> Iterator[HostFinding]:
@@ -245,6 +258,7 @@ CHECKS: Final[tuple[Callable[[AwsFacts], Iterator[HostFinding]], ...]] = (
     check_clock,
     check_metadata,
     check_role,
+    check_service_roles,
     check_routes,
     check_permissions,
     check_security_groups,

@@ -106,6 +106,19 @@ def test_a_host_of_the_template_has_what_it_needs(fleet, only_version_two):
     assert unchecked.endswith("sts:AssumeRole: cannot be tested without side effects")
 
 
+def test_the_roles_of_loaded_services_are_tried(aws, imds, tmp_path):
+    imds.be("i-1")
+    specs = tmp_path / "sup" / "default" / "specs"
+    specs.mkdir(parents=True)
+    (specs / "web.spec").write_text(
+        'ident = "t/web"\nisolate = true\naws_role = "arn:aws:iam::123456789012:role/web"\n'
+    )
+    command = ("aws", "doctor", "--feature", "service-roles", f"--root={tmp_path}")
+    assert forked.stead(*command).returncode == 0
+    aws.refuse("AssumeRole", query_error("AccessDenied", status=403))
+    assert forked.stead(*command).returncode == 12
+
+
 def test_permissions_that_only_an_option_brings_are_no_errors(aws, fleet, only_version_two):
     """The template's role does not have them without the option."""
     given = {

@@ -83,6 +83,12 @@ FLEETS = {
         notify=("eventbridge", "eventbridge:ops"),
         member_roles=("arn:aws:iam::210987654321:role/members",),
     ),
+    "service-roles": Fleet(
+        wheel=WHEEL,
+        host_file=HOST_FILE,
+        service_roles={"web": ("arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess",)},
+        existing_service_roles=("arn:aws:iam::123456789012:role/worker",),
+    ),
     "private": Fleet(wheel=WHEEL, nat_gateways=2),
     "existing-network": Fleet(
         wheel=WHEEL,

@@ -3,6 +3,7 @@
 import json
 import os
 
+import pytest
 import yaml
 
 from hart.toml import loads
@@ -39,6 +40,39 @@ def test_the_first_service_gets_the_requests():
         },
         "worker": {"ident": "acme/worker", "update_strategy": "rolling"},
     }
+
+
+def test_hosts_may_assume_only_the_roles_of_their_services(tmp_path):
+    policy = "arn:aws:iam::123456789012:policy/uploads"
+    existing_role = "arn:aws:iam::123456789012:role/worker"
+    file = tmp_path / "host.toml"
+    file.write_text(
+        f'[service.worker]\nident = "acme/worker"\nisolate = true\naws_role = "{existing_role}"\n'
+        '[config."worker.default"]\ngreeting = "${NAME}"\n'
+    )
+    options = ("--file", str(file), "--service", "acme/web", "--service-role", f"web={policy}")
+    done = template(*options, "--vpc-endpoints", "--nat-gateways", "1", "--json")
+    web = host_file(done)["service"]["web"]
+    assert (web["isolate"], web["aws_role"]) == (True, "servicewebrole.arn")
+    assert host_file(done)["config"]["worker.default"] == {"greeting": "${NAME}"}
+    resources = json.loads(done.stdout)["Resources"]
+    role = resources["ServiceWebRole"]["Properties"]
+    (trust,) = role["AssumeRolePolicyDocument"]["Statement"]
+    assert trust["Principal"] == {"AWS": {"Fn::GetAtt": ["HostRole", "Arn"]}}
+    assert role["ManagedPolicyArns"] == [policy]
+    statements = resources["HostPolicy"]["Properties"]["PolicyDocument"]["Statement"]
+    assert [entry["Resource"] for entry in statements if "sts:AssumeRole" in entry["Action"]] == [
+        [{"Fn::GetAtt": ["ServiceWebRole", "Arn"]}, existing_role]
+    ]
+    assert "StsEndpoint" in resources
+    module = template(*options, "--format", "terraform").stdout
+    assert "${aws_iam_role.service_web_role.arn}" in module
+
+
+@pytest.mark.parametrize("values", [["api"], ["a-b=uploads"], ["a-b="], ["a-b", "a_b"]])
+def test_an_unusable_service_role_is_refused(values):
+    options = [f"--service-role={value}" for value in values]
+    assert template("--service", "acme/a-b", "--service", "acme/a_b", *options).returncode == 2
 
 
 def test_a_host_file_is_checked_here(tmp_path):

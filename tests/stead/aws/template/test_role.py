@@ -86,6 +86,10 @@ async def other_account(aws: Aws, _: Any) -> None:
     await aws.list_instances([], at=CallTarget(role=ROLE))
 
 
+async def service_role(aws: Aws, _: Any) -> None:
+    await AwsCloud(aws).assume_role(ROLE, "web.default@host")
+
+
 async def logs(aws: Aws, _: Any) -> None:
     await (
         AwsCloud(aws)
@@ -129,6 +133,7 @@ OPTIONS: dict[str, tuple[dict[str, Any], Use]] = {
     "without --ring-fingerprint": ({"fingerprint": ""}, ring_key),
     "--dns-zone": ({"dns_zone": "Z1"}, dns),
     "--member-role": ({"member_roles": (ROLE,)}, other_account),
+    "--service-role": ({"service_roles": {"web": ()}}, service_role),
     "--cloudwatch": ({"cloudwatch": True}, logs),
     "--notify": ({"notify": ("eventbridge",)}, events),
 }

@@ -117,7 +117,10 @@ def test_every_permission_is_in_the_role_and_limited_to_the_ring():
     given = build_host_statements(
         load_permissions(),
         replace(
-            FLEETS["all-options-of-hosts"], dns_zone="Z0123456789ABCDEFGHIJ", dns_namespace=True
+            FLEETS["all-options-of-hosts"],
+            dns_zone="Z0123456789ABCDEFGHIJ",
+            dns_namespace=True,
+            service_roles={"web": ()},
         ),
     )
     wanted = [

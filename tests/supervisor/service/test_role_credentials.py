@@ -1,0 +1,205 @@
+"""A service's AWS credentials are obtained, renewed and removed. Time and STS are simulated."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+
+from hart.root import Root
+from steadlib.errors import DeniedError, FormatError, SteadError, UnavailableError
+from supervisor.base import clock
+from supervisor.clouds.aws.cloud import AwsCloud
+from supervisor.model.aws_role import SESSION_S, RoleSession, build_session_name
+from supervisor.model.spec.format import read_spec, unreadable_reason
+from supervisor.model.spec.spec import ServiceSpec
+from tests.supervisor.real_supervisor import SERVICE_TOML, lay_package
+from tests.supervisor.simulated_programs import RUNS
+from tests.supervisor.simulated_supervisor import Simulated, simulated
+
+ROLE = "arn:aws:iam::123456789012:role/web"
+OTHER_ROLE = "arn:aws:iam::123456789012:role/other"
+MINUTE_S = 60
+
+
+class SimulatedSts:
+    """An STS that issues numbered credentials, or raises `error`."""
+
+    def __init__(self) -> None:
+        self.error: SteadError | None = None
+        self.call_count = 0
+
+    async def assume_role(self, role: str, _session_name: str) -> RoleSession:
+        self.call_count += 1
+        if self.error is not None:
+            raise self.error
+        return RoleSession(
+            access_key_id=role,
+            secret_access_key=f"secret-key-{self.call_count}-end",
+            session_token=f"session-token-{self.call_count}-end",
+            expires_at=clock.wall() + SESSION_S,
+            region="eu-west-1",
+        )
+
+
+@pytest.fixture
+def sts(monkeypatch: pytest.MonkeyPatch) -> SimulatedSts:
+    simulation = SimulatedSts()
+    monkeypatch.setattr(AwsCloud, "assume_role", simulation.assume_role)
+    return simulation
+
+
+@pytest.fixture
+def host(tmp_path: Path, sts: SimulatedSts) -> Iterator[Simulated]:
+    root = Root(tmp_path / "root")
+    lay_package(root, "t/web/1.0/20260101000000")
+    with simulated(root, own_user=True) as simulation:
+        yield simulation
+
+
+def get_directory(host: Simulated) -> Path:
+    return host.root.service("web") / "aws-role"
+
+
+def read_credentials(host: Simulated) -> dict[str, str]:
+    return json.loads((get_directory(host) / "credentials.json").read_text())
+
+
+def get_remaining_s(host: Simulated) -> float:
+    return datetime.fromisoformat(read_credentials(host)["Expiration"]).timestamp() - clock.wall()
+
+
+def test_a_role_requires_isolation_and_an_arn(host: Simulated) -> None:
+    with pytest.raises(FormatError):
+        host.load("t/web", aws_role=ROLE)
+    with pytest.raises(FormatError):
+        host.load("t/web", isolate=True, aws_role="web")
+    with pytest.raises(FormatError):
+        ServiceSpec.parse(f'ident = "t/web"\naws_role = "{ROLE}"', thing="spec")
+    assert host.load("t/web", isolate=True, aws_role=ROLE)["aws_role"] == ROLE
+    with pytest.raises(FormatError):
+        host.load("t/web", force=True, isolate=False)
+
+
+def test_a_value_of_a_newer_version_does_not_affect_the_role() -> None:
+    text = f'ident = "t/web"\nisolate = true\naws_role = "{ROLE}"\ntopology = "newer"'
+    spec = read_spec(text, subject="spec")
+    assert (spec.aws_role, unreadable_reason(spec)) == (ROLE, "")
+
+
+def test_a_service_without_a_role_is_unchanged(host: Simulated, sts: SimulatedSts) -> None:
+    assert "aws_role" not in host.load("t/web")
+    assert not any("AWS" in name for name in host.inside.services["web"].hooks.environment())
+    assert (sts.call_count, get_directory(host).exists()) == (0, False)
+
+
+def test_the_first_start_waits_for_the_role(host: Simulated, sts: SimulatedSts) -> None:
+    sts.error = DeniedError("role", "is denied")
+    host.load("t/web", wait_s=0, isolate=True, aws_role=ROLE)
+    host.wait(10)
+    assert host.started("web") == []
+    sts.error = None
+    host.until_state("web", "ready")
+
+
+def test_credentials_stay_fresh_for_a_stopped_service_and_a_new_supervisor(
+    host: Simulated, sts: SimulatedSts
+) -> None:
+    """`svc exec` and jobs need the credentials while no process is running."""
+    host.load("t/web", isolate=True, aws_role=ROLE)
+    host.ask("stop", name="web")
+    host.until_state("web", "down")
+    host.kill_supervisor()
+    assert sts.call_count == 1
+    for _ in range(7):
+        host.wait(5 * MINUTE_S)
+        assert get_remaining_s(host) > 43 * MINUTE_S
+    assert sts.call_count == 3
+
+
+def test_an_outage_is_reported_and_does_not_prevent_a_start(
+    host: Simulated, sts: SimulatedSts
+) -> None:
+    host.load("t/web", isolate=True, aws_role=ROLE)
+    sts.error = UnavailableError("STS", "is down")
+    host.stall(2 * SESSION_S)
+    host.cut_power()
+    assert host.until_state("web", "ready")["degraded"]
+    host.wait(5 * MINUTE_S)
+    assert sts.call_count < 16
+    sts.error = None
+    host.wait(MINUTE_S)
+    assert not host.row("web")["degraded"]
+    assert get_remaining_s(host) > 43 * MINUTE_S
+
+
+def test_a_denied_new_role_leaves_the_service_running(host: Simulated, sts: SimulatedSts) -> None:
+    pid = host.load("t/web", isolate=True, aws_role=ROLE)["pid"]
+    sts.error = DeniedError("role", "is denied")
+    with pytest.raises(DeniedError):
+        host.load("t/web", force=True, aws_role=OTHER_ROLE)
+    assert (host.row("web")["pid"], read_credentials(host)["AccessKeyId"]) == (pid, ROLE)
+
+
+def test_credentials_are_replaced_and_removed_with_the_role(
+    host: Simulated, sts: SimulatedSts
+) -> None:
+    pid = host.load("t/web", isolate=True, aws_role=ROLE)["pid"]
+    assert host.load("t/web", force=True, aws_role=OTHER_ROLE)["pid"] != pid
+    assert read_credentials(host)["AccessKeyId"] == OTHER_ROLE
+    host.load("t/web", force=True, aws_role="")
+    assert not get_directory(host).exists()
+    host.load("t/web", force=True, aws_role=ROLE)
+    host.ask("unload", name="web")
+    host.until("web is unloaded", lambda: not host.ask("status"))
+    call_count = sts.call_count
+    host.wait(20 * MINUTE_S)
+    assert (get_directory(host).exists(), sts.call_count) == (False, call_count)
+
+
+def test_a_worker_is_replaced_when_a_zero_downtime_update_adds_a_role(host: Simulated) -> None:
+    settings = f'overlap = true\nlisten = ["127.0.0.1:8080"]\n{SERVICE_TOML}[process.worker]\n'
+    files = {"service.toml": settings, "hooks/process-worker": "#!/bin/sh\n"}
+    lay_package(host.root, "t/app/1.0/20260101000000", files=files)
+    host.does("app.worker", "run", RUNS)
+    host.load("t/app", isolate=True)
+    host.load("t/app", force=True, aws_role=ROLE)
+    host.until("the worker has restarted", lambda: len(host.started("app.worker")) == 2)
+    worker = host.inside.services["app"].processes["worker"]
+    assert worker.hooks.environment()["STEAD_AWS_ROLE"] == ROLE
+
+
+def test_a_new_supervisor_redacts_all_valid_credentials(host: Simulated) -> None:
+    host.load("t/web", isolate=True, aws_role=ROLE)
+    first = read_credentials(host)
+    host.stall(20 * MINUTE_S)
+    host.until("the renewal", lambda: read_credentials(host) != first)
+    host.kill_supervisor()
+    for credentials in (first, read_credentials(host)):
+        text = host.inside.services["web"].secrets.redact(json.dumps(credentials))
+        assert credentials["Expiration"] in text
+        assert credentials["SecretAccessKey"] not in text
+        assert credentials["SessionToken"] not in text
+
+
+def test_a_symlink_is_not_followed(host: Simulated, tmp_path: Path) -> None:
+    target = tmp_path / "target"
+    target.mkdir()
+    (target / "config").write_text("kept")
+    host.root.service("web").mkdir(parents=True)
+    get_directory(host).symlink_to(target)
+    host.load("t/web", wait_s=0, isolate=True, aws_role=ROLE)
+    host.wait(10)
+    assert host.started("web") == []
+    host.ask("unload", name="web")
+    host.wait(10)
+    assert {path.name: path.read_text() for path in target.iterdir()} == {"config": "kept"}
+
+
+def test_a_session_name_is_valid_for_sts() -> None:
+    assert build_session_name("web.prod", "ip-10-0-0-1.ec2.internal") == "web.prod@ip-10-0-0-1"
+    name = build_session_name("w" * 100, "h ö" * 30)
+    assert (len(name), name.isascii(), " " in name, "@h" in name) == (64, True, False, True)
