@@ -110,6 +110,7 @@ nav:
           - reference/services.md
           - reference/isolation.md
           - reference/secrets.md
+          - reference/firewall.md
           - reference/leader-election.md
           - reference/operations.md
           - reference/monitoring.md

@@ -76,6 +76,7 @@ from supervisor.ring.remote_commands.control import SHUTDOWN_GRACE_S, RemoteCont
 from supervisor.service import manager, takeover
 from supervisor.service.depot.depot_access import Depots
 from supervisor.service.error_isolation import ErrorBoundary, LoopErrorBoundary
+from supervisor.service.firewall.driver import Firewall
 from supervisor.service.host import HostResources, HostState
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
 
@@ -182,6 +183,8 @@ async def open_gateway(host: Host) -> Gateway | None:
     gateway = create_gateway(host)
     if gateway is not None:
         await gateway.start()
+        if gateway.is_open:
+            host.firewall.hide_gateway(lambda: gateway.address)
         listen_address, port = gateway.address
         host.state.sys = replace(
             host.sys,
@@ -367,6 +370,7 @@ def make_host(resources: HostResources) -> Host:
         secrets=create_secrets(resources),
         init_hooks=InitHookRegistry(resources.holder, resources.specs, resources.tasks),
         sync=sync,
+        firewall=Firewall(resources, sync),
         leases=sync.leases,
         rollouts=rollouts,
         proposer=proposer,

@@ -1,6 +1,6 @@
 """Run a short-lived program, such as `git` or `ldd`, and capture its output.
 
-The program's standard input is empty. If a deadline passes, its whole process group is killed.
+If a deadline passes, the program's whole process group is killed.
 There is no default deadline, because partial output or a partial change could be mistaken for a
 complete one. Failures are returned instead of raised, because only the caller knows what they mean.
 
@@ -57,11 +57,12 @@ def run_program(
     environ: Mapping[str, str] | None = None,
     timeout_s: float | None = None,
     executable: Path | None = None,
+    stdin: bytes | None = None,
 ) -> ProgramResult:
     """Run a program to completion and return its result.
 
     If `environ` is None, the program inherits the caller's environment. `executable` is the file to
-    run, if it differs from `argv[0]`.
+    run, if it differs from `argv[0]`. The standard input is empty unless `stdin` is given.
     """
     try:
         child = subprocess.Popen(
@@ -69,7 +70,7 @@ def run_program(
             executable=executable,
             cwd=cwd,
             env=environ,
-            stdin=subprocess.DEVNULL,
+            stdin=subprocess.DEVNULL if stdin is None else subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             process_group=0,
@@ -81,7 +82,7 @@ def run_program(
             code=None, failure_reason=error.strerror or str(error), is_missing=is_missing
         )
     try:
-        output, errors = child.communicate(timeout=timeout_s)
+        output, errors = child.communicate(stdin, timeout=timeout_s)
     except subprocess.TimeoutExpired:
         kill_group(child)
         output, errors = child.communicate()

@@ -20,6 +20,7 @@ from supervisor.model.secrets.reader import Secrets
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.timeline.core.own_entries import OwnEntries
 from supervisor.ring.remote_commands.control import RemoteControl
+from supervisor.service.firewall.driver import Firewall
 from supervisor.service.host import HostResources
 from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegistry
 
@@ -35,6 +36,7 @@ class Host(HostResources):
     secrets: Secrets  # Reads the secrets that configurations refer to.
     init_hooks: InitHookRegistry  # Tracks the init hooks that are running.
     sync: CensusSync  # Publishes the local services to the ring, and builds the census.
+    firewall: Firewall  # Closes the ports of isolated services.
     leases: Leases  # Runs the leader elections.
     rollouts: ObservedRollouts  # The groups' rollouts, as this host sees them.
     proposer: Proposer  # Starts and revises rollouts.

@@ -54,6 +54,7 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield host.lifecycle
     yield host.sync
     yield host.leases
+    yield host.firewall
     if gateway is not None:
         yield gateway
     yield host.remote

@@ -21,6 +21,7 @@ ATTRIBUTE = struct.Struct("=HH")  # struct nlattr: length and type.
 # struct inet_diag_msg: family, state, source port, destination port, timer expiry, receive queue,
 # send queue, UID and inode.
 DIAG_MESSAGE = struct.Struct("=BBxxHH44xIIIII")
+LOCAL_ADDRESS = {socket.AF_INET: slice(8, 12), socket.AF_INET6: slice(8, 24)}  # In that structure.
 ESTABLISHED, UNCONNECTED, CLOSED_BY_PEER, LISTENING = 1, 7, 8, 10  # The kernel's socket states.
 TCP_INFO = 2  # The extension INET_DIAG_INFO.
 STATUS = struct.Struct("=i")  # NLMSG_DONE and NLMSG_ERROR contain 0 or a negative error number.
@@ -44,6 +45,8 @@ class SocketInfo:
     receive_queue: int
     send_queue: int
     tcp_info: bytes = b""
+    uid: int = 0
+    address: str = ""  # The local address.
 
 
 def iter_sockets(protocol: int, *states: int, with_tcp_info: bool = False) -> Iterator[SocketInfo]:
@@ -53,7 +56,7 @@ def iter_sockets(protocol: int, *states: int, with_tcp_info: bool = False) -> It
     for family in (socket.AF_INET, socket.AF_INET6):
         body = DIAG_REQUEST.pack(family, protocol, extensions, state_bitmap)
         for data in _query_kernel(body, is_required=(family, protocol) == REQUIRED_QUERY):
-            _, state, port, _, _, receive_queue, send_queue, _, inode = DIAG_MESSAGE.unpack_from(
+            _, state, port, _, _, receive_queue, send_queue, uid, inode = DIAG_MESSAGE.unpack_from(
                 data
             )
             tcp_info = _extract_tcp_info(data[DIAG_MESSAGE.size :]) if with_tcp_info else b""
@@ -64,6 +67,8 @@ def iter_sockets(protocol: int, *states: int, with_tcp_info: bool = False) -> It
                 receive_queue=receive_queue,
                 send_queue=send_queue,
                 tcp_info=tcp_info,
+                uid=uid,
+                address=socket.inet_ntop(family, data[LOCAL_ADDRESS[family]]),
             )
 
 

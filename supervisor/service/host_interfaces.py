@@ -27,10 +27,12 @@ if TYPE_CHECKING:
     from supervisor.model.cloud import Clouds
     from supervisor.model.groups.census import Census, Sys
     from supervisor.model.groups.config import GroupConfigs
+    from supervisor.model.groups.exposure import Exposure
     from supervisor.model.groups.files import RingFiles
     from supervisor.model.groups.turns import RolloutRole
     from supervisor.model.lifecycle.order import DependencyState
     from supervisor.model.lifecycle.traffic import Traffic
+    from supervisor.model.messages.service_status import IsolationNotice
     from supervisor.model.settings import Settings
     from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
     from supervisor.model.storage.spec_store import SpecDir
@@ -122,6 +124,14 @@ class InitHooks(Protocol):
     async def wait_for_exit(self, start_id: str, timeout_s: float | None) -> Exited | None: ...
 
 
+class HostFirewall(Protocol):
+    """The component that closes the ports of isolated services. See `Firewall`."""
+
+    def get_exposure(self, name: str) -> Exposure | None: ...
+    def list_notices(self, spec: ServiceSpec) -> list[IsolationNotice]: ...
+    async def prepare_start(self) -> None: ...
+
+
 class SiblingProcess(Protocol):
     @property
     def pid(self) -> int | None: ...
@@ -203,6 +213,8 @@ class HostPort(Protocol):
     def census(self) -> Census: ...
     @property
     def sync(self) -> Sync: ...
+    @property
+    def firewall(self) -> HostFirewall: ...
     def stop_services(self, reason: str) -> None: ...
     def set_unhealthy_targets(self, targets: frozenset[tuple[str, str]]) -> bool: ...
     def set_spec_errors(self, errors: dict[str, str]) -> None: ...

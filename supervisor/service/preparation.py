@@ -171,6 +171,7 @@ class Preparation(ServicePart):
         service.files.write(prepared, force=True)
         service.run.set_release(prepared, rendering)
         service.state_trial.record_started(package.ident)
+        await service.host.firewall.prepare_start()
         return prepared
 
     async def _create_user(self) -> None:

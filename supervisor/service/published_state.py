@@ -131,6 +131,8 @@ class PublishedState:
             update_blocked_reason=self.hold_reason,
             channel_head=self.channel_head,
             binds=tuple(sorted({bind.group for bind in service.spec.binds})),
+            receives_routes=run.prepared.receives_routes,
+            exposure=service.host.firewall.get_exposure(service.name),
             missing_releases=self._missing_releases,
             failing=is_crash_looping,
             depot_unreachable=self.depot_unreachable,

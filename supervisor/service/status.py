@@ -183,7 +183,8 @@ def describe_isolation(service: Service) -> list[IsolationNotice]:
     if service.run.prepared is None:
         return []
     log_names = [*map(get_log_name, ("", *service.processes)), SECOND_RUN_LOG, "init", "release"]
-    return list_isolation_notices(service.run.prepared, log_names, service.secrets.redact)
+    notices = list_isolation_notices(service.run.prepared, log_names, service.secrets.redact)
+    return notices + service.host.firewall.list_notices(service.spec)
 
 
 def describe_containment(service: Service) -> str | None:

@@ -58,6 +58,7 @@ from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.ring.lock.guard import RingLock
 from supervisor.ring.member import Ring
 from supervisor.ring.remote_commands.control import RemoteControl
+from supervisor.service.firewall.driver import Firewall
 from supervisor.service.instance import Service
 from tests.supervisor.real_supervisor import lay_package
 
@@ -113,6 +114,7 @@ class FakeHost:
         self.records = records = self.ring.node.records
         self.specs = SpecDir(self.settings.specs_dir)
         self.sync = FakeSync(self)
+        self.firewall = Firewall(self.host, self.host.sync)
         self.rollout_wakeup = asyncio.Event()
         self.group_configs, self.group_files, self.leases = (
             GroupConfigs(records),

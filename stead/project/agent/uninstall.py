@@ -38,6 +38,7 @@ from supervisor.cli.systemd.host_setup import (
 )
 from supervisor.cli.systemd_unit import find_unit_root
 from supervisor.model.messages.supervisor import GetSupervisorStatus
+from supervisor.service.firewall.table import Table
 
 # The restore unit comes first, because it would start services.
 METADATA_UNIT: Final = "stead-metadata.service"
@@ -215,6 +216,13 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
             _require_stopped(root)  # This unit hides the instance's AWS role from the services.
         run_system_command("systemctl", "disable", "--now", unit.name)
     _require_stopped(root)
+    table = Table(root)  # A supervisor that was killed has left its firewall rules behind.
+    if table.state_file.exists() and (error := table.remove()):
+        raise ConflictError(
+            f"the nftables table {table.name}",
+            f"cannot be deleted: {error}",
+            next=f"nft delete table inet {table.name}; rm {table.state_file}",
+        )
     remaining = delete(*units, system.needrestart)
     run_program(["systemctl", "daemon-reload"])
     if purge:

@@ -94,6 +94,7 @@ def warn_about_unenforced_settings(
     if package is not None and spec.isolate:
         account = choose_account(host.root, spec, package, can_switch=host.can_switch_user)
         warnings += map(str, list_isolation_gaps(account, package.metadata.svc_user))
+    warnings += map(str, host.firewall.list_notices(spec))
     if (service := host.services.get(spec.name)) is not None:
         warnings += list_unenforced_settings(service)
     for warning in dict.fromkeys(warnings):

@@ -74,6 +74,8 @@ class Gateway(HostPart):
             operators_only=not is_local and not is_authenticated,
             is_operator=host.remote.is_operator,
         )
+        # Whether a local program can read from the gateway without any credentials.
+        self.is_open = (is_local or allow_open) and not (token or (tls and tls.client_authorities))
         self._tls = tls
         self._reloading_tls: ReloadingTls | None = None
         self._listener: Listener | None = None

@@ -30,6 +30,7 @@ from msgspec import Struct
 
 from hart.ident import Ident
 from supervisor.gossip.messages import MemberHealth
+from supervisor.model.groups.exposure import Exposure
 from supervisor.model.groups.web_table import WebTable
 from supervisor.model.spec.spec import Bind, ServiceGroup
 from supervisor.model.spec.update_policy import Policy
@@ -176,6 +177,8 @@ class GroupMember:
     web: WebTable | None = None  # The domains and paths that are routed to the member.
     # The groups that the member binds to, which determine the order of a restore.
     binds: tuple[str, ...] = ()
+    receives_routes: bool = False  # True for a reverse proxy.
+    exposure: Exposure | None = None  # The closed ports of an isolated service.
     # The releases in the group's history that are not installed on the host.
     missing_releases: tuple[Ident, ...] = ()
     # None if the service is working or being updated, and for older versions of Stead.

@@ -53,6 +53,7 @@ from supervisor.model.groups.census import (
     TurnStep,
     UpdateOutcome,
 )
+from supervisor.model.groups.exposure import Exposure
 from supervisor.model.groups.web_table import WebTable
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import NEWER_SETTINGS, Policy
@@ -169,6 +170,7 @@ def encode_service_fact(member: GroupMember) -> bytes:
             **_encode_optional_settings(member),
             **_encode_optional_status(member),
             **_encode_turn(member),
+            **_encode_firewall(member),
             "config": {
                 "revision": report.revision,
                 "in_force": report.active_revision,
@@ -234,6 +236,15 @@ def _encode_turn(member: GroupMember) -> dict[str, object]:
     return values
 
 
+def _encode_firewall(member: GroupMember) -> dict[str, object]:
+    values: dict[str, object] = {}
+    if member.receives_routes:
+        values["routes"] = True
+    if member.exposure is not None:
+        values["closed"] = member.exposure.to_wire()
+    return values
+
+
 def encode_failure(failure: ServiceFailure) -> dict[str, object]:
     values: dict[str, object] = {
         "because": one_line(failure.reason, FACT_REASON_MAX),
@@ -296,6 +307,8 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
         public_exports=frozenset(fact.texts("public")) if "public" in fact else None,
         web=_parse_web(fact.table.get("web"), record.key),
         binds=tuple(fact.texts("binds", [])),
+        receives_routes=fact.table.get("routes") is True,
+        exposure=_parse_exposure(fact.table.get("closed"), record.key),
         missing_releases=tuple(map(Ident.parse_full, fact.texts("lacks", []))),
         file_reports_by_name=file_reports.from_wire(fact.table.get("files")),
         turn=_parse_turn(fact),
@@ -365,6 +378,14 @@ def _parse_web(value: object, subject: str) -> WebTable | None:
     """
     try:
         return WebTable.from_wire(value, subject) if value is not None else None
+    except InputError:
+        return None
+
+
+def _parse_exposure(value: object, subject: str) -> Exposure | None:
+    """Parse a member's closed ports. Return None if they are invalid, so it stays readable."""
+    try:
+        return Exposure.from_wire(value, subject) if value is not None else None
     except InputError:
         return None
 

@@ -1,0 +1,1 @@
+"""The decisions of the firewall. This package performs no I/O."""

@@ -1,0 +1,248 @@
+"""Keep the host's nftables table in line with its services and the census.
+
+The rules are updated before a service starts, after a change in the census, and once per second,
+which finds new listening sockets and a table that another program has deleted. `nft` runs only if
+the kernel does not have the desired rules. A failure never prevents a service from running, and is
+shown in the service's status instead.
+
+The inputs of the rules are stored, so that a new supervisor derives the same rules before it has
+heard from the ring.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import Final
+
+import msgspec
+
+from steadlib.errors import SteadError
+from steadlib.files import write_atomic
+from supervisor.base import clock
+from supervisor.base.condition import IDLE_POLL_S
+from supervisor.base.part import HostPart
+from supervisor.gossip.record_types import fact_prefix
+from supervisor.model.groups.exposure import TCP, UDP, Exposure, Port
+from supervisor.model.groups.facts import HOST_FACT_NAME
+from supervisor.model.messages.service_status import IsolationNotice
+from supervisor.model.spec.spec import ServiceSpec
+from supervisor.service.firewall.core.peers import (
+    Peer,
+    PeerIndex,
+    list_addresses,
+    normalize_address,
+)
+from supervisor.service.firewall.core.ports import assign_ports
+from supervisor.service.firewall.core.ruleset import Inputs, Ruleset, build_exposure, build_ruleset
+from supervisor.service.firewall.observation import (
+    SocketScanner,
+    describe_services,
+    read_ephemeral_ports,
+)
+from supervisor.service.firewall.table import Table, report_open_ports
+from supervisor.service.host import HostResources
+from supervisor.service.host_interfaces import Sync
+
+CHECK_PERIOD_S: Final = 1.0  # The longest time for which a new port or a flushed table is open.
+UPDATE_PAUSE_S: Final = 0.1  # Changes in the census within this time share one update.
+RETRY_S: Final = 10.0  # The time after which rules that `nft` has refused are tried again.
+# How long a new supervisor keeps the stored peers on hosts that it has not heard from.
+STORED_PEERS_S: Final = 600.0
+STALE_RULES: Final = "the firewall rules are missing or out of date"
+NO_OWN_USER: Final = IsolationNotice(
+    "it has no user of its own",
+    "the ports that it opens itself are not closed",
+    "remove user from the plan",
+)
+UNPUBLISHED_BALANCER: Final = IsolationNotice(
+    "none of its ports is published",
+    "its load balancer cannot reach it",
+    "load it again with --force and --publish CIDR, where CIDR is the load balancer's network",
+)
+
+
+class StoredState(msgspec.Struct):
+    """The content of the state file, which is only a cache."""
+
+    inputs: Inputs
+    last_owners: list[tuple[Port, str]]
+
+
+class Firewall(HostPart):
+    """The component that closes the ports of isolated services."""
+
+    name = "firewall"
+
+    def __init__(self, host: HostResources, sync: Sync) -> None:
+        self._host, self._sync = host, sync
+        self._table = Table(host.root)
+        self._scanner = SocketScanner(host)
+        self._index = PeerIndex(host.sys.member_id)
+        self._lock = asyncio.Lock()
+        self._may_have_table = self._table.state_file.exists()
+        stored = StoredState(Inputs(ports={}), [])
+        with suppress(OSError, msgspec.DecodeError):
+            stored = msgspec.json.decode(self._table.state_file.read_bytes(), type=StoredState)
+        self._inputs, self._last_owners = stored.inputs, dict(stored.last_owners)
+        self._ruleset = build_ruleset(self._inputs)
+        self._stored_peers = stored.inputs.peers
+        self._started_at = clock.now()
+        self._get_gateway_address: Callable[[], tuple[str, int]] | None = None
+        self._check_at = 0.0
+        self._refused: tuple[Ruleset | None, float] | None = None  # With the time of the retry.
+        self._problem: IsolationNotice | None = None
+        self._is_closed = False
+
+    def hide_gateway(self, get_address: Callable[[], tuple[str, int]]) -> None:
+        """Keep isolated services away from an HTTP gateway that needs no authentication."""
+        self._get_gateway_address = get_address
+
+    def get_exposure(self, name: str) -> Exposure | None:
+        """Return what other hosts need to know about a service's closed ports, if it has any."""
+        inputs = self._inputs
+        addresses = ("", "0.0.0.0", "::", *inputs.own_addresses)  # noqa: S104  Nothing binds here.
+        ports = [port for port in inputs.ports.get(name, ()) if port.address in addresses]
+        if not ports:
+            return None
+        service = next(service for service in inputs.services if service.name == name)
+        return build_exposure(service, ports)
+
+    def list_notices(self, spec: ServiceSpec) -> list[IsolationNotice]:
+        """Describe the ports of a service that are open, or closed, against the user's intent."""
+        if not spec.isolate:
+            return []
+        if not self._host.can_switch_user:
+            return [report_open_ports("the supervisor cannot change users", "run it as root")]
+        if problem := self._table.find_obstacle() or self._problem:
+            return [problem]
+        service = next((item for item in self._inputs.services if item.name == spec.name), None)
+        if service is None or not service.is_isolated:
+            return []
+        notices: list[IsolationNotice] = []
+        if service.own_uid is None:
+            notices.append(NO_OWN_USER)
+        publications = build_exposure(service, ()).publications
+        if spec.load_balancers and all(item.is_group for item in publications):
+            notices.append(UNPUBLISHED_BALANCER)
+        return notices
+
+    async def run(self) -> None:
+        notified = self._sync.services_notified
+        while self._host.can_switch_user:
+            count = notified.count
+            await self._update(is_starting=False)
+            if self._ruleset is None and self._problem is None:
+                await notified.wait_for_change_since(count, IDLE_POLL_S)
+            else:
+                await asyncio.sleep(UPDATE_PAUSE_S)
+                await notified.wait_for_change_since(count, self._check_at - clock.now())
+
+    async def prepare_start(self) -> None:
+        """Put the rules in place for a service whose release has just been prepared."""
+        await self._update(is_starting=True)
+
+    async def close(self) -> None:
+        async with self._lock:
+            self._is_closed = True
+            if all(service.is_down for service in self._host.services.values()):
+                await self._apply(None)
+
+    async def _update(self, *, is_starting: bool) -> None:
+        host = self._host
+        if not host.can_switch_user:
+            return
+        async with self._lock:
+            if self._is_closed:
+                return
+            is_check_due = is_starting or clock.now() >= self._check_at
+            if is_check_due:
+                self._check_at = clock.now() + CHECK_PERIOD_S
+            try:
+                inputs = await self._read_inputs(is_check_due=is_check_due)
+            except (OSError, SteadError) as error:
+                problem = f"the listening sockets cannot be listed ({error})"
+                self._set_problem(IsolationNotice(problem, STALE_RULES, "modprobe tcp_diag"))
+                return
+            previous_inputs, previous_ruleset = self._inputs, self._ruleset
+            if inputs != previous_inputs:
+                self._inputs, self._ruleset = inputs, build_ruleset(inputs)
+                for name in {*inputs.ports, *previous_inputs.ports} & host.services.keys():
+                    host.services[name].published.update()
+            if is_check_due or self._ruleset != previous_ruleset:
+                await self._apply(self._ruleset)
+
+    async def _read_inputs(self, *, is_check_due: bool) -> Inputs:
+        host = self._host
+        has_isolated = any(service.spec.isolate for service in host.services.values())
+        self._index.refresh(self._sync.census, needs_clients=has_isolated)
+        peers = self._index.peers
+        self._stored_peers = tuple(filter(self._is_unconfirmed, self._stored_peers))
+        if self._stored_peers:
+            peers += self._stored_peers
+        if not has_isolated and not peers:
+            self._last_owners = {}
+            return Inputs(ports={})
+        services = describe_services(host.services, self._inputs.services)
+        ports = self._inputs.ports if has_isolated else {}
+        if has_isolated and (is_check_due or services != self._inputs.services):
+            listeners = await self._scanner.scan(services, ports)
+            ports, self._last_owners = assign_ports(
+                services, listeners, self._last_owners, read_ephemeral_ports()
+            )
+        return Inputs(
+            services=services,
+            ports=ports,
+            peers=peers,
+            own_addresses=list_addresses(host.sys.ip, host.sys.gossip_ip),
+            trusted_uids=(0, os.geteuid()),
+            supervisor_ports=self._list_supervisor_ports(),
+        )
+
+    def _is_unconfirmed(self, peer: Peer) -> bool:
+        """Return whether the census may still lack a peer that the last supervisor knew."""
+        if clock.now() > self._started_at + STORED_PEERS_S:
+            return False
+        key = fact_prefix(bytes.fromhex(peer.member_id)) + HOST_FACT_NAME
+        return not self._sync.is_initial_sync_complete or self._host.records.get(key) is None
+
+    def _list_supervisor_ports(self) -> tuple[Port, ...]:
+        """Return the gateway's port, and those of a ring that any local process could join."""
+        listeners = [(TCP, self._get_gateway_address())] if self._get_gateway_address else []
+        if not self._host.settings.ring.name:
+            listeners += [(TCP, self._host.ring.address), (UDP, self._host.ring.address)]
+        return tuple(
+            Port(protocol, port, "" if ip_address(ip).is_unspecified else normalize_address(ip))
+            for protocol, (ip, port) in listeners
+        )
+
+    async def _apply(self, ruleset: Ruleset | None) -> None:
+        """Give the kernel these rules unless it has them. None deletes the table."""
+        if self._refused and self._refused[0] == ruleset and clock.now() < self._refused[1]:
+            return
+        if ruleset is None:
+            error = await asyncio.to_thread(self._table.remove) if self._may_have_table else ""
+            self._may_have_table = bool(error)
+        elif self._table.contains(ruleset.version):
+            error = ""
+        elif obstacle := self._table.find_obstacle():
+            self._set_problem(obstacle)
+            return
+        else:
+            self._may_have_table = True
+            state = msgspec.json.encode(StoredState(self._inputs, list(self._last_owners.items())))
+            with suppress(SteadError):  # A full disk must not leave the ports open.
+                write_atomic(self._table.state_file, state, mode=0o600, durable=False)
+            error = await asyncio.to_thread(self._table.replace, ruleset)
+        self._refused = (ruleset, clock.now() + RETRY_S) if error else None
+        fix = "use nftables 0.9.3 and Linux 5.3, or later versions"
+        self._set_problem(IsolationNotice(error, STALE_RULES, fix) if error else None)
+
+    def _set_problem(self, problem: IsolationNotice | None) -> None:
+        if problem is not None and problem != self._problem:
+            message = f"cannot update the firewall: {problem.problem}; next: {problem.fix}"
+            self._host.journal.write("supervisor", self.name, message, level="warning")
+        self._problem = problem

@@ -1,0 +1,74 @@
+"""The assignment of the host's ports to isolated services."""
+
+from dataclasses import replace
+
+import pytest
+
+from supervisor.model.groups.exposure import TCP, UDP, Port
+from supervisor.service.firewall.core.ports import (
+    OTHER_PROGRAM,
+    Listener,
+    LocalService,
+    assign_ports,
+)
+
+EPHEMERAL = range(32768, 61000)
+
+
+def service(name: str, *numbers: int) -> LocalService:
+    ports = tuple(Port(TCP, number) for number in numbers)
+    return LocalService(name=name, group=name, uids=(), is_isolated=True, declared_ports=ports)
+
+
+def listener(owner: str, number: int, address: str = "::", protocol: str = TCP) -> Listener:
+    return Listener(Port(protocol, number, address), owner)
+
+
+def assign(services, *scans):
+    """Return the ports of each service after a sequence of scans."""
+    owners = {}
+    for listeners in scans:
+        ports, owners = assign_ports(services, listeners, owners, EPHEMERAL)
+    return ports
+
+
+def test_declared_ports_are_closed_before_the_service_listens():
+    assert assign([service("db", 5432)], []) == {"db": (Port(TCP, 5432),)}
+
+
+def test_a_stopped_service_has_no_ports():
+    owners = {Port(TCP, 9000): "db"}
+    stopped = replace(service("db", 5432), is_stopped=True)
+    assert assign_ports([stopped], [], owners, EPHEMERAL) == ({"db": ()}, {})
+
+
+@pytest.mark.parametrize("protocol", [TCP, UDP])
+def test_an_undeclared_port_stays_closed_until_another_program_takes_it(protocol):
+    own, foreign = (listener(name, 9000, protocol=protocol) for name in ("db", OTHER_PROGRAM))
+    assert assign([service("db")], [own], [], []) == {"db": (Port(protocol, 9000),)}
+    assert assign([service("db")], [own], [foreign], []) == {"db": ()}
+
+
+def test_ssh_is_never_closed_in_advance():
+    assert assign([service("git", 22)], []) == {"git": ()}
+    assert assign([service("git", 22)], [listener("git", 22)], []) == {"git": ()}
+
+
+def test_a_declared_port_of_another_program_stays_open_while_that_restarts():
+    assert assign([service("git", 2222)], [listener(OTHER_PROGRAM, 2222)], [], []) == {"git": ()}
+
+
+def test_a_service_that_shares_a_port_number_gets_only_its_own_address():
+    scan = [listener(OTHER_PROGRAM, 22, "10.0.0.1"), listener("git", 22, "10.0.0.2")]
+    assert assign([service("git", 22)], scan) == {"git": (Port(TCP, 22, "10.0.0.2"),)}
+
+
+def test_a_client_that_exports_the_port_of_its_server_does_not_get_it_during_a_restart():
+    services = [service("app", 5432), service("db", 5432)]
+    assert assign(services, [listener("db", 5432)], []) == {"app": (), "db": (Port(TCP, 5432),)}
+
+
+def test_ephemeral_ports_are_closed_only_for_tcp_and_only_while_in_use():
+    scan = [listener("app", 40000), listener("app", 40001, protocol=UDP)]
+    assert assign([service("app")], scan) == {"app": (Port(TCP, 40000),)}
+    assert assign([service("app")], scan, []) == {"app": ()}

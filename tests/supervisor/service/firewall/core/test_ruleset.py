@@ -1,0 +1,132 @@
+"""The rules that follow from services and the census. test_driver.py tests their effect."""
+
+from dataclasses import replace
+
+import pytest
+
+from hart.ident import Ident
+from supervisor.gossip.messages import MemberHealth
+from supervisor.model.groups.census import (
+    GroupMember,
+    Sys,
+    build_census,
+    index_members,
+    update_census,
+)
+from supervisor.model.groups.exposure import TCP, UDP, Exposure, Port
+from supervisor.model.spec.publication import Publication
+from supervisor.model.spec.spec import ServiceGroup
+from supervisor.service.firewall.core.peers import PeerIndex
+from supervisor.service.firewall.core.ports import LocalService
+from supervisor.service.firewall.core.ruleset import Inputs, build_ruleset
+
+DB = LocalService(name="db", group="db.default", uids=(901,), is_isolated=True, own_uid=901)
+APP = LocalService(name="app", group="app.default", uids=(902,))
+CLOSED = Exposure(ports=(Port(TCP, 5432),))
+ADDRESS = "10.0.0.2"
+
+
+def member(name: str, ip: str = ADDRESS, host: str = "other", **fields) -> GroupMember:
+    return GroupMember(
+        group=ServiceGroup(name, "default"),
+        pkg=Ident("t", name, "1", "20260101000000"),
+        sys=Sys(version="1", member_id=host, hostname=host, ip=ip, gossip_ip=ADDRESS),
+        **fields,
+    )
+
+
+def derive(service: LocalService, *members: GroupMember):
+    index = PeerIndex("own")
+    index.refresh(build_census(members), needs_clients=service.is_isolated)
+    ports = {service.name: CLOSED.ports} if service.is_isolated else {}
+    return build_ruleset(Inputs(services=(service,), ports=ports, peers=index.peers))
+
+
+def publish(*texts: str) -> tuple[Publication, ...]:
+    return tuple(map(Publication.parse, texts))
+
+
+@pytest.mark.parametrize(
+    ("service", "client", "is_admitted"),
+    [
+        (DB, member("app", binds=("db.default",)), True),
+        (DB, member("db"), True),
+        (replace(DB, publications=publish("app.default")), member("app"), True),
+        (replace(DB, web_ports=(5432,)), member("proxy", receives_routes=True), True),
+        (DB, member("proxy", receives_routes=True), False),
+        (replace(DB, web_ports=(5432,)), member("app"), False),
+        (DB, member("app", binds=("db.staging",)), False),
+        (DB, member("db", host_health=MemberHealth.DEPARTED), False),
+    ],
+)
+def test_a_host_is_admitted_only_for_an_allowed_client(service, client, is_admitted):
+    assert (ADDRESS in derive(service, client).text) == is_admitted
+
+
+def test_both_addresses_of_a_host_are_admitted():
+    text = derive(DB, member("db", ip="fd00::2%eth0")).text
+    assert ADDRESS in text
+    assert "fd00::2/128" in text
+
+
+@pytest.mark.parametrize(
+    ("client", "exposure", "has_table"),
+    [
+        (APP, CLOSED, False),
+        (replace(APP, binds=("db.default",)), None, False),
+        (replace(APP, binds=("db.default",)), CLOSED, True),
+        (APP, replace(CLOSED, publications=publish("app.default")), True),
+        (replace(APP, binds=("db.default",)), replace(CLOSED, publications=publish("any")), False),
+    ],
+)
+def test_a_host_without_isolated_services_has_a_table_only_as_a_client(client, exposure, has_table):
+    assert (derive(client, member("db", exposure=exposure)) is not None) == has_table
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"serving": True, "state": "ready"},
+        {"pkg": Ident("t", "db", "2", "20260101000000")},
+        {"host_health": MemberHealth.SUSPECT},
+        {"host_health": MemberHealth.DEAD},
+    ],
+)
+def test_the_state_of_a_member_does_not_reach_the_rules(change):
+    members = [member("db", host=f"h{number}", exposure=CLOSED) for number in range(10)]
+    census, index = build_census(members), PeerIndex("own")
+    index.refresh(census, needs_clients=True)
+    peers = index.peers
+    changes = index_members([replace(members[3], **change)])
+    index.refresh(update_census(census, changes), needs_clients=True)
+    assert index.peers is peers
+
+
+def test_peers_follow_a_new_address_and_a_removed_group():
+    index = PeerIndex("own")
+    for members, addresses in (
+        ([member("db")], [(ADDRESS,)]),
+        ([member("db", ip="10.9.0.2")], [(ADDRESS, "10.9.0.2")]),
+        ([member("db", host="own")], []),
+        ([member("app")], [(ADDRESS,)]),
+        ([], []),
+    ):
+        index.refresh(build_census(members), needs_clients=True)
+        assert [peer.addresses for peer in index.peers] == addresses
+
+
+def test_the_order_of_members_does_not_change_the_rules():
+    members = [member("db", f"10.0.1.{host}", str(host), exposure=CLOSED) for host in range(5)]
+    index = PeerIndex("own")
+    index.refresh(build_census(members), needs_clients=True)
+    inputs = Inputs(services=(DB,), ports={"db": CLOSED.ports}, peers=index.peers)
+    assert build_ruleset(inputs) == build_ruleset(replace(inputs, peers=index.peers[::-1]))
+
+
+def test_an_exposure_survives_publication():
+    exposure = Exposure(
+        ports=(Port(TCP, 80), Port(UDP, 443)),
+        publications=publish("10.0.0.0/8", "80=any", "443=app.default"),
+        web_ports=(80,),
+    )
+    assert Exposure.from_wire(exposure.to_wire(), "fact") == exposure

@@ -1,0 +1,343 @@
+"""Closed ports with real supervisors, each in a network namespace of its own."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from hart.keys.cache import KeyCache, generate_ring_key
+from hart.root import Root
+from steadlib.linux.service_user import list_service_users
+from supervisor.service.firewall.table import Table, find_nft
+from tests.e2e.namespaces import Network, ip, network, possible
+from tests.isolation import CLONE_NEWNET, LIBC
+from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.waiting import until
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(bool(possible()) or not find_nft(), reason="needs network namespaces"),
+]
+
+KEY = generate_ring_key("prod", "20260101000000")
+# The users are real, so their names must not collide with those of another test process.
+DB, APP, BLOG, PROXY = (f"{name}{os.getpid()}" for name in ("db", "app", "blog", "proxy"))
+ROOT, STRANGER = 0, 54321
+# An echo server on the sockets that it inherits, on the TCP port `port` unless it inherits one, and
+# on the TCP and the UDP port `extra`.
+SERVER = """
+import os, select, socket, sys
+port, extra = map(int, sys.argv[1:])
+def listen(number):
+    return socket.create_server(("", number), family=socket.AF_INET6, dualstack_ipv6=True)
+listeners = [socket.socket(fileno=3) if "LISTEN_FDS" in os.environ else listen(port), listen(extra)]
+datagrams = socket.socket(type=socket.SOCK_DGRAM)
+datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+datagrams.bind(("", extra))
+connections = []
+while True:
+    for sock in select.select([*listeners, datagrams, *connections], [], [])[0]:
+        if sock in listeners:
+            connections.append(sock.accept()[0])
+        elif sock is datagrams:
+            sock.sendto(*sock.recvfrom(100))
+        elif data := sock.recv(100):
+            sock.send(data)
+        else:
+            connections.remove(sock)
+"""
+
+
+class Machine:
+    """A network namespace with a root directory, and a supervisor after `start`."""
+
+    def __init__(self, net: Network, number: int, path: Path, stack: ExitStack) -> None:
+        self.net, self.number, self._stack = net, number, stack
+        self.address = net.address(number)
+        self.root = Root(path)
+        KeyCache(self.root.keys).store(KEY)
+
+    def start(self, *within: str) -> Supervised:
+        options = ["--ring=prod", "--no-mdns", f"--listen-gossip={self.address}:9638"]
+        if self.number:
+            options.append(f"--peer={self.net.address(0)}:9638")
+        self.host = self._stack.enter_context(
+            supervised(self.root, *options, within=(*self.net.within(self.number), *within))
+        )
+        return self.host
+
+    def load(self, name: str, port: int, settings: str = "", exports: str = "", **options) -> int:
+        """Load an echo server on `port` and the undeclared `port + 1`, and return its user."""
+        files = {
+            "server.py": SERVER,
+            "hooks/run": "#!/bin/sh\nexec /usr/bin/python3 {{pkg.path}}/server.py "
+            "{{cfg.port}} {{cfg.extra}}\n",
+            "config/service.json": "",
+            "default.toml": f"port = {port}\nextra = {port + 1}\nssh_port = 22\nmail_port = 25\n",
+            "EXPORTS": f"port=port\n{exports}",
+            "BINDS_OPTIONAL": "db=port\n",
+            "service.toml": settings
+            + '\n[ready]\ntcp = "127.0.0.1:{{cfg.extra}}"\ninterval_s = 0.1\n',
+        }
+        lay_package(self.root, f"t/{name}/1/20260101000000", files=files)
+        row = self.host.load(f"t/{name}", **{"isolate": True, **options})
+        return Path(f"/proc/{row['pid']}").stat().st_uid
+
+    @contextmanager
+    def entered(self) -> Iterator[None]:
+        with (
+            open("/proc/thread-self/ns/net", "rb") as usual,
+            open(f"/run/netns/{self.net.space(self.number)}", "rb") as target,
+        ):
+            assert LIBC.setns(target.fileno(), CLONE_NEWNET) == 0
+            try:
+                yield
+            finally:
+                LIBC.setns(usual.fileno(), CLONE_NEWNET)
+
+    def open_socket(self, uid: int, address: str = "", kind=socket.SOCK_STREAM) -> socket.socket:
+        """Return a socket for the address's IP version that belongs to this host and the user."""
+        with self.entered():
+            LIBC.setfsuid(uid)
+            try:
+                return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kind)
+            finally:
+                LIBC.setfsuid(ROOT)
+
+    def reaches(self, uid: int, address: str, port: int, kind=socket.SOCK_STREAM) -> bool:
+        with self.open_socket(uid, address, kind) as sock:
+            # The kernel completes a handshake at once, but a datagram waits for the server.
+            sock.settimeout(0.5 if kind == socket.SOCK_STREAM else 3)
+            try:
+                sock.connect((address, port))
+                return kind == socket.SOCK_STREAM or echoes(sock)
+            except OSError:
+                return False
+
+    @contextmanager
+    def listen(self, address: str, port: int, uid: int = ROOT) -> Iterator[None]:
+        with self.open_socket(uid, address) as sock:
+            sock.bind((address, port))
+            sock.listen(1000)
+            yield
+
+    def nft(self, *words: str) -> str:
+        command = [*self.net.within(self.number), find_nft(), *words]
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+    def list_tables(self) -> dict[str, int]:
+        """Return the handle of each table, which changes whenever the table is replaced."""
+        entries = json.loads(self.nft("--json", "list", "tables"))["nftables"]
+        return {item["table"]["name"]: item["table"]["handle"] for item in entries[1:]}
+
+
+def echoes(sock: socket.socket) -> bool:
+    sock.send(b"x")
+    return sock.recv(1) == b"x"
+
+
+@pytest.fixture
+def machines(tmp_path: Path) -> Iterator[list[Machine]]:
+    with network(3) as net, ExitStack() as stack:
+        stack.callback(delete_users, tmp_path)
+        yield [Machine(net, number, tmp_path / f"h{number}", stack) for number in range(3)]
+
+
+def delete_users(directory: Path) -> None:
+    for user in list_service_users(directory):
+        subprocess.run(["userdel", user], check=True)
+
+
+def test_only_allowed_users_of_allowed_hosts_reach_a_service(machines: list[Machine]) -> None:
+    server, client, outsider = machines
+    server.start()
+    client.start()
+    db = server.load(DB, 7000)
+    app = client.load(APP, 7100, binds=[f"db:{DB}.default"])
+    blog = client.load(BLOG, 7200)
+    for port, kind in (
+        (7000, socket.SOCK_STREAM),
+        (7001, socket.SOCK_STREAM),
+        (7001, socket.SOCK_DGRAM),
+    ):
+        target = (server.address, port, kind)
+        until("the application is admitted", lambda t=target: client.reaches(app, *t))
+        until("its neighbor is refused", lambda t=target: not client.reaches(blog, *t))
+        assert client.reaches(ROOT, *target)
+        assert not outsider.reaches(ROOT, *target)
+        assert not server.reaches(STRANGER, *target)
+    for address in ("127.0.0.1", "::1"):
+        assert server.reaches(db, address, 7000)
+        assert not server.reaches(STRANGER, address, 7000)
+    assert not server.reaches(db, client.address, 7100)
+
+    # Restarts of the services and of the supervisors change no rule.
+    tables = server.list_tables(), client.list_tables()
+    for machine, name in ((server, DB), (client, APP)):
+        pid = machine.host.row(name)["pid"]
+        os.kill(pid, signal.SIGKILL)
+        machine.host.until_again(name, pid)
+        machine.host.kill_supervisor()
+        machine.host.until_state(name, "ready")
+    assert client.reaches(app, server.address, 7001, socket.SOCK_DGRAM)
+    assert not outsider.reaches(ROOT, server.address, 7001, socket.SOCK_DGRAM)
+    assert (server.list_tables(), client.list_tables()) == tables
+
+    with client.open_socket(app) as connection:
+        connection.connect((server.address, 7000))
+        pid = server.host.row(DB)["pid"]
+        server.load(DB, 7000, force=True, publish=[f"7001={BLOG}.default", outsider.address])
+        until("the group is admitted", lambda: client.reaches(blog, server.address, 7001))
+        until("the address is admitted", lambda: outsider.reaches(STRANGER, server.address, 7000))
+        assert not client.reaches(blog, server.address, 7000)
+        client.host.ask("unload", name=APP)
+        until("the host is refused", lambda: not client.reaches(ROOT, server.address, 7000))
+        assert echoes(connection)
+        assert server.host.row(DB)["pid"] == pid
+
+
+@pytest.mark.parametrize("sockets", ['listen = ["{{cfg.port}}"]', ""], ids=["holder", "own"])
+def test_the_proxy_is_public_and_reaches_only_web_ports(
+    machines: list[Machine], sockets: str
+) -> None:
+    edge, server, outsider = machines
+    edge.start()
+    server.start()
+    proxy = edge.load(PROXY, 8080, 'routes = true\nlisten = ["{{cfg.port}}"]')
+    server.load(APP, 7100, f"overlap = true\n{sockets}")
+    assert outsider.reaches(ROOT, edge.address, 8080)
+    assert not outsider.reaches(ROOT, edge.address, 8081)
+    assert not edge.reaches(proxy, server.address, 7100)
+    server.host.apply(f"{APP}.default", 1, '[web]\ndomains = ["example.org"]\n')
+    until("the proxy is admitted", lambda: edge.reaches(proxy, server.address, 7100))
+    until("other users are refused", lambda: not edge.reaches(STRANGER, server.address, 7100))
+    assert not edge.reaches(ROOT, server.address, 7101)
+
+    # The port stays closed, and open to the proxy, during a zero-downtime update.
+    pid = server.host.row(APP)["pid"]
+    server.host.apply(f"{APP}.default", 2, 'extra = 7102\n[web]\ndomains = ["example.org"]\n')
+
+    def is_updated() -> bool:
+        assert edge.reaches(proxy, server.address, 7100)
+        assert not server.reaches(STRANGER, "127.0.0.1", 7100)
+        return not Path(f"/proc/{pid}").exists()
+
+    until("the old instance exits", is_updated, retry_on=(), within_s=120)
+    assert not outsider.reaches(ROOT, server.address, 7100)
+
+
+def test_the_table_exists_only_while_it_is_needed(machines: list[Machine]) -> None:
+    server, _, outsider = machines
+    host = server.start()
+    server.nft("add", "table", "inet", "other")
+    server.load(DB, 7000, isolate=False)
+    assert [*server.list_tables()] == ["other"]
+    server.load(DB, 7000, force=True)
+    name = Table(server.root).name
+    assert {*server.list_tables()} == {"other", name}
+    for words in (("flush", "table", "inet", name), ("flush", "ruleset")):
+        server.nft(*words)
+        until("the rules are back", lambda: not outsider.reaches(ROOT, server.address, 7000))
+    host.stop()
+    assert not server.list_tables()
+    host = server.start()
+    host.until("the service starts", lambda: host.row(DB)["pid"])
+    assert [*server.list_tables()] == [name]
+    host.ask("unload", name=DB)
+    until("the table is deleted", lambda: not server.list_tables())
+
+
+def test_ports_of_other_programs_stay_open(machines: list[Machine]) -> None:
+    server, _, outsider = machines
+    server.start()
+    with server.listen("0.0.0.0", 25):
+        server.load(DB, 7000, exports="ssh_port=ssh_port\nmail_port=mail_port\n")
+        with server.listen("0.0.0.0", 22):
+            assert outsider.reaches(ROOT, server.address, 22)
+        assert outsider.reaches(ROOT, server.address, 25)
+        assert server.reaches(STRANGER, "127.0.0.1", 25)
+    assert not outsider.reaches(ROOT, server.address, 7000)
+
+
+@pytest.mark.parametrize("address", ["169.254.169.254", "fd00:ec2::254"])
+def test_an_isolated_service_reaches_neither_the_metadata_service_nor_the_gateway(
+    machines: list[Machine], address: str
+) -> None:
+    """The metadata service is a listener of this test, on the loopback of its own namespace."""
+    server = machines[0]
+    options = ["nodad"] if ":" in address else []
+    ip("-n", server.net.space(0), "addr", "add", address, "dev", "lo", *options)
+    with server.listen(address, 80), server.listen(address, 53):
+        server.start()
+        db = server.load(DB, 7000)
+        for target in ((address, 80), ("127.0.0.1", 9631)):
+            assert server.reaches(STRANGER, *target)
+            assert not server.reaches(db, *target)
+        assert server.reaches(db, address, 53)
+
+
+def test_a_host_without_the_privilege_says_so(machines: list[Machine]) -> None:
+    server, _, outsider = machines
+    host = server.start("setpriv", "--bounding-set=-net_admin", "--inh-caps=-net_admin")
+    server.load(DB, 7000)
+    assert len(host.row(DB)["isolation"]) == 1
+    assert outsider.reaches(ROOT, server.address, 7000)
+
+
+def test_an_undeclared_port_is_closed_to_other_hosts_without_the_supervisor(
+    machines: list[Machine],
+) -> None:
+    server, client, outsider = machines
+    host = server.start()
+    db = server.load(DB, 7000, publish=[client.address])
+    pid = host.ask("sup status")["pid"]
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        with server.listen(server.address, 9000, uid=db):
+            assert client.reaches(ROOT, server.address, 9000)
+            assert not outsider.reaches(ROOT, server.address, 9000)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+def test_networks_of_both_ip_versions_can_be_published(machines: list[Machine]) -> None:
+    server, client, outsider = machines
+    for machine in machines:
+        space, plug = machine.net.space(machine.number), f"{machine.net.mark}p{machine.number}"
+        ip("-n", space, "addr", "add", f"fd00:7::{machine.number + 1}/64", "dev", plug, "nodad")
+    server.start()
+    overlapping = ["fd00:7::2", "10.0.0.0/8", "10.199.0.0/16"]
+    server.load(DB, 7000, publish=overlapping)
+    until("the neighbor is found", lambda: client.reaches(STRANGER, "fd00:7::1", 7000))
+    assert not outsider.reaches(ROOT, "fd00:7::1", 7000)
+    assert outsider.reaches(STRANGER, server.address, 7000)
+
+
+def test_two_roots_keep_their_own_tables_and_a_leftover_table_can_be_removed(
+    machines: list[Machine], tmp_path: Path
+) -> None:
+    first, _, outsider = machines
+    first.start()
+    first.load(DB, 7000)
+    with ExitStack() as stack:
+        second = Machine(first.net, 0, tmp_path / "second", stack)
+        options = ("--ring=prod", "--no-mdns", "--listen-gossip=127.0.0.1:9700")
+        second.host = stack.enter_context(
+            supervised(second.root, *options, within=first.net.within(0))
+        )
+        second.load(APP, 7100)
+        assert not outsider.reaches(ROOT, first.address, 7100)
+        leftover = first.nft("list", "table", "inet", Table(second.root).name)
+    assert not outsider.reaches(ROOT, first.address, 7000)
+    first.nft(leftover)
+    with first.entered():
+        assert not Table(second.root).remove()
+    assert [*first.list_tables()] == [Table(first.root).name]
