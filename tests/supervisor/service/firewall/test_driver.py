@@ -19,7 +19,7 @@ from steadlib.linux.service_user import list_service_users
 from supervisor.service.firewall.table import Table, find_nft
 from tests.e2e.namespaces import Network, ip, network, possible
 from tests.isolation import CLONE_NEWNET, LIBC
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
 from tests.waiting import until
 
 pytestmark = [
@@ -284,12 +284,25 @@ def test_an_isolated_service_reaches_neither_the_metadata_service_nor_the_gatewa
         assert server.reaches(db, address, 53)
 
 
-def test_a_host_without_the_privilege_says_so(machines: list[Machine]) -> None:
+@pytest.mark.parametrize(
+    "wrapper",
+    [
+        ("setpriv", "--bounding-set=-net_admin", "--inh-caps=-net_admin"),
+        ("unshare", "--mount", "sh", "-c", 'mount --bind /dev/null "$0" && exec "$@"', find_nft()),
+    ],
+    ids=["privilege", "nft"],
+)
+def test_a_host_that_cannot_close_ports_runs_the_service_and_says_so(
+    machines: list[Machine], wrapper: tuple[str, ...]
+) -> None:
     server, _, outsider = machines
-    host = server.start("setpriv", "--bounding-set=-net_admin", "--inh-caps=-net_admin")
+    host = server.start(*wrapper)
     server.load(DB, 7000)
-    assert len(host.row(DB)["isolation"]) == 1
+    (notice,) = host.row(DB)["isolation"]
     assert outsider.reaches(ROOT, server.address, 7000)
+    command = [*STEAD, "svc", "load", f"--root={server.root.path}", f"t/{DB}", "--force"]
+    result = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert notice["fix"] in result.stderr
 
 
 def test_an_undeclared_port_is_closed_to_other_hosts_without_the_supervisor(
