@@ -78,7 +78,11 @@ def build_released(commit: str) -> Path:
 
 
 def build_proxy() -> Path:
-    """Return a directory with the package `web-server.hart` and its key cache, `keys`."""
+    return build_included("web-server")
+
+
+def build_included(plan: str) -> Path:
+    """Return a directory with the package `PLAN.hart` and its key cache, `keys`."""
 
     def build(entry: Path) -> None:
         with TemporaryDirectory() as directory:
@@ -87,8 +91,8 @@ def build_proxy() -> Path:
             for name in ("src", "steps"):
                 (COMPILER_CACHE / name).mkdir(parents=True, exist_ok=True)
                 (workshop.root.path / "cache" / name).symlink_to(COMPILER_CACHE / name)
-            package = workshop.build(Path("web-server"), environ=dict(os.environ))
-            shutil.copy(package.path, entry / "web-server.hart")
+            package = workshop.build(Path(plan), environ=dict(os.environ))
+            shutil.copy(package.path, entry / f"{plan}.hart")
             shutil.copytree(workshop.keys.path, entry / "keys")
 
-    return build_once(KIND, lambda: ["web-server", *describe_inputs(*BUILDER_SOURCES)], build)
+    return build_once(KIND, lambda: [plan, *describe_inputs(*BUILDER_SOURCES)], build)

@@ -44,7 +44,7 @@ from steadlib.linux.program import run_program
 from steadlib.version import VERSION
 
 PLAN_DIR: Final = Path(__file__).with_name("plan")  # In a checkout, its files are symlinks.
-INCLUDED_PACKAGES: Final = ("web-server", "backup")
+INCLUDED_PACKAGES: Final = ("web-server", "backup", "private-network")
 OLDEST_GLIBC: Final = (2, 34)  # This is the version of the oldest supported hosts.
 OLDEST_GO: Final = (1, 26)  # The go.mod files of the included packages require this version.
 FIRST_BUILD_BYTES: Final = 5 * GIB  # Most of this space is for Go's modules and compiler cache.
@@ -55,6 +55,7 @@ DESCRIPTIONS: Final = {
     "stead": "packaging Stead and its libraries",
     "web-server": "compiling the reverse proxy",
     "backup": "compiling restic, for backups",
+    "private-network": "compiling WireGuard, for the private network",
 }
 # These settings are meant for the user's own packages, Python and Go.
 IGNORED_VARIABLES: Final = re.compile(

@@ -20,6 +20,7 @@ from supervisor.cluster.balancers.stale_target_cleanup import StaleTargetCleaner
 from supervisor.cluster.balancers.target_health import TargetHealth
 from supervisor.cluster.certificates.keeper import CertificateKeeper
 from supervisor.cluster.lease.electors import Electors
+from supervisor.cluster.network_monitor import NetworkMonitor
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.monitoring.cloudwatch import CloudWatch
@@ -70,6 +71,7 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield RestoreDriver(host)
     yield Electors(host, host.leases)
     yield DriftRepair(host)
+    yield NetworkMonitor(host)
     stale_target_cleaner = StaleTargetCleaner(host)
     yield stale_target_cleaner
     yield TargetHealth(host, stale_target_cleaner)

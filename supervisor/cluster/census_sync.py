@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final
 
 from steadlib.about import build
@@ -26,7 +27,9 @@ from supervisor.model.groups.census import Census, GroupMember, LeaderCache
 from supervisor.model.groups.census_cache import CensusCache
 from supervisor.model.groups.facts import encode_facts
 from supervisor.model.groups.first_sync import is_sync_complete
+from supervisor.model.groups.network_cache import NetworkCache
 from supervisor.model.storage.new_ring import consume_new_ring_marker
+from supervisor.ring import netlink
 from supervisor.ring.lock_notices import explain_hold
 
 if TYPE_CHECKING:
@@ -73,6 +76,8 @@ class CensusSync(HostPart):
         self._publish_pending = False
         self._import_documents: Callable[[], Awaitable[None]] | None = None
         self._cache = CensusCache()
+        self._network_cache = NetworkCache()
+        self._tunnel_range: IPv4Network | None = None
         self._leader_cache = LeaderCache()
         self._render_census: Census | None = None
         # The census and the leases depend on each other, because the census lists the leaders and
@@ -86,6 +91,9 @@ class CensusSync(HostPart):
         """The census of all known members. The same object is returned until it changes."""
         ring = self._host.ring
         this_member = bytes.fromhex(self._host.sys.member_id)
+        network = self._network_cache.refresh(self._host.records, self._host.sys.member_id)
+        if network.range != self._tunnel_range:
+            self._replace_guard_route(network.range)
         census = self._cache.refresh(
             self._own_members,
             this_member,
@@ -93,8 +101,18 @@ class CensusSync(HostPart):
             ring.get_member_health,
             ring.members.changes,
             ring.lock.membership if ring.lock.is_locked else None,
+            network=network,
         )
         return self._leader_cache.with_leaders(census, self.leases.leaders)
+
+    def _replace_guard_route(self, tunnel_range: IPv4Network | None) -> None:
+        """Keep packets for a range inside the tunnel, before any service learns its addresses."""
+        previous_range, self._tunnel_range = self._tunnel_range, tunnel_range
+        with suppress(OSError):  # NetworkMonitor tries again, and reports a failure.
+            if previous_range is not None:
+                netlink.remove_private_network()
+            if tunnel_range is not None:
+                netlink.add_guard_route(tunnel_range)
 
     @property
     def render_census(self) -> Census:

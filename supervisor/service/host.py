@@ -23,6 +23,7 @@ from supervisor.model.groups.census import Sys
 from supervisor.model.groups.config import GroupConfigs
 from supervisor.model.groups.files import RingFiles
 from supervisor.model.lifecycle.traffic import Traffic
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.settings import Settings
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
@@ -41,6 +42,7 @@ class HostState:
     sys: Sys  # This host's name, address and version, which templates see as `sys`.
     traffic: Traffic = Traffic.ALL  # The requests that this host's services should receive.
     shutdown_reason: str = ""  # The reason why all services are being stopped, or "".
+    network_problem: str = ""  # The reason why traffic cannot pass the private network, or "".
 
 
 @dataclass(kw_only=True)
@@ -93,6 +95,15 @@ class HostResources:
         """The reason why all services are being stopped, or an empty string."""
         return self.state.shutdown_reason
 
+    @property
+    def network_problem(self) -> str:
+        return self.state.network_problem
+
+    def set_network_problem(self, problem: str) -> None:
+        if problem and not self.state.network_problem:
+            self.journal.write("service", NETWORK_SERVICE, problem, level="warning")
+        self.state.network_problem = problem
+
     async def refresh_request_counters(self) -> None:
         """Read the response counters of this host's reverse proxies."""
         await self.request_counters.refresh(
@@ -125,3 +136,4 @@ class ServicesHost(HostPort, Protocol):
     @property
     def request_counters(self) -> RequestCounters: ...
     async def refresh_request_counters(self) -> None: ...
+    def set_network_problem(self, problem: str) -> None: ...

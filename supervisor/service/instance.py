@@ -41,6 +41,7 @@ from supervisor.model.lifecycle.last_good import NO_GOOD_STATES
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.model.lifecycle.state import StateMachine
 from supervisor.model.lifecycle.traffic import Traffic
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.spec.spec import UNLOADED_REASON, ServiceSpec
 from supervisor.model.storage.record_store import RecordStore
 from supervisor.model.template_rendering.other_version import get_stead_version
@@ -620,10 +621,10 @@ class Service:
     @property
     def dependency_states(self) -> dict[str, order.DependencyState]:
         """The states of the local services that this service's start depends on."""
-        dependencies = (
-            (name, self.host.services.get(name))
-            for name in (*self.spec.after, *self.spec.requires_ready)
-        )
+        names = [*self.spec.after, *self.spec.requires_ready]
+        if order.uses_tunnel(self.spec, self.host.census.network):
+            names.append(NETWORK_SERVICE)
+        dependencies = ((name, self.host.services.get(name)) for name in names)
         return {name: service.start_status for name, service in dependencies if service is not None}
 
     @property

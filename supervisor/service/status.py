@@ -26,6 +26,7 @@ from supervisor.model.messages.service_status import (
     RunRow,
     ServiceRow,
 )
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.ring import lock_notices
 from supervisor.ring.conflict_notices import list_conflict_notices
 from supervisor.service.isolation.notices import list_isolation_notices
@@ -104,6 +105,8 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
             for decision in machine.decisions
         ],
     )
+    if service.run.rendering is not None and service.host.census.network.range is not None:
+        row.address = str(service.run.rendering.context["sys"]["ip"])
     add_job_fields(row, service)
     add_other_instance(row, service)
     return row
@@ -296,6 +299,7 @@ def list_problems(service: Service) -> list[str]:
         service.records.write_error,
         service.error_boundary.recent_error,
         publish_error,
+        service.host.network_problem if service.name == NETWORK_SERVICE else "",
     )
     return [problem for problem in problems if problem]
 

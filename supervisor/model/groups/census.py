@@ -32,6 +32,7 @@ from hart.ident import Ident
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.exposure import Exposure
 from supervisor.model.groups.web_table import WebTable
+from supervisor.model.private_network import NO_NETWORK, PrivateNetwork
 from supervisor.model.spec.spec import Bind, ServiceGroup
 from supervisor.model.spec.update_policy import Policy
 
@@ -224,6 +225,13 @@ class GroupMember:
         return self.state == "stopping" or (self.state == "draining" and not self.drain_s)
 
 
+def with_service_address(member: GroupMember, network: PrivateNetwork) -> GroupMember:
+    """Return the member with its tunnel address as `sys.ip`, if this host uses that address."""
+    if network.users and (address := network.get_address(str(member.group), member.sys.member_id)):
+        return replace(member, sys=replace(member.sys, ip=address))
+    return member
+
+
 def stamp_state_change(
     member: GroupMember, previous: GroupMember | None, entered_at: float, now: float
 ) -> GroupMember:
@@ -260,6 +268,8 @@ class Census:
     # The members whose host has rebooted and has not published them again. They are not in
     # `groups`, and only turns.py counts them.
     rebooting: tuple[GroupMember, ...] = ()
+    # The private network, whose addresses the members in `groups` already have as `sys.ip`.
+    network: PrivateNetwork = NO_NETWORK
     # A per-group cache used by web_routes.py.
     routing_cache: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
     # A per-group cache of template data, used by template_rendering/core/context.py.
@@ -405,6 +415,7 @@ def update_census(census: Census, changes: Mapping[MemberKey, GroupMember | None
     return Census(
         highest_rounds=rounds,
         rebooting=census.rebooting,
+        network=census.network,
         groups={name: groups[name] for name in names},
         visible_states={name: states[name] for name in names},
         routing_cache={

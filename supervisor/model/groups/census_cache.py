@@ -10,6 +10,7 @@ describes itself or one of its services. A host's health is its state in the rin
   facts again.
 - A rebooted host withdraws its members until their packages are prepared. They are kept in
   `Census.rebooting` meanwhile.
+- Members that this host reaches through the private network get their tunnel addresses.
 
 This module performs no I/O.
 """
@@ -33,6 +34,11 @@ from supervisor.model.groups.census import (
     MemberKey,
     index_members,
     update_census,
+    with_service_address,
+)
+from supervisor.model.private_network import (
+    NO_NETWORK,
+    PrivateNetwork,
 )
 
 HealthLookup = Callable[[MemberId], MemberHealth | None]
@@ -89,6 +95,8 @@ class CensusCache:
         get_health: HealthLookup,
         health_changes: ChangeLog[MemberId] | None = None,
         screen: MemberScreen | None = None,
+        *,
+        network: PrivateNetwork = NO_NETWORK,
     ) -> Census:
         """Update the census and return it.
 
@@ -97,16 +105,20 @@ class CensusCache:
         changed. If it is omitted, the health of every host is checked.
         """
         changes: dict[MemberKey, GroupMember | None] = {}
+        if has_new_network := network is not self._census.network:
+            self._census = replace(self._census, network=network)
         # Most calls pass the same objects as the previous call.
-        if len(own_members) != len(self._local_input) or not all(
-            map(is_, own_members, self._local_input)
+        if (
+            has_new_network
+            or len(own_members) != len(self._local_input)
+            or not all(map(is_, own_members, self._local_input))
         ):
-            local_members = index_members(own_members)
+            local_members = index_members(map(self._with_service_address, own_members))
             changes = diff_members(self._local_members, local_members)
             self._local_members = local_members
             self._local_input = tuple(own_members)
         changed_hosts = self._changed_hosts(records, health_changes)
-        if screen is not self._screen:
+        if has_new_network or screen is not self._screen:
             self._screen = screen
             changed_hosts.update(self._facts_by_host)
         for host in changed_hosts - {own_id}:
@@ -132,6 +144,9 @@ class CensusCache:
             if members != self._census.rebooting:
                 self._census = replace(self._census, rebooting=members)
         return self._census
+
+    def _with_service_address(self, member: GroupMember) -> GroupMember:
+        return with_service_address(member, self._census.network)
 
     def take_errors(self) -> list[str]:
         """Return the errors found since the last call."""
@@ -175,7 +190,9 @@ class CensusCache:
             return []
         screen = self._screen
         return [
-            apply_host_state(shown, health, is_stale=records.is_stale(record, host))
+            apply_host_state(
+                self._with_service_address(shown), health, is_stale=records.is_stale(record, host)
+            )
             for record, member in parsed.values()
             if isinstance(member, GroupMember)
             and (shown := member if screen is None else screen.screen(record, member)) is not None

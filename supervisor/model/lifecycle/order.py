@@ -10,6 +10,7 @@
   stops before the services that it binds to.
 - A reverse proxy stops before the services that it routes to, unless one of those has to stop
   first.
+- The private network starts before the services that use it, and stops last.
 - A dependency cycle is rejected with an error that lists its services.
 
 This module performs no I/O.
@@ -25,6 +26,7 @@ from typing import TYPE_CHECKING
 from hart import bundle
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.private_network import NETWORK_SERVICE, PrivateNetwork
 
 if TYPE_CHECKING:
     from supervisor.model.spec.spec import ServiceSpec
@@ -53,13 +55,22 @@ class DependencyState:
     last_run_succeeded: bool = False  # Whether a job's last run succeeded.
 
 
+def uses_tunnel(spec: ServiceSpec, network: PrivateNetwork) -> bool:
+    """Return whether the service's group, or a group that it binds to, has tunnel addresses."""
+    groups = (str(spec.service_group), *(bind.group for bind in spec.binds))
+    return spec.name != NETWORK_SERVICE and not network.users.keys().isdisjoint(groups)
+
+
 def describe_unmet_dependency(
     spec: ServiceSpec, others: Mapping[str, DependencyState]
 ) -> str | None:
     """Describe what a service must wait for, or return None if it can start.
 
-    `others` holds all services on this host.
+    `others` holds the local services that it depends on.
     """
+    tunnel = others.get(NETWORK_SERVICE) if spec.name != NETWORK_SERVICE else None
+    if tunnel and tunnel.should_run and tunnel.state in {*NOT_STARTED, ServiceState.STARTING}:
+        return f"{NETWORK_SERVICE} to be ready: it is {tunnel.state}"
     for name in spec.after:
         other = others.get(name)
         if (
@@ -131,6 +142,8 @@ def stop_order(
             if str(spec.service_group) not in bound_groups and name not in needed
         }
         upstreams = {name for proxy in remaining for name in routes.get(proxy, ()) if name != proxy}
+        if len(unneeded) > 1:
+            unneeded.discard(NETWORK_SERVICE)
         stoppable = unneeded - upstreams
         if not stoppable:  # An upstream service has to stop before its proxy.
             stoppable = unneeded

@@ -125,6 +125,8 @@ class ServiceRow(Struct, kw_only=True):
     quarantined: str | None = None  # A release that failed and is excluded from updates.
     load_balancers: list[BalancerRow] | UnsetType = UNSET
     awaits: str | UnsetType = UNSET  # The reason why the service is not receiving requests yet.
+    # The `sys.ip` that the service was configured with. Only hosts with a tunnel report it.
+    address: str | UnsetType = UNSET
     binds: list[str] = []
     after: list[str] = []
     requires_ready: list[str] = []

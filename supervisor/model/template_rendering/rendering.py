@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from hart.runtime.package_view import PackageView
 from steadlib.errors import InputError, TemplateError
-from supervisor.model.groups.census import Census, GroupMember
+from supervisor.model.groups.census import Census, GroupMember, with_service_address
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.groups.web_routes import WebRoute, get_memberless_tables, web_routes
 from supervisor.model.groups.web_table import has_web_table, without_web_table
@@ -130,9 +130,8 @@ def build_context(
     if has_web_table(cfg) and not defines_web_key(prepared):
         template_cfg = without_web_table(cfg)
     with_secrets = substitute_secrets(f"service {spec.name}", template_cfg, secrets)
-    data = context.build_template_context(
-        package, with_secrets, census, build_own_member(host, spec, prepared, cfg), binds
-    )
+    me = with_service_address(build_own_member(host, spec, prepared, cfg), census.network)
+    data = context.build_template_context(package, with_secrets, census, me, binds)
     if prepared.receives_routes:
         data["routes"] = [route.to_template_data() for route in get_proxy_routes(host, census)]
     return data
@@ -152,12 +151,8 @@ def refresh_context(
     """
     if prepared.templates.uses_peers:
         return rendering.context
-    return {
-        **rendering.context,
-        "svc": context.build_svc_view(
-            census, build_own_member(host, spec, prepared, rendering.cfg)
-        ),
-    }
+    me = with_service_address(build_own_member(host, spec, prepared, rendering.cfg), census.network)
+    return {**rendering.context, "svc": context.build_svc_view(census, me)}
 
 
 def get_proxy_routes(host: RenderHost, census: Census) -> list[WebRoute]:

@@ -50,6 +50,7 @@ class WatchedState:
         files: The files that were uploaded to the group.
         unmet_dependency: The local service that it must wait for before it starts, if any.
         routes: The routes, if the service is a reverse proxy.
+        address: The service's tunnel address, if it has one.
     """
 
     visible_members: object
@@ -57,6 +58,7 @@ class WatchedState:
     files: object
     unmet_dependency: object
     routes: object
+    address: str
 
 
 class ServiceConfiguration:
@@ -119,7 +121,7 @@ class ServiceConfiguration:
         spec, group = service.spec, service.spec.service_group
         unmet_dependency = (
             order.describe_unmet_dependency(spec, service.dependency_states)
-            if spec.after or spec.requires_ready
+            if spec.after or spec.requires_ready or census.network.users
             else None
         )
         # `pin` is the configuration version that a rollout has selected, if any.
@@ -146,6 +148,7 @@ class ServiceConfiguration:
             files=host.group_files.records(group),
             unmet_dependency=unmet_dependency,
             routes=routes,
+            address=census.network.get_address(str(group), member_id),
         )
         self._snapshot = current
         return previous, current

@@ -1,0 +1,85 @@
+"""Report a broken private network, and restore its guard route if another program deletes it."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from steadlib.background import run_in_thread
+from supervisor.base import clock
+from supervisor.base.part import HostPart
+from supervisor.gossip.messages import MemberHealth
+from supervisor.model.private_network import (
+    NETWORK_GROUP,
+    NETWORK_SERVICE,
+    STATUS_FILE,
+    PrivateNetwork,
+    TunnelStatus,
+    describe_link,
+    list_broken_links,
+)
+from supervisor.ring import netlink
+
+if TYPE_CHECKING:
+    from supervisor.service.host import ServicesHost
+
+INTERVAL_S: Final = 1.0
+# A new link can need a second handshake, which follows the first after five seconds.
+GRACE_S: Final = 10.0
+
+
+class NetworkMonitor(HostPart):
+    """The part that marks the service `private-network` as degraded while traffic cannot pass."""
+
+    name = "private network"
+
+    def __init__(self, host: ServicesHost) -> None:
+        self._host = host
+
+    async def run(self) -> None:
+        host = self._host
+        worked_at = clock.now()
+        while True:
+            network = host.census.network
+            if network.range is None:
+                host.set_network_problem("")
+                await host.sync.services_notified.wait()
+                worked_at = clock.now()
+                continue
+            if not (problem := await self._find_problem(network)):
+                worked_at = clock.now()
+            host.set_network_problem(problem if clock.now() - worked_at > GRACE_S else "")
+            await asyncio.sleep(INTERVAL_S)
+
+    async def _find_problem(self, network: PrivateNetwork) -> str:
+        host = self._host
+        assert network.range is not None
+        path = host.root.service(NETWORK_SERVICE) / STATUS_FILE
+        try:
+            netlink.add_guard_route(network.range)
+        except OSError as error:
+            return f"cannot add the route that keeps {network.range} inside the tunnel: {error}"
+        try:
+            text = await run_in_thread(path.read_bytes, name=self.name, nice=0)
+            status = msgspec.json.decode(text, type=TunnelStatus)
+        except (OSError, msgspec.DecodeError) as error:
+            return f"cannot read the state of the tunnel: {error}"
+        live_peers = [
+            peer
+            for peer in network.addresses.keys() - {host.sys.member_id}
+            if host.ring.get_member_health(bytes.fromhex(peer)) is MemberHealth.ALIVE
+        ]
+        broken_links = list_broken_links(network, status, live_peers)
+        if status.error or not broken_links:
+            return status.error
+        peer, *others = broken_links
+        names = {
+            member.sys.member_id: member.sys.hostname
+            for member in host.census.members(NETWORK_GROUP)
+        }
+        name = names.get(peer, network.addresses[peer])
+        cause, advice = describe_link(status.links.get(peer), name, network.port)
+        suffix = f", and {len(others)} more links are broken" if others else ""
+        return f"this host {cause}{suffix}; next: {advice}"

@@ -1,0 +1,151 @@
+"""Decide which members of service groups this host reaches through the private network.
+
+The package `private-network` runs a WireGuard tunnel between hosts. The configuration of its group
+assigns the keys and addresses, so that only operators can change them in a locked ring.
+
+Members always publish their ring address. A host replaces that address in its own census, and only
+if it shares a network with the member's host. Hosts without a tunnel therefore keep working.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from ipaddress import IPv4Address, IPv4Network
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+NETWORK_SERVICE: Final = "private-network"
+NETWORK_GROUP: Final = f"{NETWORK_SERVICE}.default"
+INTERFACE: Final = "stead0"
+STATUS_FILE: Final = "var/status.json"  # This path is relative to the service's directory.
+DEFAULT_PORT: Final = 9639
+
+
+class TunnelHost(Struct, frozen=True, rename="kebab"):
+    """A host's tunnel address and key.
+
+    Two hosts that both have an `endpoint` send packets there instead of to the ring address.
+    """
+
+    address: str
+    public_key: str
+    endpoint: str = ""
+
+
+class Network(Struct, frozen=True):
+    """A set of hosts, `peers`, that are connected to each other.
+
+    The `users` reach each other's members of `groups` through the tunnel. A host becomes a user
+    after its links have been tested.
+    """
+
+    peers: tuple[str, ...] = ()
+    users: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ()
+
+
+class NetworkConfig(Struct, frozen=True):
+    """The configuration of NETWORK_GROUP. Hosts are identified by their member IDs."""
+
+    range: str = ""
+    port: int = DEFAULT_PORT
+    hosts: dict[str, TunnelHost] = {}
+    networks: dict[str, Network] = {}
+
+
+class Link(Struct, frozen=True):
+    """The result of probing a peer. `state` is "up", "mtu", "filtered" or "unreachable"."""
+
+    endpoint: str = ""
+    state: str = ""
+
+
+class TunnelStatus(Struct, frozen=True):
+    """The content of STATUS_FILE. `addresses` and `routes` belong to the other interfaces."""
+
+    public_key: str
+    implementation: str = ""
+    error: str = ""
+    addresses: tuple[str, ...] = ()
+    routes: tuple[str, ...] = ()
+    links: dict[str, Link] = {}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PrivateNetwork:
+    """The private network as one host sees it. `range` is None if that host has no tunnel.
+
+    `addresses` holds the tunnel addresses of the host and its peers by member ID, and `users` the
+    hosts whose members of each group are reached at those addresses.
+    """
+
+    range: IPv4Network | None = None
+    port: int = DEFAULT_PORT
+    addresses: Mapping[str, str] = field(default_factory=dict)
+    users: Mapping[str, frozenset[str]] = field(default_factory=dict)
+
+    def get_address(self, group: str, member_id: str) -> str:
+        """Return a member's tunnel address, or "" if it is reached at its ring address."""
+        return self.addresses.get(member_id, "") if member_id in self.users.get(group, ()) else ""
+
+
+NO_NETWORK: Final = PrivateNetwork()
+
+
+def read_private_network(table: Mapping[str, object], member_id: str) -> PrivateNetwork:
+    """Return a host's view of a configuration. Raise ValueError if that is invalid."""
+    config = msgspec.convert(table, NetworkConfig)
+    if member_id not in config.hosts:
+        return NO_NETWORK
+    tunnel_range = IPv4Network(config.range)
+    addresses = {member_id: config.hosts[member_id].address}
+    users: dict[str, frozenset[str]] = {}
+    for network in config.networks.values():
+        peers = config.hosts.keys() & network.peers
+        if member_id not in peers:
+            continue
+        addresses |= {peer: config.hosts[peer].address for peer in peers}
+        for group in set(network.groups) - {NETWORK_GROUP} if member_id in network.users else ():
+            users[group] = users.get(group, frozenset()) | peers.intersection(network.users)
+    if any(IPv4Address(address) not in tunnel_range for address in addresses.values()):
+        raise ValueError(f"an address is outside {tunnel_range}")
+    for peer in addresses:
+        bytes.fromhex(peer)  # This validates the member ID.
+    return PrivateNetwork(range=tunnel_range, port=config.port, addresses=addresses, users=users)
+
+
+def describe_link(link: Link | None, peer: str, port: int) -> tuple[str, str]:
+    """Return what is wrong with the link to a peer, and how to repair it."""
+    if link is None:
+        return f"has no tunnel to {peer}", f"start the service {NETWORK_SERVICE} on {peer}"
+    if link.state == "mtu":
+        return (
+            f"loses large packets in the tunnel to {peer} at {link.endpoint}",
+            f"raise the MTU of the path to 1,280, or lower `mtu` in the group {NETWORK_GROUP}",
+        )
+    if link.state == "filtered":
+        return (
+            f"has a tunnel to {peer}, but a firewall drops the packets inside it",
+            f"accept traffic on {INTERFACE} on both hosts, as with `ufw allow in on {INTERFACE}`",
+        )
+    return (
+        f"gets no response through the tunnel from {peer} at {link.endpoint}",
+        f"allow UDP port {port} between the hosts",
+    )
+
+
+def list_broken_links(
+    network: PrivateNetwork, status: TunnelStatus, live_peers: Collection[str]
+) -> list[str]:
+    """Return the live hosts to which this host would send traffic, but whose link is not up."""
+    users = frozenset[str]().union(*network.users.values())
+    return sorted(
+        peer
+        for peer in users.intersection(live_peers)
+        if status.links.get(peer, Link()).state != "up"
+    )

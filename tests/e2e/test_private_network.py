@@ -1,0 +1,292 @@
+"""The private network between real supervisors, each in a network namespace of its own."""
+
+from __future__ import annotations
+
+import hashlib
+import http.client
+import json
+import os
+import random
+import re
+import socket
+import subprocess
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+import pytest
+
+from hart.installed.tree import InstalledTree
+from hart.keys.cache import KeyCache, generate_ring_key
+from hart.root import Root
+from hart.toml import dumps
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
+from tests.e2e.namespaces import Network, ip, network
+from tests.isolation import ETH_P_ALL, entered, loopback_only
+from tests.release_builds import build_included
+from tests.supervisor.real_supervisor import STEAD, Supervised, config, lay_package, supervised
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.network,
+    pytest.mark.timeout(1400),
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root makes network namespaces"),
+]
+
+APPLICATION = """
+import hashlib, http.server
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.send_header("Client", self.client_address[0])
+        self.end_headers()
+        self.wfile.write(body)
+    def log_message(self, *_): pass
+http.server.ThreadingHTTPServer(("0.0.0.0", 8000), Handler).serve_forever()
+"""
+RING_KEY = generate_ring_key("prod", "20260101000000")
+TUNNEL_ADDRESSES = ("10.213.0.1", "10.213.0.2")
+# wireguard-go has a control socket in /run, which hosts must not share.
+OWN_RUN_DIRECTORY = ("sh", "-ec", 'mount -t tmpfs tmpfs /run; exec "$@"', "sh")
+FRONT, BACK, OUTSIDER = range(3)
+
+
+class Ring:
+    """Three hosts. BACK runs `shop`, the others run a proxy, and OUTSIDER has no tunnel."""
+
+    def __init__(self, net: Network, directory: Path, stack: ExitStack) -> None:
+        self.net, self._directory, self._stack = net, directory, stack
+        self.hosts: list[Supervised] = []
+
+    def start(self, number: int) -> Supervised:
+        return self._stack.enter_context(
+            supervised(
+                Root(self._directory / f"h{number}"),
+                f"--listen-gossip={self.net.address(number)}:9638",
+                f"--peer={self.net.address(0 if number else 1)}:9638",
+                *("--ring=prod", "--http-disable", "--own-user"),
+                within=(*self.net.within(number), *OWN_RUN_DIRECTORY),
+                stead=STEAD,
+            )
+        )
+
+    def ip(self, number: int, command: str) -> None:
+        ip("-n", self.net.space(number), *command.split())
+
+    def read_status(self, number: int) -> dict:
+        path = self.hosts[number].root.service(NETWORK_SERVICE) / STATUS_FILE
+        return json.loads(path.read_text())
+
+    def get_id(self, number: int) -> str:
+        return self.hosts[number].ask("sup status")["member_id"]
+
+    def configure(self, *, is_used: bool) -> None:
+        ids = [self.get_id(FRONT), self.get_id(BACK)]
+        hosts = {
+            ids[number]: {"address": address, "public-key": self.read_status(number)["public_key"]}
+            for number, address in enumerate(TUNNEL_ADDRESSES)
+        }
+        shop = {"peers": ids, "users": ids if is_used else [], "groups": ["shop.default"]}
+        table = {"range": "10.213.0.0/20", "hosts": hosts, "networks": {"shop": shop}}
+        self.hosts[FRONT].ask("config apply", group=NETWORK_GROUP, body=dumps(table).encode())
+
+    def await_link(self, state: str) -> None:
+        self.hosts[FRONT].until(
+            f"the link is {state}",
+            lambda: (
+                [link["state"] for link in self.read_status(FRONT)["links"].values()] == [state]
+            ),
+        )
+
+    def move_traffic(self, *, is_used: bool) -> None:
+        self.configure(is_used=is_used)
+        source = TUNNEL_ADDRESSES[FRONT] if is_used else self.net.address(FRONT)
+        self.hosts[FRONT].until("the proxy has moved", lambda: self.post(FRONT)[0] == source)
+
+    def connect(self, number: int, address: str, port: int) -> socket.socket:
+        with entered(Path("/run/netns", self.net.space(number))):
+            return socket.create_connection((address, port), timeout=120)
+
+    def post(self, number: int, body: bytes = b"hello") -> tuple[str | None, bytes]:
+        """Send a request to a host's proxy. Return the source that `shop` saw, and the echo."""
+        with closing(http.client.HTTPConnection("shop.test")) as connection:
+            connection.sock = self.connect(number, "127.0.0.1", 80)
+            connection.request("POST", "/", body)
+            response = connection.getresponse()
+            return response.getheader("Client"), response.read()
+
+    @contextmanager
+    def capture(self) -> Iterator[list[bytes]]:
+        """Collect the frames on the cable of FRONT."""
+        frames, is_over = list[bytes](), threading.Event()
+        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as tap:
+            tap.setsockopt(socket.SOL_SOCKET, 33, 1 << 26)  # SO_RCVBUFFORCE
+            tap.bind((f"{self.net.mark}v{FRONT}", ETH_P_ALL))
+            tap.settimeout(0.1)
+
+            def read() -> None:
+                while True:
+                    try:
+                        frames.append(tap.recv(1 << 16))
+                    except TimeoutError:
+                        if is_over.is_set():
+                            return
+
+            (thread := threading.Thread(target=read)).start()
+            try:
+                yield frames
+            finally:
+                is_over.set()
+                thread.join()
+
+    def count_visible_markers(self) -> int:
+        with self.capture() as frames:
+            for number in range(1000):
+                marker = b"MARKER-%04d" % number
+                assert self.post(FRONT, marker)[1] == marker
+        assert len(frames) >= 2000
+        return len(set(re.findall(rb"MARKER-\d{4}", b"".join(frames))))
+
+    @contextmanager
+    def requests(self) -> Iterator[None]:
+        """Send requests to both proxies during the block, and require that all succeed."""
+        responses, is_over = list[object](), threading.Event()
+
+        def send() -> None:
+            while not is_over.wait(0.01):
+                try:
+                    responses.extend(self.post(number)[1] for number in (FRONT, OUTSIDER))
+                except (OSError, http.client.HTTPException) as error:
+                    responses.append(error)
+
+        (thread := threading.Thread(target=send)).start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
+        assert set(responses) == {b"hello"}
+
+    def set_path_mtu(self, mtu: int) -> None:
+        """Drop larger packets silently, without the hosts knowing the limit."""
+        for number in (FRONT, BACK):
+            self.ip(number, f"link set {self.net.mark}p{number} gso_max_segs 1")
+        ip("link", "set", f"{self.net.mark}v{BACK}", "mtu", str(mtu))
+
+
+@pytest.fixture
+def ring(tmp_path: Path) -> Iterator[Ring]:
+    packages = {name: build_included(name) for name in ("web-server", NETWORK_SERVICE)}
+    with loopback_only(), network(3) as net, ExitStack() as stack:
+        ring = Ring(net, tmp_path, stack)
+        for number in range(3):
+            root = Root(tmp_path / f"h{number}")
+            for name, directory in packages.items():
+                keys = KeyCache(directory / "keys")
+                InstalledTree(root).install(directory / f"{name}.hart", keys.public)
+            KeyCache(root.keys).store(RING_KEY)
+            shop = {
+                "service.py": APPLICATION,
+                "service.toml": "[ready]\ntcp = '127.0.0.1:8000'\n",
+                "config/service.json": "",
+            }
+            lay_package(
+                root, "t/shop/1/20260101000000", files=shop, metafiles={"EXPORTS": "port=port\n"}
+            )
+            client = {"config/service.json": config(', "shop": "{{bind.shop.first.sys.ip}}"')}
+            lay_package(
+                root, "t/client/1/20260101000000", files=client, metafiles={"BINDS": "shop=port\n"}
+            )
+            # Leaked packets would take this route.
+            ring.ip(number, f"route add default via {net.address(BACK if number != BACK else 0)}")
+            ring.hosts.append(ring.start(number))
+        front, back, outsider = ring.hosts
+        back.apply("shop.default", 1, 'port = 8000\nweb.domains = "shop.test"\n')
+        back.load("t/shop")
+        for host in (front, outsider):
+            host.load("stead/web-server")
+        for host in (front, back):
+            host.load(f"stead/{NETWORK_SERVICE}")
+        front.until("shop is routed", lambda: ring.post(FRONT)[0] and ring.post(OUTSIDER)[0])
+        ring.configure(is_used=False)
+        ring.await_link("up")
+        yield ring
+
+
+def read_bound_address(host: Supervised) -> str:
+    return json.loads((host.root.service("client") / "config/service.json").read_text())["shop"]
+
+
+def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ring: Ring) -> None:
+    front, back, _ = ring.hosts
+    front.load("t/client", binds=["shop:shop.default"])
+    assert ring.count_visible_markers() == 1000
+
+    with ring.requests():
+        ring.move_traffic(is_used=True)
+        front.until("the bind has moved", lambda: read_bound_address(front) == TUNNEL_ADDRESSES[1])
+        back.until("shop has moved", lambda: back.row("shop")["address"] == TUNNEL_ADDRESSES[1])
+        back.kill_supervisor()
+        for host in (front, back):
+            pid = host.row(NETWORK_SERVICE)["pid"]
+            host.ask("restart", name=NETWORK_SERVICE)
+            host.until_again(NETWORK_SERVICE, pid)
+    assert ring.count_visible_markers() == 0
+    assert ring.post(OUTSIDER)[0] == ring.net.address(OUTSIDER)
+
+    ring.set_path_mtu(1280)
+    body = random.Random(1).randbytes(100_000_000)
+    assert hashlib.sha256(ring.post(FRONT, body)[1]).digest() == hashlib.sha256(body).digest()
+    ring.set_path_mtu(1500)
+
+    with ring.requests():
+        ring.move_traffic(is_used=False)
+        front.until("the bind is back", lambda: read_bound_address(front) == ring.net.address(BACK))
+        front.ask("config apply", group=NETWORK_GROUP, body=b"", replace=True)
+        listing = ["ip", "-n", ring.net.space(FRONT), "route", "show", "root", "10.213.0.0/20"]
+        front.until("nothing remains", lambda: not subprocess.check_output(listing))
+
+
+def test_a_broken_link_is_diagnosed_and_reported_until_it_is_repaired(ring: Ring) -> None:
+    front = ring.hosts[FRONT]
+    ring.move_traffic(is_used=True)
+    ring.set_path_mtu(1100)
+    ring.await_link("mtu")
+    ring.set_path_mtu(1500)
+
+    for match, state in (("iifname stead0", "filtered"), ("udp dport 9639", "unreachable")):
+        ring.await_link("up")
+        front.until("all is well", lambda: not front.row(NETWORK_SERVICE)["degraded"])
+        rules = f"table ip t {{ chain c {{ type filter hook input priority 0; {match} drop; }}; }}"
+        subprocess.run([*ring.net.within(BACK), "nft", rules], check=True)
+        ring.await_link(state)
+        front.until("the status says so", lambda: front.row(NETWORK_SERVICE)["degraded"])
+        subprocess.run([*ring.net.within(BACK), "nft", "delete table ip t"], check=True)
+    ring.await_link("up")
+    assert ring.post(FRONT)[0] == TUNNEL_ADDRESSES[FRONT]
+
+
+def test_nothing_leaves_unencrypted_after_a_reboot_without_the_tunnel(ring: Ring) -> None:
+    ring.move_traffic(is_used=True)
+    front = ring.hosts[FRONT]
+    key = ring.read_status(FRONT)["public_key"]
+    front.ask("stop", name=NETWORK_SERVICE)
+    front.stop()
+    ring.ip(FRONT, "link del stead0")
+    ring.ip(FRONT, "route del unreachable 10.213.0.0/20")
+
+    with ring.capture() as frames:
+        front = ring.hosts[FRONT] = ring.start(FRONT)
+        front.until_listed("web-server", "ready")
+        with pytest.raises(OSError, match="Errno 113"):
+            ring.connect(FRONT, TUNNEL_ADDRESSES[BACK], 8000)
+    assert not any(socket.inet_aton(TUNNEL_ADDRESSES[BACK]) == frame[30:34] for frame in frames)
+
+    front.ask("start", name=NETWORK_SERVICE)
+    front.until("requests pass", lambda: ring.post(FRONT)[0] == TUNNEL_ADDRESSES[FRONT])
+    assert ring.read_status(FRONT)["public_key"] == key

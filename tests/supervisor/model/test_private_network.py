@@ -1,0 +1,80 @@
+"""The addresses at which a host reaches the members of a group."""
+
+from __future__ import annotations
+
+import pytest
+
+from hart.toml import dumps
+from supervisor.model.groups.network_cache import GROUP, NetworkCache
+from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.lifecycle.order import describe_unmet_dependency, stop_order, uses_tunnel
+from supervisor.model.private_network import (
+    NETWORK_SERVICE,
+    Link,
+    TunnelStatus,
+    list_broken_links,
+    read_private_network,
+)
+from tests.supervisor.model.groups.test_census_cache import Ring, told
+from tests.supervisor.model.lifecycle.test_order import spec, stands
+from tests.supervisor.ring_records import ME, PEER, THIRD, config, member
+
+IDS = [key.id.hex() for key in (ME, PEER, THIRD)]
+ADDRESSES = ["10.213.0.1", "10.213.0.2", "10.213.0.3"]
+
+
+def build_table(users: list[str], group: str = "web.default") -> dict[str, object]:
+    return {
+        "range": "10.213.0.0/20",
+        "hosts": {
+            member_id: {"address": address, "public-key": "key"}
+            for member_id, address in zip(IDS, ADDRESSES, strict=True)
+        },
+        "networks": {"web": {"peers": IDS, "users": users, "groups": [group]}},
+    }
+
+
+def list_tunnel_addresses(*versions: dict[str, object]) -> list[str]:
+    """Return the tunnel addresses in the census of ME after each version has arrived."""
+    ring, own, networks = Ring(), member(ME), NetworkCache()
+    for key in (PEER, THIRD):
+        ring.records.merge(told(member(key), key))
+    census = ring.census(own)
+    for table in versions:
+        config(ring.records, dumps(table), group=GROUP)
+        network = networks.refresh(ring.records, IDS[0])
+        census = ring.cache.refresh([own], ME.id, ring.records, ring.healths.get, network=network)
+    return sorted({each.sys.ip for each in census.members("web.default")} & {*ADDRESSES})
+
+
+def test_only_users_reach_each_other_through_the_tunnel_and_only_for_the_listed_groups() -> None:
+    assert list_tunnel_addresses(build_table(IDS)) == ADDRESSES
+    assert list_tunnel_addresses(build_table(IDS[:2])) == ADDRESSES[:2]
+    assert list_tunnel_addresses(build_table(IDS[1:])) == []
+    assert list_tunnel_addresses(build_table(IDS, "other.default")) == []
+    assert list_tunnel_addresses(build_table(IDS), {}) == []
+
+
+@pytest.mark.parametrize("mistake", [{"range": "10.9.0.0/24"}, {"range": ""}, {"hosts": 3}])
+def test_an_invalid_version_moves_no_traffic_out_of_the_tunnel(mistake: dict[str, object]) -> None:
+    assert list_tunnel_addresses(build_table(IDS), build_table(IDS) | mistake) == ADDRESSES
+
+
+def test_a_link_is_broken_only_if_traffic_needs_it_and_its_host_is_alive() -> None:
+    network = read_private_network(build_table(IDS[:2]), IDS[0])
+    status = TunnelStatus("key", links=dict.fromkeys(IDS[1:], Link(state="unreachable")))
+    assert list_broken_links(network, status, IDS[1:]) == [IDS[1]]
+    assert list_broken_links(network, status, IDS[2:]) == []
+
+
+def test_the_tunnel_starts_before_its_users_and_stops_last() -> None:
+    network = read_private_network(build_table(IDS), IDS[0])
+    specs = {
+        each.name: each
+        for each in (spec("web"), spec("ui", "web"), spec("other"), spec(NETWORK_SERVICE))
+    }
+    assert [name for name in specs if uses_tunnel(specs[name], network)] == ["web", "ui"]
+    assert stop_order(specs)[-1] == [NETWORK_SERVICE]
+    for state in (ServiceState.STARTING, ServiceState.READY, ServiceState.CRASH_LOOPING):
+        reason = describe_unmet_dependency(specs["web"], {NETWORK_SERVICE: stands(state)})
+        assert bool(reason) == (state is ServiceState.STARTING)
