@@ -193,11 +193,12 @@ class Firewall(HostPart):
             ports, self._last_owners = assign_ports(
                 services, listeners, self._last_owners, read_ephemeral_ports()
             )
+        tunnel_address = self._sync.census.network.addresses.get(host.sys.member_id, "")
         return Inputs(
             services=services,
             ports=ports,
             peers=peers,
-            own_addresses=list_addresses(host.sys.ip, host.sys.gossip_ip),
+            own_addresses=list_addresses(host.sys.ip, host.sys.gossip_ip, tunnel_address),
             trusted_uids=(0, os.geteuid()),
             supervisor_ports=self._list_supervisor_ports(),
         )

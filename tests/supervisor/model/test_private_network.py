@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from hart.toml import dumps
+from supervisor.model.groups.census import build_census
 from supervisor.model.groups.network_cache import GROUP, NetworkCache
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.lifecycle.order import describe_unmet_dependency, stop_order, uses_tunnel
@@ -15,6 +18,7 @@ from supervisor.model.private_network import (
     list_broken_links,
     read_private_network,
 )
+from supervisor.service.firewall.core.peers import PeerIndex
 from tests.supervisor.model.groups.test_census_cache import Ring, told
 from tests.supervisor.model.lifecycle.test_order import spec, stands
 from tests.supervisor.ring_records import ME, PEER, THIRD, config, member
@@ -78,3 +82,11 @@ def test_the_tunnel_starts_before_its_users_and_stops_last() -> None:
     for state in (ServiceState.STARTING, ServiceState.READY, ServiceState.CRASH_LOOPING):
         reason = describe_unmet_dependency(specs["web"], {NETWORK_SERVICE: stands(state)})
         assert bool(reason) == (state is ServiceState.STARTING)
+
+
+def test_the_firewall_admits_a_peer_under_both_addresses_before_traffic_moves() -> None:
+    index, census = PeerIndex(IDS[0]), build_census([member(PEER, "web-server")])
+    index.refresh(census, needs_clients=True)
+    network = read_private_network(build_table([]), IDS[0])
+    index.refresh(replace(census, network=network), needs_clients=True)
+    assert [peer.addresses for peer in index.peers] == [("10.0.0.1", ADDRESSES[1])]

@@ -13,6 +13,7 @@ from ipaddress import IPv6Address, ip_address
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember
 from supervisor.model.groups.exposure import Exposure
+from supervisor.model.private_network import PrivateNetwork
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,11 +44,13 @@ def list_addresses(*texts: str) -> tuple[str, ...]:
     )
 
 
-def describe_peer(member: GroupMember) -> Peer:
+def describe_peer(member: GroupMember, network: PrivateNetwork) -> Peer:
+    # A proxy has no tunnel address in the census, but its packets can come from that address.
+    tunnel_address = network.addresses.get(member.sys.member_id, "")
     return Peer(
         member_id=member.sys.member_id,
         group=str(member.group),
-        addresses=list_addresses(member.sys.ip, member.sys.gossip_ip),
+        addresses=list_addresses(member.sys.ip, member.sys.gossip_ip, tunnel_address),
         binds=member.binds,
         receives_routes=member.receives_routes,
         exposure=member.exposure,
@@ -74,23 +77,27 @@ class PeerIndex:
         if census is self._census:
             return
         has_changed = census.rebooting != self._census.rebooting
+        if census.network is not self._census.network:
+            has_changed, self._groups, self._census = True, {}, Census()
         for name in self._groups.keys() - census.groups.keys():
             has_changed |= bool(self._groups.pop(name))
         for name, members in census.groups.items():
             if members is not self._census.groups.get(name):
-                has_changed |= self._refresh_group(name, members)
+                has_changed |= self._refresh_group(name, members, census.network)
         self._census = census
         if has_changed:
             # A rebooting host has no table yet, so its services count only as servers.
             rebooting = [
-                replace(describe_peer(member), binds=(), receives_routes=False)
+                replace(describe_peer(member, census.network), binds=(), receives_routes=False)
                 for member in census.rebooting
                 if member.exposure is not None
             ]
             listed = [peer for group in self._groups.values() for _, peer in group.values()]
             self.peers = (*listed, *rebooting)
 
-    def _refresh_group(self, name: str, members: Iterable[GroupMember]) -> bool:
+    def _refresh_group(
+        self, name: str, members: Iterable[GroupMember], network: PrivateNetwork
+    ) -> bool:
         """Update the peers of one group, and return whether they have changed."""
         previous = self._groups.get(name, {})
         current: dict[str, tuple[GroupMember, Peer]] = {}
@@ -103,7 +110,7 @@ class PeerIndex:
                 continue
             entry = previous.get(member_id)
             if entry is None or entry[0] is not member:
-                peer = describe_peer(member)
+                peer = describe_peer(member, network)
                 has_changed |= entry is None or entry[1] != peer
                 entry = member, peer
             current[member_id] = entry
