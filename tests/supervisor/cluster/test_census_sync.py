@@ -35,7 +35,7 @@ class Stage:
                 get_member_health=None,
                 members=SimpleNamespace(changes=None),
             ),
-            records=None,
+            records={},
             rollout_wakeup=asyncio.Event(),
         )
         self.sync = CensusSync(host)
@@ -50,7 +50,9 @@ class Stage:
         host.services = {str(number): one for number in range(services)}
 
     def show(self, census: Callable[[], Census]) -> None:
-        self.sync._cache = cast(Any, SimpleNamespace(refresh=lambda *_: census(), take_errors=list))
+        self.sync._cache = cast(
+            Any, SimpleNamespace(refresh=lambda *_, **__: census(), take_errors=list)
+        )
 
     def publish(self) -> None:
         if self.fails:
