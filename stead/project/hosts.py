@@ -33,9 +33,12 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.messages import Reply, Request
 from supervisor.model.messages.config import ChangeSecretReaders, StoredSecret
+from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.messages.ring import GetRingStatus, RingStatus
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.projects.record import Record, pick_newest_record
+from supervisor.model.spec.format import read_spec
+from supervisor.model.spec.spec import ServiceSpec
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -94,6 +97,10 @@ class Host(Agent):
 
     def list_secrets(self, group: str) -> dict[str, StoredSecret]:
         return {secret.key: secret for secret in self.send(ChangeSecretReaders(group=group)).rows}
+
+    def read_specs(self) -> dict[str, ServiceSpec]:
+        texts = self.send(GetHostState()).services
+        return {name: read_spec(text, subject=f"spec of {name}") for name, text in texts.items()}
 
     def refresh_services(self) -> None:
         self.services = {row.service: row for row in self.send(GetStatus())}

@@ -25,6 +25,7 @@ from steadlib.linux.leftover_processes import Program, may_keep_running
 from supervisor.base import clock
 from supervisor.holder.client.connection import Exited
 from supervisor.holder.protocol import CauseCode
+from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.groups.census import Census
 from supervisor.model.lifecycle import order
 from supervisor.model.lifecycle.events import (
@@ -392,6 +393,7 @@ class Service:
             revision=self.configuration.state.effective_version,
             second=self.run.is_second_instance,
             isolated=prepared.private_view is not None,
+            aws_role=prepared.env.get(ROLE_VARIABLE, ""),
             term=rendering.term,
             restarts=self.machine.restarts_after_failures,
             all_restarts=self.machine.restarts,

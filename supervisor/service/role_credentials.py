@@ -4,7 +4,8 @@
   on STS, so that a host still starts its services after a reboot during an outage.
 - The credentials are renewed for as long as the service is loaded, because a job or `svc exec` can
   need them while no process is running.
-- The files are removed when the service is unloaded or its role changes.
+- The files are removed when the service is unloaded. After a change of the role, a running process
+  keeps its credentials until the next start.
 
 supervisor/model/aws_role.py defines the files.
 """
@@ -13,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -70,7 +72,10 @@ class RoleCredentials:
 
     @property
     def problem(self) -> str:
-        """The reason why the credentials could not be renewed, or "" if they could."""
+        """The reason why the credentials are not being renewed, or "" if they are."""
+        if self._role and self._state is None and self._service.run.is_adopted:
+            restart = f"stead svc restart {self._service.name}"
+            return f"the stored AWS credentials are missing or damaged; next: {restart}"
         if self._state is None or not self._renewal_error:
             return ""
         expires_at = self._state.current.expires_at
@@ -88,16 +93,20 @@ class RoleCredentials:
         return "no private AWS credentials: the service runs as the supervisor's user"
 
     def on_spec_changed(self) -> None:
-        """Continue with the stored credentials of the spec's role, and remove any others."""
+        """Continue with the stored credentials, unless they belong to a role that is now unused."""
         role = self._service.spec.aws_role
         if role == self._role:
             return
         self._role = role
         stored_state = self._read_state()
-        if stored_state is not None and stored_state.role == role:
+        if stored_state is not None:
             self._use_state(stored_state)
-        elif stored_state is not None or self._state is not None:
+        if self._has_previous_role and self._service.is_down:
             self._remove()
+
+    @property
+    def _has_previous_role(self) -> bool:
+        return self._state is not None and self._state.role != self._role
 
     def on_unloaded(self) -> None:
         if self._state is not None or self._read_state() is not None:
@@ -106,6 +115,8 @@ class RoleCredentials:
 
     async def before_start(self, account: Account) -> None:
         """Write the files for the service's user. Raise SteadError if there are no credentials."""
+        if self._has_previous_role:
+            self._remove()
         while self._role and self._state is None:
             await self._assume_first(account)
         if self._state is None:
@@ -137,9 +148,13 @@ class RoleCredentials:
         failures = 0
         while self._state is not None:
             delay_s = POLL_S
+            if self._has_previous_role and service.is_down:
+                self._remove()
+                return
             if self._state.is_renewal_due(clock.wall()):
                 try:
-                    session = await assume_service_role(host, service.spec)
+                    spec = replace(service.spec, isolate=True, aws_role=self._state.role)
+                    session = await assume_service_role(host, spec)
                     self._store(self._state.with_session(session))
                 except SteadError as error:
                     failures += 1

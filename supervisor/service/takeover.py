@@ -159,16 +159,20 @@ async def retry_adoption(host: ServicesHost) -> None:
         if stop_reason:
             service.send(Event.WANTED_DOWN, stop_reason)
         elif has_outdated_isolation(service):
-            service.send(Event.RESTART, "the spec changed: isolate")
+            service.send(Event.RESTART, "its isolation or its AWS role has changed")
     await adopt_extra_processes(host)
 
 
 def has_outdated_isolation(service: Service) -> bool:
-    """Return whether an adopted process was started before its isolation was turned on or off."""
+    """Return whether an adopted process was started before its isolation or its role changed."""
     prepared = service.run.prepared
     if prepared is None or service.spec.is_job:  # The change applies to a job's next run.
         return False
-    return service.records.current.run.isolated != (prepared.private_view is not None)
+    run = service.records.current.run
+    return (run.isolated, run.aws_role) != (
+        prepared.private_view is not None,
+        service.spec.aws_role,
+    )
 
 
 async def register_unadopted_process(

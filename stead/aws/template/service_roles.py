@@ -88,9 +88,9 @@ def build_service_roles(fleet: Fleet) -> dict[str, Resource]:
         properties: dict[str, object] = {
             "Description": f"Service {name} of the ring {fleet.ring}",
             "AssumeRolePolicyDocument": {"Version": "2012-10-17", "Statement": [trust]},
+            # Terraform would keep the last policy attached if an empty list were omitted.
+            "ManagedPolicyArns": list(policies),
         }
-        if policies:
-            properties["ManagedPolicyArns"] = list(policies)
         resources[get_logical_id(name)] = resource("IAM::Role", properties)
     return resources
 
@@ -114,5 +114,8 @@ def render_host_file(fleet: Fleet) -> str:
     document = loads(escaped_text, thing="--file")
     for name in fleet.service_roles:
         placeholder = f"${{{get_logical_id(name)}.Arn}}"
-        document["service"][name] |= {"isolate": True, "aws_role": placeholder}
+        service = document["service"][name]
+        service |= {"isolate": True, "aws_role": placeholder}
+        if service.get("load_balancers"):
+            service.setdefault("publish", ["any"])  # The security group limits the sources.
     return dumps(document)

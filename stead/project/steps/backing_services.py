@@ -13,7 +13,7 @@ from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import packages, settings
 from stead.project.steps.build import Builder
-from supervisor.model.messages.service import LoadService, StartService
+from supervisor.model.messages.service import LoadOptions, LoadService, StartService
 
 READY_TIMEOUT_S = 300
 
@@ -145,6 +145,15 @@ def provide_database_url(hosts: Hosts, host: Host, taken_ports: set[int]) -> Non
         host.say("set DATABASE_URL to the PostgreSQL server on this host")
 
 
+def admit_group(host: Host, name: str, group: str) -> None:
+    """Open an isolated server to a group, which may have used a bind so far."""
+    spec = host.read_specs()[name]
+    sources = [str(publication) for publication in spec.publish]
+    if group not in sources:
+        options = LoadOptions(name=name, publish=[*sources, group])
+        host.send(LoadService(ident=str(spec.ident), options=options, force=True))
+
+
 def start_postgresql(hosts: Hosts, host: Host, password: str, taken_ports: set[int]) -> str:
     """Configure PostgreSQL, load it if necessary, and return its address as IP:PORT."""
     project = hosts.project
@@ -172,5 +181,7 @@ def start_postgresql(hosts: Hosts, host: Host, password: str, taken_ports: set[i
                 wait_s=READY_TIMEOUT_S,
             )
         )
+    elif host.services[name].is_isolated:
+        admit_group(host, name, project.group)
     server_ip = get_host_ip(host) if listen_address == all_interfaces else "127.0.0.1"
     return f"{server_ip}:{port}"

@@ -13,17 +13,11 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import refresh
 from stead.project.steps.build import Builder
 from steadlib.errors import ConflictError, ServiceError
-from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.messages.service import LoadOptions, LoadService
 from supervisor.model.spec.spec import ServiceSpec
 
 READY_TIMEOUT_S: Final = 300
 MARIADB: Final = "mariadb"
-
-
-def read_specs(host: Host) -> dict[str, ServiceSpec]:
-    texts = host.send(GetHostState()).services
-    return {name: ServiceSpec.parse(text, thing=f"spec of {name}") for name, text in texts.items()}
 
 
 def find_servers_to_convert(hosts: Hosts) -> list[ServiceSpec]:
@@ -32,7 +26,7 @@ def find_servers_to_convert(hosts: Hosts) -> list[ServiceSpec]:
     # Without the setting, an operator's own choice for a server is left alone.
     if not names or (hosts.project.isolate is None and not hosts.is_isolated):
         return []
-    specs = read_specs(hosts.data_host)
+    specs = hosts.data_host.read_specs()
     return [specs[name] for name in sorted(names) if specs[name].isolate != hosts.is_isolated]
 
 

@@ -87,6 +87,7 @@ class RunRecord:
     revision: int = 0  # The version of the group's configuration in the files.
     second: bool = False  # Whether the process uses the log and files of a second instance.
     isolated: bool = False  # Whether the process runs as the service's own user.
+    aws_role: str = ""
     # The lease token in the process's files or in LEADER_TERM, or 0 if it is not configured as the
     # leader.
     term: int = 0
@@ -103,6 +104,7 @@ class RunRecord:
             "term": self.term,
             "second": self.second or None,
             "isolated": self.isolated or None,
+            "aws_role": self.aws_role or None,
             "by": self.by or None,
             "revision": self.revision,
             # Early releases of Stead restart a service if the files they render differ from the key
@@ -138,6 +140,7 @@ class RunRecord:
             revision=int(table.get("revision", 0)),
             second=table.get("second") is True,
             isolated=table.get("isolated") is True,
+            aws_role=str(table.get("aws_role", "")),
             term=int(table.get("term", 0)),
         )
 

@@ -54,6 +54,7 @@ VOLATILE_FIELDS = frozenset(
         "former",
         "second",
         "isolated",
+        "aws_role",
     }
 )
 

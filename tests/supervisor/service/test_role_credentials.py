@@ -160,6 +160,34 @@ def test_credentials_are_replaced_and_removed_with_the_role(
     assert (get_directory(host).exists(), sts.call_count) == (False, call_count)
 
 
+def test_a_role_that_changes_without_a_supervisor_restarts_the_service(host: Simulated) -> None:
+    host.load("t/web", isolate=True, aws_role=ROLE)
+    spec = host.root.sup / "specs/web.spec"
+    spec.write_text(spec.read_text().replace(ROLE, OTHER_ROLE))
+    host.kill_supervisor()
+    host.until("web has restarted", lambda: len(host.started("web")) == 2)
+    assert read_credentials(host)["AccessKeyId"] == OTHER_ROLE
+
+
+def test_damaged_credentials_are_reported(host: Simulated) -> None:
+    host.load("t/web", isolate=True, aws_role=ROLE)
+    (get_directory(host) / "state.json").write_text("{")
+    host.kill_supervisor()
+    assert host.until_state("web", "ready")["degraded"]
+
+
+def test_a_running_job_keeps_its_role_until_the_next_run(host: Simulated) -> None:
+    host.load("t/web", wait_s=0, isolate=True, aws_role=ROLE, every="1m")
+    host.until("the job runs", lambda: host.started("web"))
+    host.load("t/web", wait_s=0, force=True, aws_role="")
+    host.wait(20 * MINUTE_S)
+    assert read_credentials(host)["AccessKeyId"] == ROLE
+    assert get_remaining_s(host) > 43 * MINUTE_S
+    host.ask("stop", name="web")
+    host.wait(2 * MINUTE_S)
+    assert not get_directory(host).exists()
+
+
 def test_a_worker_is_replaced_when_a_zero_downtime_update_adds_a_role(host: Simulated) -> None:
     settings = f'overlap = true\nlisten = ["127.0.0.1:8080"]\n{SERVICE_TOML}[process.worker]\n'
     files = {"service.toml": settings, "hooks/process-worker": "#!/bin/sh\n"}

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 
 import pytest
 import yaml
@@ -67,6 +68,13 @@ def test_hosts_may_assume_only_the_roles_of_their_services(tmp_path):
     assert "StsEndpoint" in resources
     module = template(*options, "--format", "terraform").stdout
     assert "${aws_iam_role.service_web_role.arn}" in module
+
+
+def test_a_service_with_a_role_stays_reachable_and_loses_its_last_policy():
+    options = ("--service", "acme/web", "--service-role", "web")
+    assert host_file(template(*options, "--json"))["service"]["web"]["publish"] == ["any"]
+    module = template(*options, "--format", "terraform").stdout
+    assert re.search(r"managed_policy_arns += \[\]", module)
 
 
 @pytest.mark.parametrize("values", [["api"], ["a-b=uploads"], ["a-b="], ["a-b", "a_b"]])
