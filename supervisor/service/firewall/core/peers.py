@@ -72,12 +72,11 @@ class PeerIndex:
 
         Unless `needs_clients` is true, only the services with closed ports are peers.
         """
-        if needs_clients != self._needs_clients:
-            self._needs_clients, self._census = needs_clients, Census()
-        if census is self._census:
+        if census is self._census and needs_clients == self._needs_clients:
             return
         has_changed = census.rebooting != self._census.rebooting
-        if census.network is not self._census.network:
+        if census.network is not self._census.network or needs_clients != self._needs_clients:
+            self._needs_clients = needs_clients
             has_changed, self._groups, self._census = True, {}, Census()
         for name in self._groups.keys() - census.groups.keys():
             has_changed |= bool(self._groups.pop(name))

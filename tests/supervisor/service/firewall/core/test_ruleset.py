@@ -130,3 +130,10 @@ def test_an_exposure_survives_publication():
         web_ports=(80,),
     )
     assert Exposure.from_wire(exposure.to_wire(), "fact") == exposure
+
+
+def test_clients_are_peers_only_while_this_host_has_isolated_services():
+    census, index = build_census([member("app"), member("db", exposure=CLOSED)]), PeerIndex("own")
+    for needs_clients, count in ((False, 1), (True, 2), (False, 1)):
+        index.refresh(census, needs_clients=needs_clients)
+        assert len(index.peers) == count
