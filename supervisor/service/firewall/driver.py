@@ -30,6 +30,7 @@ from supervisor.model.groups.exposure import TCP, UDP, Exposure, Port
 from supervisor.model.groups.facts import HOST_FACT_NAME
 from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.spec.spec import ServiceSpec
+from supervisor.service.firewall.core.clients import CLIENTS_FACT, encode_clients, read_clients
 from supervisor.service.firewall.core.peers import (
     Peer,
     PeerIndex,
@@ -37,7 +38,13 @@ from supervisor.service.firewall.core.peers import (
     normalize_address,
 )
 from supervisor.service.firewall.core.ports import assign_ports
-from supervisor.service.firewall.core.ruleset import Inputs, Ruleset, build_exposure, build_ruleset
+from supervisor.service.firewall.core.ruleset import (
+    Inputs,
+    Ruleset,
+    build_exposure,
+    build_ruleset,
+    list_clients,
+)
 from supervisor.service.firewall.observation import (
     SocketScanner,
     describe_services,
@@ -96,6 +103,14 @@ class Firewall(HostPart):
         self._refused: tuple[Ruleset | None, float] | None = None  # With the time of the retry.
         self._problem: IsolationNotice | None = None
         self._is_closed = False
+        # After a crash of the host, other hosts must not admit it before it has its table again.
+        has_table = self._ruleset is not None and self._table.contains(self._ruleset.version)
+        self._clients = list_clients(self._inputs) if has_table else []
+
+    def facts(self) -> dict[str, bytes]:
+        if not self._clients:
+            return {}
+        return {CLIENTS_FACT: encode_clients(self._clients, self._inputs.own_addresses)}
 
     def hide_gateway(self, get_address: Callable[[], tuple[str, int]]) -> None:
         """Keep isolated services away from an HTTP gateway that needs no authentication."""
@@ -126,7 +141,9 @@ class Firewall(HostPart):
         if service.own_uid is None:
             notices.append(NO_OWN_USER)
         publications = build_exposure(service, ()).publications
-        if spec.load_balancers and all(item.is_group for item in publications):
+        # Until its ports are known, the service may turn out to be a public reverse proxy.
+        has_ports = bool(self._inputs.ports.get(spec.name))
+        if spec.load_balancers and has_ports and all(item.is_group for item in publications):
             notices.append(UNPUBLISHED_BALANCER)
         return notices
 
@@ -149,6 +166,8 @@ class Firewall(HostPart):
         async with self._lock:
             self._is_closed = True
             if all(service.is_down for service in self._host.services.values()):
+                self._clients = []
+                self._sync.publish()
                 await self._apply(None)
 
     async def _update(self, *, is_starting: bool) -> None:
@@ -174,12 +193,23 @@ class Firewall(HostPart):
                     host.services[name].published.update()
             if is_check_due or self._ruleset != previous_ruleset:
                 await self._apply(self._ruleset)
+            clients = list_clients(inputs)
+            has_moved = inputs.own_addresses != previous_inputs.own_addresses
+            if clients != self._clients or (clients and has_moved):
+                self._clients = clients
+                self._sync.service_changed(immediately=False)
 
     async def _read_inputs(self, *, is_check_due: bool) -> Inputs:
         host = self._host
         has_isolated = any(service.spec.isolate for service in host.services.values())
         self._index.refresh(self._sync.census, needs_clients=has_isolated)
         peers = self._index.peers
+        if has_isolated:
+            ring = host.ring
+            may_run = ring.lock.membership.may_run if ring.lock.is_locked else None
+            peers += (
+                *read_clients(host.records, host.sys.member_id, ring.get_member_health, may_run),
+            )
         self._stored_peers = tuple(filter(self._is_unconfirmed, self._stored_peers))
         if self._stored_peers:
             peers += self._stored_peers

@@ -8,18 +8,23 @@ import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from hart.ident import Ident
+from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.runtime.listen import UDP_PREFIX, parse_listen_address
 from steadlib.errors import SteadError
+from steadlib.limits import HOLDER_SERVICES_MAX
+from steadlib.linux.service_user import NOBODY
 from supervisor.holder import sock_diag
 from supervisor.holder.client.holder_sockets import fetch_sockets
 from supervisor.model.groups.exposure import TCP, UDP, Port
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.disclosure import is_port, parse_port
-from supervisor.model.template_rendering.release import build_web_table
+from supervisor.model.template_rendering.release import build_web_table, choose_account
 from supervisor.service.firewall.core.peers import normalize_address
 from supervisor.service.firewall.core.ports import OTHER_PROGRAM, Listener, LocalService
 from supervisor.service.host import HostResources
@@ -39,26 +44,53 @@ def list_runs(service: Service) -> list[ServiceRun]:
 def describe_services(
     services: Mapping[str, Service], previous: Iterable[LocalService]
 ) -> tuple[LocalService, ...]:
-    """Describe all services. One without rendered files keeps its previous description."""
+    """Describe all services. One that has not rendered its files keeps its previous description."""
     known = {service.name: service for service in previous}
     descriptions: list[LocalService] = []
     for name, service in sorted(services.items()):
         description = known.get(name)
         if description is None or service.run.rendering is not None:
             description = _describe_service(service)
-        if description is not None:
-            spec = service.spec
-            descriptions.append(
-                replace(
-                    description,
-                    group=str(spec.service_group),
-                    binds=tuple(bind.group for bind in spec.binds),
-                    is_isolated=description.is_isolated and spec.isolate,
-                    is_stopped=not spec.should_run and service.is_down,
-                    publications=spec.publish,
-                )
+        spec = service.spec
+        description = description or LocalService(name=name, group="", uids=())
+        if service.is_down or not description.uids:
+            description = _with_spec_user(description, service)
+        descriptions.append(
+            replace(
+                description,
+                group=str(spec.service_group),
+                binds=tuple(bind.group for bind in spec.binds),
+                is_isolated=description.is_isolated and spec.isolate,
+                is_stopped=not spec.should_run and service.is_down,
+                publications=spec.publish,
             )
+        )
     return tuple(descriptions)
+
+
+@lru_cache(maxsize=HOLDER_SERVICES_MAX)
+def _read_package(tree: InstalledTree, release: Ident) -> InstalledPackage:
+    return tree.get(release)
+
+
+def _with_spec_user(description: LocalService, service: Service) -> LocalService:
+    """Return the description with the user that `svc exec` would choose, if that user exists."""
+    host, spec = service.host, service.spec
+    if service.release is None:
+        return description
+    try:
+        package = _read_package(host.installed_packages, service.release)
+        uid = choose_account(host.root, spec, package, can_switch=True).uid
+    except (OSError, SteadError):
+        return description
+    if spec.isolate and uid == NOBODY:
+        return description
+    return replace(
+        description,
+        uids=(os.geteuid() if uid is None else uid,),
+        is_isolated=spec.isolate,
+        own_uid=uid if spec.isolate else None,
+    )
 
 
 def _describe_service(service: Service) -> LocalService | None:

@@ -149,6 +149,16 @@ def _list_remote_servers(inputs: Inputs) -> list[tuple[str, Exposure, list[str]]
     return sorted(servers, key=lambda server: (server[0], server[2]))
 
 
+def list_clients(inputs: Inputs) -> list[LocalService]:
+    """Return the local services that may use a closed port on another host."""
+    servers = {(peer.group, peer.exposure) for peer in inputs.peers if peer.exposure is not None}
+    return [
+        service
+        for service in inputs.services
+        if any(_find_open_ports(group, exposure, service) for group, exposure in servers)
+    ]
+
+
 def _find_open_ports(group: str, exposure: Exposure, client: LocalService | Peer) -> set[int]:
     return exposure.find_open_ports(
         group, group=client.group, binds=client.binds, receives_routes=client.receives_routes
@@ -172,7 +182,8 @@ def _filter_users(group: str, exposure: Exposure, inputs: Inputs) -> Iterator[st
         for port in _find_open_ports(group, exposure, service):
             users[port].update(service.uids)
     for port, uids in sorted(users.items()):
-        yield f"{match_port_number('dport', port)}meta skuid {format_set(uids)} accept"
+        if uids:  # A service that has never started has no user yet.
+            yield f"{match_port_number('dport', port)}meta skuid {format_set(uids)} accept"
     yield from _accept_networks(_list_published_networks(exposure), "dport", "saddr")
     yield "goto refuse"
 

@@ -204,6 +204,27 @@ def test_only_allowed_users_of_allowed_hosts_reach_a_service(machines: list[Mach
         assert server.host.row(DB)["pid"] == pid
 
 
+def test_a_stopped_service_reaches_its_servers(machines: list[Machine]) -> None:
+    server, client, _ = machines
+    server.start()
+    client.start()
+    server.load(DB, 7000)
+    binds = [f"db:{DB}.default"]
+    remote, local = client.load(APP, 7100, binds=binds), server.load(BLOG, 7200, binds=binds)
+    for machine, name in ((client, APP), (server, BLOG)):
+        machine.host.ask("stop", name=name)
+        machine.host.until_state(name, "down")
+    client.host.stop()  # This deletes the table and its stored inputs, as a clean reboot does.
+    until("the host is refused", lambda: not client.reaches(STRANGER, server.address, 7000))
+    server.host.stop()
+    server.start().until_state(DB, "ready")
+    client.start()
+    until("the local client is admitted", lambda: server.reaches(local, "127.0.0.1", 7000))
+    until("the remote client is admitted", lambda: client.reaches(remote, server.address, 7000))
+    assert not client.reaches(STRANGER, server.address, 7000)
+    assert not client.reaches(remote, "127.0.0.1", 9631)
+
+
 @pytest.mark.parametrize("sockets", ['listen = ["{{cfg.port}}"]', ""], ids=["holder", "own"])
 def test_the_proxy_is_public_and_reaches_only_web_ports(
     machines: list[Machine], sockets: str

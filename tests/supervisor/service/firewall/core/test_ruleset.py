@@ -16,9 +16,9 @@ from supervisor.model.groups.census import (
 from supervisor.model.groups.exposure import TCP, UDP, Exposure, Port
 from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.service.firewall.core.peers import PeerIndex
+from supervisor.service.firewall.core.peers import Peer, PeerIndex
 from supervisor.service.firewall.core.ports import LocalService
-from supervisor.service.firewall.core.ruleset import Inputs, build_ruleset
+from supervisor.service.firewall.core.ruleset import Inputs, build_ruleset, list_clients
 
 DB = LocalService(name="db", group="db.default", uids=(901,), is_isolated=True, own_uid=901)
 APP = LocalService(name="app", group="app.default", uids=(902,))
@@ -137,3 +137,16 @@ def test_clients_are_peers_only_while_this_host_has_isolated_services():
     for needs_clients, count in ((False, 1), (True, 2), (False, 1)):
         index.refresh(census, needs_clients=needs_clients)
         assert len(index.peers) == count
+
+
+def test_only_services_that_may_use_a_remote_closed_port_are_published_as_clients():
+    app = replace(APP, binds=("db.default",))
+    peer = Peer(member_id="other", group="db.default", addresses=(ADDRESS,))
+    inputs = Inputs(services=(app, APP), ports={}, peers=(peer,))
+    assert not list_clients(inputs)
+    assert list_clients(replace(inputs, peers=(replace(peer, exposure=CLOSED),))) == [app]
+
+
+def test_a_client_without_a_user_yields_no_empty_set():
+    exposure = replace(CLOSED, publications=publish("5432=app.default"))
+    assert "{  }" not in derive(replace(APP, uids=()), member("db", exposure=exposure)).text

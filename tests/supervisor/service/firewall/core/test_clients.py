@@ -1,0 +1,47 @@
+"""The fact that lists a host's clients of isolated services."""
+
+from dataclasses import replace
+
+import pytest
+
+from steadlib.wire import encode
+from supervisor.gossip.messages import MemberHealth
+from supervisor.service.firewall.core.clients import CLIENTS_FACT, encode_clients, read_clients
+from supervisor.service.firewall.core.ports import LocalService
+from tests.supervisor.ring_records import ME, PEER, fact, records_with
+
+APP = LocalService(name="app", group="app.default", uids=(), binds=("db.default",), is_stopped=True)
+BODY = encode_clients([APP], ("10.0.0.2",))
+
+
+def read(body=BODY, author=PEER, health=MemberHealth.ALIVE, may_run=None):
+    records = records_with([fact(author, CLIENTS_FACT, body)])
+    return list(read_clients(records, ME.id.hex(), lambda _: health, may_run))
+
+
+@pytest.mark.parametrize("health", [MemberHealth.ALIVE, MemberHealth.DEAD])
+def test_a_published_client_is_a_peer(health):
+    (peer,) = read(health=health)
+    assert (peer.group, peer.binds, peer.addresses) == (APP.group, APP.binds, ("10.0.0.2",))
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        {"author": ME},
+        {"health": MemberHealth.DEPARTED},
+        {"health": None},
+        {"may_run": lambda key, group: False},
+        {"body": None},
+        {"body": b"\xc1"},
+        {"body": encode({"clients": 1})},
+        {"body": encode_clients([APP], ("not an address",))},
+    ],
+)
+def test_an_unusable_fact_admits_no_host(case):
+    assert not read(**case)
+
+
+def test_stopped_services_are_kept_if_the_fact_is_too_large():
+    running = [replace(APP, group=f"app{n}.default", is_stopped=False) for n in range(300)]
+    assert APP.group in [peer.group for peer in read(encode_clients([*running, APP], ()))]
