@@ -72,6 +72,15 @@ def iter_sockets(protocol: int, *states: int, with_tcp_info: bool = False) -> It
             )
 
 
+def is_supported(protocol: int) -> bool:
+    """Return whether the kernel can list the sockets of a protocol."""
+    try:
+        list(_query_kernel(DIAG_REQUEST.pack(socket.AF_INET, protocol, 0, 0), is_required=True))
+    except OSError:
+        return False
+    return True
+
+
 def _query_kernel(body: bytes, *, is_required: bool) -> Iterator[bytes]:
     with socket.socket(
         socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, NETLINK_SOCK_DIAG

@@ -179,6 +179,8 @@ def list_unenforced_settings(service: Service) -> list[str]:
         ]
     if service.role.unenforced_reason:
         warnings.append(service.role.unenforced_reason)
+    if not service.spec.isolate:  # An isolated service has these in `describe_isolation`.
+        warnings += map(str, service.host.firewall.list_notices(service.spec))
     return list(dict.fromkeys(warnings))
 
 

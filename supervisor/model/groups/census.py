@@ -180,6 +180,8 @@ class GroupMember:
     binds: tuple[str, ...] = ()
     receives_routes: bool = False  # True for a reverse proxy.
     exposure: Exposure | None = None  # The closed ports of an isolated service.
+    # The host's own `sys.ip`, if `with_service_address` has replaced it. It is never published.
+    advertised_ip: str = field(default="", compare=False)
     # The releases in the group's history that are not installed on the host.
     missing_releases: tuple[Ident, ...] = ()
     # None if the service is working or being updated, and for older versions of Stead.
@@ -228,7 +230,7 @@ class GroupMember:
 def with_service_address(member: GroupMember, network: PrivateNetwork) -> GroupMember:
     """Return the member with its tunnel address as `sys.ip`, if this host uses that address."""
     if network.users and (address := network.get_address(str(member.group), member.sys.member_id)):
-        return replace(member, sys=replace(member.sys, ip=address))
+        return replace(member, sys=replace(member.sys, ip=address), advertised_ip=member.sys.ip)
     return member
 
 

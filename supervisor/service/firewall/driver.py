@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import ip_address
@@ -26,7 +27,9 @@ from supervisor.base import clock
 from supervisor.base.condition import IDLE_POLL_S
 from supervisor.base.part import HostPart
 from supervisor.gossip.record_types import fact_prefix
-from supervisor.model.groups.exposure import TCP, UDP, Exposure, Port
+from supervisor.holder import sock_diag
+from supervisor.model.groups.census import REACHABLE
+from supervisor.model.groups.exposure import FACT_ENTRIES_MAX, TCP, UDP, Exposure, Port
 from supervisor.model.groups.facts import HOST_FACT_NAME
 from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.spec.spec import ServiceSpec
@@ -34,6 +37,7 @@ from supervisor.service.firewall.core.clients import CLIENTS_FACT, encode_client
 from supervisor.service.firewall.core.peers import (
     Peer,
     PeerIndex,
+    drop_reused_addresses,
     list_addresses,
     normalize_address,
 )
@@ -48,6 +52,7 @@ from supervisor.service.firewall.core.ruleset import (
 from supervisor.service.firewall.observation import (
     SocketScanner,
     describe_services,
+    is_behind_nat,
     read_ephemeral_ports,
 )
 from supervisor.service.firewall.table import Table, report_open_ports
@@ -65,6 +70,17 @@ NO_OWN_USER: Final = IsolationNotice(
     "the ports that it opens itself are not closed",
     "remove user from the plan",
 )
+TOO_MANY_PORTS: Final = IsolationNotice(
+    f"it has used more than {FACT_ENTRIES_MAX} ports",
+    "all users of its clients' hosts can connect to some of them",
+    "stop and start the service to release the ports that it no longer uses",
+)
+NO_UDP_DIAG: Final = IsolationNotice(
+    "the kernel cannot list UDP sockets",
+    "its undeclared UDP ports are not closed",
+    "modprobe udp_diag",
+)
+UNFILTERED_USERS: Final = "the isolated services that it uses may be open to all users of this host"
 UNPUBLISHED_BALANCER: Final = IsolationNotice(
     "none of its ports is published",
     "its load balancer cannot reach it",
@@ -129,6 +145,8 @@ class Firewall(HostPart):
     def list_notices(self, spec: ServiceSpec) -> list[IsolationNotice]:
         """Describe the ports of a service that are open, or closed, against the user's intent."""
         if not spec.isolate:
+            if self._problem and any(client.name == spec.name for client in self._clients):
+                return [IsolationNotice(self._problem.problem, UNFILTERED_USERS, self._problem.fix)]
             return []
         if not self._host.can_switch_user:
             return [report_open_ports("the supervisor cannot change users", "run it as root")]
@@ -140,6 +158,10 @@ class Firewall(HostPart):
         notices: list[IsolationNotice] = []
         if service.own_uid is None:
             notices.append(NO_OWN_USER)
+        if (exposure := self.get_exposure(spec.name)) and len(exposure.ports) > FACT_ENTRIES_MAX:
+            notices.append(TOO_MANY_PORTS)
+        if not sock_diag.is_supported(socket.IPPROTO_UDP):
+            notices.append(NO_UDP_DIAG)
         publications = build_exposure(service, ()).publications
         # Until its ports are known, the service may turn out to be a public reverse proxy.
         has_ports = bool(self._inputs.ports.get(spec.name))
@@ -202,23 +224,15 @@ class Firewall(HostPart):
     async def _read_inputs(self, *, is_check_due: bool) -> Inputs:
         host = self._host
         has_isolated = any(service.spec.isolate for service in host.services.values())
-        self._index.refresh(self._sync.census, needs_clients=has_isolated)
-        peers = self._index.peers
-        if has_isolated:
-            ring = host.ring
-            may_run = ring.lock.membership.may_run if ring.lock.is_locked else None
-            peers += (
-                *read_clients(host.records, host.sys.member_id, ring.get_member_health, may_run),
-            )
-        self._stored_peers = tuple(filter(self._is_unconfirmed, self._stored_peers))
-        if self._stored_peers:
-            peers += self._stored_peers
+        peers = self._list_peers(needs_clients=has_isolated)
         if not has_isolated and not peers:
             self._last_owners = {}
             return Inputs(ports={})
         services = describe_services(host.services, self._inputs.services)
         ports = self._inputs.ports if has_isolated else {}
+        has_nat = has_isolated and self._inputs.is_behind_nat
         if has_isolated and (is_check_due or services != self._inputs.services):
+            has_nat = is_behind_nat(host.sys)
             listeners = await self._scanner.scan(services, ports)
             ports, self._last_owners = assign_ports(
                 services, listeners, self._last_owners, read_ephemeral_ports()
@@ -229,9 +243,27 @@ class Firewall(HostPart):
             ports=ports,
             peers=peers,
             own_addresses=list_addresses(host.sys.ip, host.sys.gossip_ip, tunnel_address),
+            is_behind_nat=has_nat,
             trusted_uids=(0, os.geteuid()),
             supervisor_ports=self._list_supervisor_ports(),
         )
+
+    def _list_peers(self, *, needs_clients: bool) -> tuple[Peer, ...]:
+        host, ring, census = self._host, self._host.ring, self._sync.census
+        self._index.refresh(census, needs_clients=needs_clients)
+        self._stored_peers = tuple(filter(self._is_unconfirmed, self._stored_peers))
+        peers = self._index.peers + self._stored_peers
+        if needs_clients:
+            may_run = ring.lock.membership.may_run if ring.lock.is_locked else None
+            peers += tuple(
+                read_clients(host.records, host.sys.member_id, ring.get_member_health, may_run)
+            )
+        lost_ids = {
+            member_id
+            for member_id in {peer.member_id for peer in peers}
+            if ring.get_member_health(bytes.fromhex(member_id)) not in REACHABLE
+        }
+        return drop_reused_addresses(peers, lost_ids, census)
 
     def _is_unconfirmed(self, peer: Peer) -> bool:
         """Return whether the census may still lack a peer that the last supervisor knew."""

@@ -20,12 +20,14 @@ from steadlib.limits import HOLDER_SERVICES_MAX
 from steadlib.linux.service_user import NOBODY
 from supervisor.holder import sock_diag
 from supervisor.holder.client.holder_sockets import fetch_sockets
+from supervisor.model.groups.census import Sys
 from supervisor.model.groups.exposure import TCP, UDP, Port
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.disclosure import is_port, parse_port
 from supervisor.model.template_rendering.release import build_web_table, choose_account
-from supervisor.service.firewall.core.peers import normalize_address
+from supervisor.ring.netlink import read_network
+from supervisor.service.firewall.core.peers import list_addresses, normalize_address
 from supervisor.service.firewall.core.ports import OTHER_PROGRAM, Listener, LocalService
 from supervisor.service.host import HostResources
 from supervisor.service.instance import Service
@@ -149,6 +151,12 @@ def read_ephemeral_ports() -> range:
     except OSError:
         return DEFAULT_EPHEMERAL_PORTS
     return range(int(first), int(last) + 1)
+
+
+def is_behind_nat(sys: Sys) -> bool:
+    """Return whether the host advertises an address that none of its interfaces has."""
+    assigned = list_addresses(*(address.host for address in read_network().assigned))
+    return not set(list_addresses(sys.ip, sys.gossip_ip)) <= set(assigned)
 
 
 class SocketScanner:

@@ -17,3 +17,8 @@ def test_a_kernel_that_cannot_list_tcp_sockets_is_not_taken_to_have_none(monkeyp
     monkeypatch.setattr(sock_diag, "REQUIRED_QUERY", (socket.AF_INET, unknown_protocol))
     with pytest.raises(FileNotFoundError):
         list(sock_diag.iter_sockets(unknown_protocol, sock_diag.LISTENING))
+
+
+def test_a_protocol_without_a_diag_module_is_not_supported() -> None:
+    assert sock_diag.is_supported(socket.IPPROTO_TCP)
+    assert not sock_diag.is_supported(200)

@@ -6,7 +6,7 @@ rule. A host stops being a peer when it departs or the ring forgets it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 from ipaddress import IPv6Address, ip_address
 
@@ -50,10 +50,32 @@ def describe_peer(member: GroupMember, network: PrivateNetwork) -> Peer:
     return Peer(
         member_id=member.sys.member_id,
         group=str(member.group),
-        addresses=list_addresses(member.sys.ip, member.sys.gossip_ip, tunnel_address),
+        addresses=list_addresses(
+            member.sys.ip, member.advertised_ip, member.sys.gossip_ip, tunnel_address
+        ),
         binds=member.binds,
         receives_routes=member.receives_routes,
         exposure=member.exposure,
+    )
+
+
+def drop_reused_addresses(
+    peers: tuple[Peer, ...], lost_ids: Collection[str], census: Census
+) -> tuple[Peer, ...]:
+    """Return the peers without those addresses of lost hosts that a reachable host has now."""
+    if not lost_ids:
+        return peers
+    in_use = {
+        address for peer in peers if peer.member_id not in lost_ids for address in peer.addresses
+    }
+    for group in census.groups:
+        for member in census.reachable_members(group):
+            in_use.update((member.sys.ip, member.advertised_ip, member.sys.gossip_ip))
+    return tuple(
+        replace(peer, addresses=tuple(item for item in peer.addresses if item not in in_use))
+        if peer.member_id in lost_ids
+        else peer
+        for peer in peers
     )
 
 

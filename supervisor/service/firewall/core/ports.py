@@ -4,6 +4,7 @@
   addresses, only the service's own addresses belong to it.
 - While nothing listens on a port, it stays with its last owner, so that a restart changes no rule.
   A port that has had no owner belongs to the first service that declares it.
+- A service that shares a declared port with another program keeps its addresses while it restarts.
 - An undeclared UDP socket in the ephemeral range is taken for a client, which needs its responses.
 """
 
@@ -43,6 +44,11 @@ class LocalService:
     web_ports: tuple[int, ...] = ()
     publications: tuple[Publication, ...] = ()
 
+    @property
+    def has_shared_user(self) -> bool:
+        """Whether it still has a user from before its isolation, whose sockets look foreign."""
+        return any(uid not in (0, self.own_uid) for uid in self.uids)
+
 
 class Listener(NamedTuple):
     """A listening socket, with the name of its isolated service or OTHER_PROGRAM."""
@@ -79,13 +85,16 @@ def assign_ports(
     owners: dict[Port, str] = {}
     for port, sockets in listeners_by_port.items():
         is_temporary = port.number in ephemeral and port not in declarers
+        candidates = declarers.get(port, [])
+        if candidates and port != SSH_PORT:
+            sockets.extend(_list_idle_endpoints(port, sockets, candidates, last_owners))
         is_shared = len({listener.owner for listener in sockets}) > 1
         closed += _choose_endpoints(port, sockets, is_temporary=is_temporary, is_shared=is_shared)
-        owner = OTHER_PROGRAM if is_shared else sockets[0].owner
-        if port in declarers or (owner != OTHER_PROGRAM and not is_temporary):
-            owners[port] = owner
+        if not is_temporary:
+            owners |= _choose_last_owners(port, sockets, [running[name] for name in candidates])
 
-    for port in {*declarers, *last_owners} - {*listeners_by_port, SSH_PORT}:
+    remembered = (port for port in last_owners if not port.address)
+    for port in {*declarers, *remembered} - {*listeners_by_port, SSH_PORT}:
         candidates, last_owner = declarers.get(port, []), last_owners.get(port)
         if port.number in ephemeral and (port.protocol == UDP or not candidates):
             continue  # The kernel may give the port to any program.
@@ -101,6 +110,50 @@ def assign_ports(
         for service in isolated
     }
     return Assignment(ports, owners)
+
+
+def _choose_last_owners(
+    port: Port, sockets: Sequence[Listener], declarers: Sequence[LocalService]
+) -> dict[Port, str]:
+    """Return the owners to remember for a port that has listeners, and for its shared addresses."""
+    names = {item.owner for item in sockets}
+    co_owners = names.intersection(service.name for service in declarers)
+    if len(names) > 1 and co_owners:
+        endpoints = {item.port: item.owner for item in sockets if item.owner in co_owners}
+        return {**endpoints, port: min(co_owners)}
+    owner = OTHER_PROGRAM if len(names) > 1 else sockets[0].owner
+    is_converting = any(service.has_shared_user for service in declarers)
+    if owner == OTHER_PROGRAM and (is_converting or not declarers):
+        return {}
+    return {port: owner}
+
+
+def _list_idle_endpoints(
+    port: Port,
+    sockets: Sequence[Listener],
+    declarers: Sequence[str],
+    last_owners: Mapping[Port, str],
+) -> list[Listener]:
+    """Return the free addresses of a shared port whose services have stopped listening."""
+    return [
+        Listener(endpoint, owner)
+        for endpoint, owner in last_owners.items()
+        if endpoint.address
+        and endpoint._replace(address="") == port
+        and owner in declarers
+        and not any(
+            item.owner == owner or _overlaps(item.port.address, endpoint.address)
+            for item in sockets
+        )
+    ]
+
+
+def _overlaps(first: str, second: str) -> bool:
+    """Return whether sockets at two addresses may receive the same packets."""
+    addresses = {first, second}
+    if "0.0.0.0" in addresses and ":" not in first + second:  # noqa: S104  Nothing binds here.
+        return True
+    return first == second or "::" in addresses
 
 
 def _choose_endpoints(

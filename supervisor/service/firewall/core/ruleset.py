@@ -42,12 +42,14 @@ class Inputs:
 
     `ports` holds the ports of each isolated service. `trusted_uids` may use every closed port.
     `supervisor_ports` reveal the configuration of all services without authentication.
+    `is_behind_nat` is true if the host advertises an address that none of its interfaces has.
     """
 
     services: tuple[LocalService, ...] = ()
     ports: Mapping[str, tuple[Port, ...]]
     peers: tuple[Peer, ...] = ()
     own_addresses: tuple[str, ...] = ()
+    is_behind_nat: bool = False
     trusted_uids: tuple[int, ...] = (0,)
     supervisor_ports: tuple[Port, ...] = ()
 
@@ -64,8 +66,11 @@ def build_exposure(service: LocalService, ports: Iterable[Port]) -> Exposure:
     publications = set(service.publications)
     if service.receives_routes:
         publications |= {Publication(port.number, ANY_SOURCE) for port in service.declared_ports}
+    # The fact may be cut off, so the ports that clients are meant to use come first.
+    declared = {*service.web_ports, *(port.number for port in service.declared_ports)}
+    ordered = sorted(ports, key=lambda port: port.number not in declared)
     return Exposure(
-        ports=tuple(ports), publications=tuple(sorted(publications)), web_ports=service.web_ports
+        ports=tuple(ordered), publications=tuple(sorted(publications)), web_ports=service.web_ports
     )
 
 
@@ -119,17 +124,30 @@ def _close_local_ports(
 ) -> None:
     """Add the rules for one isolated service. The names of its chains start with `name`."""
     exposure = build_exposure(service, inputs.ports.get(service.name, ()))
-    networks = _list_published_networks(exposure)
+    published = _list_published_networks(exposure)
+    clients: NetworkGrants = defaultdict(set)
     for peer in inputs.peers:
         for port in _find_open_ports(service.group, exposure, peer):
-            networks[port].update(peer.addresses)
-    chains[f"{name}_hosts"] = [*_accept_networks(networks, "dport", "saddr"), "drop"]
+            clients[port].update(peer.addresses)
+    # A client's host filters its users only for the addresses that this host advertises.
+    local_addresses = ALL_NETWORKS if inputs.is_behind_nat else inputs.own_addresses
+
+    def add_host_filter(chain: str, port_field: str, remote_field: str, local_field: str) -> None:
+        chains[f"{chain}_clients"] = list(_accept_networks(clients, port_field, remote_field))
+        local_matches = match_networks(local_field, local_addresses)
+        chains[chain] = [
+            *_accept_networks(published, port_field, remote_field),
+            *(f"{match} jump {chain}_clients" for match in local_matches),
+            "drop",
+        ]
+
+    add_host_filter(f"{name}_hosts", "dport", "saddr", "daddr")
     chains[f"{name}_users"] = list(_filter_users(service.group, exposure, inputs))
     for match in match_ports(exposure.ports):
         chains["inbound"].append(f"{match} jump {name}_hosts")
         chains["outbound"].append(f'oif "lo" {match} jump {name}_users')
     if service.own_uid is not None:
-        chains[f"{name}_handshakes"] = [*_accept_networks(networks, "sport", "daddr"), "drop"]
+        add_host_filter(f"{name}_handshakes", "sport", "daddr", "saddr")
         chains["handshakes"].append(f"meta skuid {service.own_uid} jump {name}_handshakes")
 
 

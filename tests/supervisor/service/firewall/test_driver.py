@@ -225,6 +225,42 @@ def test_a_stopped_service_reaches_its_servers(machines: list[Machine]) -> None:
     assert not client.reaches(remote, "127.0.0.1", 9631)
 
 
+def test_a_second_address_does_not_bypass_the_users_of_a_client(machines: list[Machine]) -> None:
+    server, client, outsider = machines
+    second = server.net.address(100)
+    ip("-n", server.net.space(0), "addr", "add", f"{second}/24", "dev", f"{server.net.mark}p0")
+    server.start()
+    client.start()
+    db = server.load(DB, 7000, publish=[outsider.address])
+    app = client.load(APP, 7100, binds=[f"db:{DB}.default"])
+    until("the application is admitted", lambda: client.reaches(app, server.address, 7000))
+    assert not client.reaches(STRANGER, second, 7000)
+    assert outsider.reaches(STRANGER, second, 7000)
+    pid = server.host.ask("sup status")["pid"]
+    os.kill(pid, signal.SIGSTOP)  # Only the handshake rules cover the next port.
+    try:
+        with server.listen("0.0.0.0", 9000, uid=db):
+            assert client.reaches(app, server.address, 9000)
+            assert not client.reaches(STRANGER, second, 9000)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+def test_a_server_behind_nat_admits_its_clients(machines: list[Machine]) -> None:
+    server, client, _ = machines
+    public = server.net.address(100)  # The server advertises this address, but does not have it.
+    options = ("--ring=prod", "--no-mdns", f"--listen-gossip={server.address}:9638")
+    with supervised(
+        server.root, *options, f"--sys-ip-address={public}", within=server.net.within(0)
+    ) as server.host:
+        private = server.net.address(101)
+        ip("-n", server.net.space(0), "addr", "add", f"{private}/24", "dev", f"{server.net.mark}p0")
+        client.start()
+        server.load(DB, 7000)
+        app = client.load(APP, 7100, binds=[f"db:{DB}.default"])
+        until("the application is admitted", lambda: client.reaches(app, private, 7000))
+
+
 @pytest.mark.parametrize("sockets", ['listen = ["{{cfg.port}}"]', ""], ids=["holder", "own"])
 def test_the_proxy_is_public_and_reaches_only_web_ports(
     machines: list[Machine], sockets: str
@@ -324,6 +360,16 @@ def test_a_host_that_cannot_close_ports_runs_the_service_and_says_so(
     command = [*STEAD, "svc", "load", f"--root={server.root.path}", f"t/{DB}", "--force"]
     result = subprocess.run(command, capture_output=True, text=True, check=True)
     assert notice["fix"] in result.stderr
+
+
+def test_a_client_shows_that_its_host_cannot_filter_users(machines: list[Machine]) -> None:
+    server, client, _ = machines
+    server.start()
+    host = client.start("setpriv", "--bounding-set=-net_admin", "--inh-caps=-net_admin")
+    server.load(DB, 7000)
+    client.load(APP, 7100, isolate=False, binds=[f"db:{DB}.default"])
+    client.load(BLOG, 7200, isolate=False)
+    until("only the client warns", lambda: len(host.row(APP)["less"]) > len(host.row(BLOG)["less"]))
 
 
 def test_an_undeclared_port_is_closed_to_other_hosts_without_the_supervisor(

@@ -72,3 +72,17 @@ def test_ephemeral_ports_are_closed_only_for_tcp_and_only_while_in_use():
     scan = [listener("app", 40000), listener("app", 40001, protocol=UDP)]
     assert assign([service("app")], scan) == {"app": (Port(TCP, 40000),)}
     assert assign([service("app")], scan, []) == {"app": ()}
+
+
+def test_a_service_that_shares_its_declared_port_keeps_it_during_a_restart():
+    own, foreign = listener("db", 5432, "10.0.0.1"), listener(OTHER_PROGRAM, 5432, "::1")
+    services, scans = [service("db", 5432)], [[own, foreign], [foreign], [foreign]]
+    assert assign(services, *scans) == {"db": (own.port,)}
+    assert assign(services, *scans, []) == {"db": (Port(TCP, 5432),)}
+    for address in ("10.0.0.1", "0.0.0.0", "::"):
+        assert assign(services, *scans, [listener(OTHER_PROGRAM, 5432, address)]) == {"db": ()}
+
+
+def test_a_port_is_closed_between_the_old_and_the_new_user_of_a_service():
+    converting = replace(service("db", 5432), uids=(900,))
+    assert assign([converting], [listener(OTHER_PROGRAM, 5432)], []) == {"db": (Port(TCP, 5432),)}

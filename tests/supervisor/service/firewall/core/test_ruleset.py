@@ -12,13 +12,25 @@ from supervisor.model.groups.census import (
     build_census,
     index_members,
     update_census,
+    with_service_address,
 )
 from supervisor.model.groups.exposure import TCP, UDP, Exposure, Port
+from supervisor.model.private_network import NO_NETWORK
 from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.service.firewall.core.peers import Peer, PeerIndex
+from supervisor.service.firewall.core.peers import (
+    Peer,
+    PeerIndex,
+    describe_peer,
+    drop_reused_addresses,
+)
 from supervisor.service.firewall.core.ports import LocalService
-from supervisor.service.firewall.core.ruleset import Inputs, build_ruleset, list_clients
+from supervisor.service.firewall.core.ruleset import (
+    Inputs,
+    build_exposure,
+    build_ruleset,
+    list_clients,
+)
 
 DB = LocalService(name="db", group="db.default", uids=(901,), is_isolated=True, own_uid=901)
 APP = LocalService(name="app", group="app.default", uids=(902,))
@@ -150,3 +162,27 @@ def test_only_services_that_may_use_a_remote_closed_port_are_published_as_client
 def test_a_client_without_a_user_yields_no_empty_set():
     exposure = replace(CLOSED, publications=publish("5432=app.default"))
     assert "{  }" not in derive(replace(APP, uids=()), member("db", exposure=exposure)).text
+
+
+@pytest.mark.parametrize(("new_address", "is_kept"), [(ADDRESS, False), ("10.0.0.3", True)])
+def test_a_lost_host_keeps_its_address_until_a_live_host_has_it(new_address, is_kept):
+    lost = member("db", exposure=CLOSED, host_health=MemberHealth.DEAD)
+    live = member("cache", new_address, host="new")
+    census = build_census([lost, replace(live, sys=replace(live.sys, gossip_ip=new_address))])
+    index = PeerIndex("own")
+    index.refresh(census, needs_clients=False)
+    (peer,) = drop_reused_addresses(index.peers, {"other"}, census)
+    assert (ADDRESS in peer.addresses) == is_kept
+
+
+def test_a_peer_in_the_private_network_keeps_its_advertised_address():
+    network = replace(NO_NETWORK, addresses={"other": "10.9.0.2"}, users={"db.default": {"other"}})
+    peer = describe_peer(with_service_address(member("db", "10.0.0.7"), network), network)
+    assert peer.addresses == (ADDRESS, "10.0.0.7", "10.9.0.2")
+
+
+def test_declared_and_web_ports_are_published_before_others():
+    service = replace(DB, declared_ports=CLOSED.ports, web_ports=(8080,))
+    ports = [Port(TCP, number) for number in (*range(1000, 1100), 5432, 8080)]
+    published = Exposure.from_wire(build_exposure(service, ports).to_wire(), "fact")
+    assert {*ports[-2:]} <= {*published.ports}
