@@ -117,6 +117,7 @@ nav:
           - reference/metrics.md
       - Fleets:
           - reference/ring.md
+          - reference/private-network.md
           - reference/rollouts.md
           - reference/traffic-checks.md
           - reference/remote-control.md

@@ -56,6 +56,10 @@ SUITES = {
     "up": Suite(("e2e/projects", "stead/project"), dist="load"),
     "health": project_suite("health"),
     "isolation": project_suite("isolation"),
+    "private-network": Suite(
+        name_files("e2e/", "private_network") + name_files("e2e/projects/", "private_network"),
+        workers=2,
+    ),
     "history": project_suite("history_sequences"),
     "upgrade": project_suite("upgrade", "release", "existing"),
     "backup": project_suite("backup", "restore"),

@@ -81,6 +81,9 @@ class Host(Agent):
         self.ssh = ssh
         self.member_id = ""
         self.ring_address = ""  # The address at which other members of the ring reach this host.
+        # The host's address in the private network, and whether the project is to use that address.
+        self.tunnel_ip = ""
+        self.uses_tunnel = False
         self.services: dict[str, ServiceRow] = {}
 
     def send(

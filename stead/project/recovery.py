@@ -24,6 +24,7 @@ from stead.project.steps import (
     backups,
     data,
     isolation,
+    private_network,
     removal,
     restore,
     restore_settings,
@@ -120,6 +121,7 @@ def run_restore(
         ring.read_ring_keys(hosts)  # This raises an error if the hosts are in different rings.
         cutover = Cutover(hosts, options.retry_command)
         with add_hosts_for_restore(context, old_record, cutover):
+            private_network.set_up(hosts, hosts.configured)
             prepare_hosts(hosts)
             backups.distribute_backup_key(hosts, backup.key)
             run_cutover(context, cutover, deployment, package, backup, staged)

@@ -35,6 +35,7 @@ from stead.project.steps import (
     isolation,
     operators,
     packages,
+    private_network,
     refresh,
     removal,
     restore,
@@ -210,6 +211,7 @@ def finish_deployment(hosts: Hosts, checkout: ProjectDirectory, request: Request
     removal.revoke_lost_hosts(hosts, request.hosts_to_forget)
     removal.remove_leaving_hosts(hosts, request.hosts_to_purge)
     checkout.save()
+    private_network.finish(hosts)
     abandoned_hosts.stop_returned(hosts, request.hosts_to_forget)
     removal.save_last_hosts(hosts)
     packages.prune(hosts)
@@ -307,6 +309,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     states.record_state(hosts, command="")
     # The user has accepted any half-finished restore with --force.
     hosts.update_record(restoring="")
+    private_network.set_up(hosts, backing_services.list_application_hosts(hosts))
     working_tree, deployment = deployment, choose_deployment(hosts, deployment, request)
     operators.apply_operators(hosts, working_tree, force=request.force)
     try:

@@ -17,6 +17,7 @@ from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject,
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from steadlib.errors import ConflictError
 from supervisor.cli.systemd.host_setup import SYSTEM
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects.services import WEB_SERVER, list_possible_services
 
 # Everything else in a service's directory can contain its secrets.
@@ -24,7 +25,7 @@ KEPT_DIRECTORIES: Final = ("data", "logs")
 
 
 def delete_secrets(request: DeleteSecrets) -> list[str]:
-    """Delete a project's rendered files and, if `with_proxy` is set, the proxy's TLS keys.
+    """Delete a project's rendered files and, if `with_proxy` is set, the TLS and tunnel keys.
 
     Return the paths that could not be deleted.
     """
@@ -35,7 +36,7 @@ def delete_secrets(request: DeleteSecrets) -> list[str]:
     )
     paths = [path for path in entries if path.name not in KEPT_DIRECTORIES]
     if request.with_proxy:
-        paths.append(ROOT.service(WEB_SERVER))
+        paths += [ROOT.service(WEB_SERVER), ROOT.service(NETWORK_SERVICE)]
     return delete(*paths)
 
 

@@ -38,6 +38,8 @@ from supervisor.cli.systemd.host_setup import (
 )
 from supervisor.cli.systemd_unit import find_unit_root
 from supervisor.model.messages.supervisor import GetSupervisorStatus
+from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.ring import netlink
 from supervisor.service.firewall.table import Table
 
 # The restore unit comes first, because it would start services.
@@ -223,6 +225,9 @@ def remove_stead(installation: Installation, *, purge: bool) -> list[str]:
             f"cannot be deleted: {error}",
             next=f"nft delete table inet {table.name}; rm {table.state_file}",
         )
+    if root.service(NETWORK_SERVICE).exists():
+        with suppress(OSError):  # The next reboot removes the interface and the route as well.
+            netlink.remove_private_network()
     remaining = delete(*units, system.needrestart)
     run_program(["systemctl", "daemon-reload"])
     if purge:

@@ -36,6 +36,7 @@ from stead.project.steps import (
     capabilities,
     health,
     operators,
+    private_network,
     refresh,
     settings,
     states,
@@ -61,6 +62,7 @@ from supervisor.base.duration import normalize_time
 from supervisor.model.groups.web_routes import can_be_certified
 from supervisor.model.messages.deploy import GetRollout, RolloutState
 from supervisor.model.messages.service import StopService
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects.services import (
     WEB_SERVER,
     is_service_healthy,
@@ -143,6 +145,7 @@ def status(environment: str, *, as_json: bool) -> int:
         overview, other_problems = build_overview(hosts, host)
         # This comes first, because the other hosts take some seconds to notice the loss.
         problems = describe_missing_data_host(hosts)
+        problems += private_network.list_problems(hosts)
         problems += health.list_host_problems(hosts)
         problems += [
             f"{row.service} on {row.host} is {'degraded' if row.state == 'ready' else row.state}"
@@ -180,6 +183,7 @@ def status(environment: str, *, as_json: bool) -> int:
 def build_service_rows(hosts: Hosts) -> list[StatusRow]:
     service = hosts.project.service
     rows: list[StatusRow] = []
+    shared = (WEB_SERVER, NETWORK_SERVICE) if hosts.project.uses_private_network else (WEB_SERVER,)
     for host in hosts.configured:
         names: list[str] = []
         if service in host.services:
@@ -188,7 +192,7 @@ def build_service_rows(hosts: Hosts) -> list[StatusRow]:
             rows.append(StatusRow(host.label, service, "not loaded"))
         names += [
             name
-            for name in (*select_project_services(service, host.services), WEB_SERVER)
+            for name in (*select_project_services(service, host.services), *shared)
             if name in host.services and name != service
         ]
         for name in names:

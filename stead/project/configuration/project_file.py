@@ -50,6 +50,7 @@ ENVIRONMENT_KEYS: Final = (
     "password",
     "database",
     "separate-data",
+    "private-network",
     "certificates",
     "certificates-trust",
     "backup-to",
@@ -62,7 +63,7 @@ ENVIRONMENT_KEYS: Final = (
 )
 NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
 # Names reserved for Stead's own origins and services.
-RESERVED_NAMES: Final = ("stead", "included", "web-server")
+RESERVED_NAMES: Final = ("stead", "included", "web-server", "private-network")
 # The name suffixes of the services that run alongside an application.
 RESERVED_SUFFIXES: Final = tuple(f"-{kind}" for kind in ("backup", *BACKING_SERVICES))
 # For example, `web1`, `deploy@web1.example.org:2222` or `deploy@[2001:db8::1]`.
@@ -149,6 +150,7 @@ class Project:
     requires_password: bool = False
     database: str = ""
     allows_separate_data: bool = False  # Whether each host may keep its own, different files.
+    uses_private_network: bool = False  # Whether traffic between the hosts uses WireGuard.
     certificate_authority: str = "letsencrypt"  # One of AUTHORITIES, or an ACME directory URL.
     trusted_ca_file: str = ""  # A file with CAs to trust when connecting to that URL.
     backup_location: str = ""  # The value of `backup-to`, or empty for the default location.
@@ -183,6 +185,7 @@ class Project:
             "hosts-at-once": self.rollout_batch_size,
             "traffic-check": self.traffic_check,
             "database": self.database,
+            "private-network": self.uses_private_network,
             "certificates": self.certificate_authority,
             "backup-to": self.backup_location,
             "backup-at": self.backup_schedule,
@@ -308,6 +311,7 @@ def build_project(fields: Fields, environment: str) -> Project:
         requires_password=fields.flag("password", False),
         database=fields.text("database", ""),
         allows_separate_data=fields.flag("separate-data", False),
+        uses_private_network=fields.flag("private-network", False),
         certificate_authority=fields.text("certificates", "letsencrypt"),
         trusted_ca_file=fields.text("certificates-trust", ""),
         backup_location=fields.text("backup-to", ""),

@@ -20,6 +20,7 @@ from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from supervisor.model.messages.ring import DepartRing
 from supervisor.model.messages.service import UnloadService
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects.record import Record
 from supervisor.model.projects.services import WEB_SERVER, select_project_services
 
@@ -130,7 +131,8 @@ def reset_listed(hosts: Hosts) -> None:
             continue
         change = f"{describe_return(host)}: stop its services and delete its outdated settings"
         confirm_plan([change], yes=hosts.assume_yes)
-        for name in (*list_outdated_services(hosts, host), *host.services.keys() & {WEB_SERVER}):
+        shared_services = [name for name in (WEB_SERVER, NETWORK_SERVICE) if name in host.services]
+        for name in (*list_outdated_services(hosts, host), *shared_services):
             host.send(UnloadService(name=name))
         with suppress(UnavailableError):  # The supervisor may be stopped.
             host.send(DepartRing())

@@ -93,19 +93,44 @@ def sync_passwords(hosts: Hosts, package: Package) -> None:
 
 
 def get_host_ip(host: Host) -> str:
+    """Return the address at which the project's other hosts reach the services of a host."""
+    return host.tunnel_ip if host.uses_tunnel else get_ring_ip(host)
+
+
+def get_ring_ip(host: Host) -> str:
     return host.ring_address.rpartition(":")[0]
 
 
-def restrict_postgresql_clients(hosts: Hosts, host: Host) -> None:
-    """Restrict PostgreSQL to connections from the project's hosts."""
+def format_client(ip: str) -> str:
+    return f"{ip.strip('[]')}/128" if ":" in ip else f"{ip}/32"
+
+
+def restrict_postgresql_clients(hosts: Hosts, host: Host, *, keeps_former: bool = True) -> None:
+    """Restrict PostgreSQL to connections from the project's hosts.
+
+    With `keeps_former`, a host that is moving into or out of the private network can still connect
+    from its former address.
+    """
     group = f"{hosts.project.service}-postgresql.default"
-    addresses = {
-        "127.0.0.1",
-        *(get_host_ip(client).strip("[]") for client in list_application_hosts(hosts)),
-    }
-    clients = sorted(f"{ip}/128" if ":" in ip else f"{ip}/32" for ip in addresses)
-    if settings.read_applied_config(host, group).get("clients") != clients:
-        settings.apply_config(hosts, host, group, {"clients": clients})
+    current = settings.read_applied_config(host, group).get("clients", [])
+    clients = {format_client("127.0.0.1")}
+    for client in list_application_hosts(hosts):
+        clients.add(format_client(get_host_ip(client)))
+        if keeps_former and client.tunnel_ip:
+            both = {format_client(client.tunnel_ip), format_client(get_ring_ip(client))}
+            clients |= both.intersection(current)
+    if current != sorted(clients):
+        settings.apply_config(hosts, host, group, {"clients": sorted(clients)})
+
+
+def has_former_clients(hosts: Hosts) -> bool:
+    """Return whether PostgreSQL accepts an address that a host has moved away from."""
+    group = f"{hosts.project.service}-postgresql.default"
+    clients = settings.read_applied_config(hosts.data_host, group).get("clients", [])
+    return any(
+        format_client(get_ring_ip(host) if host.uses_tunnel else host.tunnel_ip) in clients
+        for host in hosts.configured
+    )
 
 
 def disable_tls(hosts: Hosts, package: Package) -> None:

@@ -32,7 +32,7 @@ from stead.project.backups.backup_location import DEFAULT_LOCATION
 from stead.project.configuration import variables
 from stead.project.configuration.project_file import PROJECT_FILE, Login
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import data, packages, settings
+from stead.project.steps import data, packages, private_network, settings
 from stead.project.steps.web import PROXY_GROUP
 from steadlib.cli.console import warn
 from steadlib.errors import (
@@ -48,6 +48,7 @@ from supervisor.model.messages.access import ExpelMember
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
 from supervisor.model.messages.service import UnloadService
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects.record import Member, Record
 from supervisor.model.projects.services import (
     WEB_SERVER,
@@ -354,7 +355,7 @@ def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None
 
 def runs_only_project(hosts: Hosts, host: Host) -> bool:
     own_services = select_project_services(hosts.project.service, host.services)
-    return host.services.keys() <= {*own_services, WEB_SERVER}
+    return host.services.keys() <= {*own_services, WEB_SERVER, NETWORK_SERVICE}
 
 
 def remove(hosts: Hosts, host: Host) -> bool:
@@ -369,11 +370,14 @@ def remove(hosts: Hosts, host: Host) -> bool:
     services_to_unload = list(project_services)
     groups = list(list_project_groups(service))
     if is_unused:
-        if WEB_SERVER in host.services:
-            services_to_unload.append(WEB_SERVER)
+        services_to_unload += [
+            name for name in (WEB_SERVER, NETWORK_SERVICE) if name in host.services
+        ]
         groups += [PROXY_GROUP, message.SECRETS_GROUP]
     for name in services_to_unload:
         host.send(UnloadService(name=name))
+    host.refresh_services()
+    private_network.disconnect(hosts, hosts.connected[0], [host.member_id])
     if hosts.configured:
         revoke_secret_access(hosts, host.member_id, groups)
     if remaining := host.call(DeleteSecrets(service=service, with_proxy=is_unused)):

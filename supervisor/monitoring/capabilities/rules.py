@@ -158,7 +158,7 @@ def check_network(host: HostCapabilities, requirements: Requirements) -> Iterato
             WARN,
             f"the other hosts reach this host at its public address {host.address}",
             "forwarded requests and database queries are not encrypted",
-            "add --sys-ip-address with a private address to each host's stead.service",
+            f"set private-network = true in stead.toml, then run {requirements.setup_command}",
         )
     else:
         yield HostFinding("network", OK, f"the address {host.address} is public")

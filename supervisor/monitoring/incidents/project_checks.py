@@ -25,6 +25,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.jobs import all_jobs, read_host_jobs
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.record import Record
 from supervisor.model.projects.services import WEB_SERVER, is_service_healthy
@@ -145,6 +146,7 @@ class ProjectCheck:
             self._backup_job_name,
             *(f"{self._service_name}-{kind}" for kind in BACKING_SERVICES),
             WEB_SERVER,
+            *([NETWORK_SERVICE] if self._group in self._host.census.network.users else []),
         ):
             service = self._host.services.get(name)
             if service is None or self._should_skip(service):

@@ -40,7 +40,8 @@ mount -t tmpfs -o mode=755 tmpfs "$root/dev"
 for device in null:1:3 zero:1:5 full:1:7 random:1:8 urandom:1:9 tty:5:0; do
   mknod -m 666 "$root/dev/${device%%:*}" c $(echo "${device#*:}" | tr : ' ')
 done
-mkdir -p "$root/dev/pts" "$root/.old"
+mkdir -p "$root/dev/pts" "$root/dev/net" "$root/.old"
+mknod -m 666 "$root/dev/net/tun" c 10 200
 mount -t devpts -o newinstance,ptmxmode=666,gid=5 devpts "$root/dev/pts"
 ln -s pts/ptmx "$root/dev/ptmx"
 chroot "$root" sh -ec "$3"
@@ -190,6 +191,10 @@ class Lab:
 
     def address(self, host: str) -> str:
         return f"192.0.2.{10 + int(host.removeprefix('deploy@web').removesuffix('.test'))}"
+
+    def get_namespace(self, host: str) -> Path:
+        """Return the network namespace of a running host."""
+        return Path(f"/proc/{self._hosts[host].pid}/ns/net")
 
     def point(self, domain: str, *hosts: str) -> None:
         """DNS leads to these hosts."""

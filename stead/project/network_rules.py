@@ -1,0 +1,133 @@
+"""Choose the addresses and endpoints of a project's private network, and edit its configuration.
+
+All projects of a ring share one configuration, in which each project has a network of its own.
+Hosts are identified by their member IDs. This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from ipaddress import IPv4Address, IPv4Network
+from typing import Final
+from zlib import crc32
+
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from supervisor.model.private_network import Network, NetworkConfig, TunnelHost, TunnelStatus
+
+# The last range is reserved for benchmarks, so it is free even if hosts route all private ranges.
+RANGES: Final = ("10.213.0.0/20", "10.157.0.0/20", "192.168.208.0/20", "198.19.240.0/20")
+# Shorter prefixes are default routes, such as the two halves of 0.0.0.0/0 that a VPN adds.
+SPECIFIC_PREFIX_MIN: Final = 8
+ENDPOINT_ATTEMPTS_MAX: Final = 3  # Each attempt that fails delays the command by seconds.
+
+Statuses = Mapping[str, TunnelStatus]
+
+
+def list_used_networks(status: TunnelStatus) -> list[IPv4Network]:
+    networks = (IPv4Network(text, strict=False) for text in (*status.routes, *status.addresses))
+    return [network for network in networks if network.prefixlen >= SPECIFIC_PREFIX_MIN]
+
+
+def find_collision(tunnel_range: str, status: TunnelStatus) -> IPv4Network | None:
+    """Return a route or address of a host that overlaps the range."""
+    return next(filter(IPv4Network(tunnel_range).overlaps, list_used_networks(status)), None)
+
+
+def choose_range(config: NetworkConfig, statuses: Statuses) -> str:
+    """Return the configured range, or else one that no host uses, if there is any."""
+    return config.range or min(
+        RANGES, key=lambda text: any(find_collision(text, status) for status in statuses.values())
+    )
+
+
+def choose_address(config: NetworkConfig, member_id: str) -> str:
+    """Return a free address, or "" if there is none.
+
+    The search starts at a hash of the ID. A new host thus rarely gets the address of a former host,
+    or one that another project assigns at the same time.
+    """
+    network = IPv4Network(config.range)
+    taken = {host.address for host in config.hosts.values()}
+    count, start = network.num_addresses - 2, crc32(member_id.encode())
+    candidates = (str(network[1 + (start + offset) % count]) for offset in range(count))
+    return next((address for address in candidates if address not in taken), "")
+
+
+def list_private_addresses(member_id: str, statuses: Statuses) -> list[str]:
+    """Return a host's private addresses to which another host has a route."""
+    others = [status for other, status in statuses.items() if other != member_id]
+    routes = [network for status in others for network in list_used_networks(status)]
+    return [
+        address
+        for address in statuses[member_id].addresses
+        if not IPv4Address(address).is_global
+        and any(IPv4Address(address) in route for route in routes)
+        and not any(address in status.addresses for status in others)  # Such as Docker's bridge.
+    ]
+
+
+def list_endpoint_choices(config: NetworkConfig, statuses: Statuses) -> list[dict[str, str]]:
+    """Return the endpoints to try for the new hosts, in order. The last choice uses none."""
+    candidates = {
+        member_id: addresses
+        for member_id in statuses.keys() - config.hosts.keys()
+        if (addresses := list_private_addresses(member_id, statuses))
+    }
+    attempts = min(ENDPOINT_ATTEMPTS_MAX, max(map(len, candidates.values()), default=0))
+    choices = [
+        {
+            member_id: addresses[index % len(addresses)]
+            for member_id, addresses in candidates.items()
+        }
+        for index in range(attempts)
+    ]
+    return [*choices, {}]
+
+
+def with_peers(
+    config: NetworkConfig, name: str, statuses: Statuses, endpoints: Mapping[str, str]
+) -> NetworkConfig:
+    """Connect hosts to a network without moving traffic. Known hosts keep their addresses."""
+    config = replace(config, range=choose_range(config, statuses))
+    for member_id, status in sorted(statuses.items()):
+        host = config.hosts.get(member_id) or TunnelHost(
+            choose_address(config, member_id), "", endpoints.get(member_id, "")
+        )
+        host = replace(host, public_key=status.public_key)
+        config = replace(config, hosts={**config.hosts, member_id: host})
+    network = config.networks.get(name, Network())
+    network = replace(network, peers=tuple(sorted({*network.peers, *statuses})))
+    return replace(config, networks={**config.networks, name: network})
+
+
+def with_users(
+    config: NetworkConfig, name: str, users: Collection[str], groups: Collection[str]
+) -> NetworkConfig:
+    network = replace(config.networks[name], users=tuple(sorted(users)), groups=tuple(groups))
+    return replace(config, networks={**config.networks, name: network})
+
+
+def without_peers(config: NetworkConfig, name: str, member_ids: Collection[str]) -> NetworkConfig:
+    """Remove hosts from a network, and forget those that belong to no other network."""
+    networks = dict(config.networks)
+    network = networks.pop(name, Network())
+    if peers := tuple(peer for peer in network.peers if peer not in member_ids):
+        users = tuple(user for user in network.users if user in peers)
+        networks[name] = replace(network, peers=peers, users=users)
+    unused = set(member_ids).difference(*(other.peers for other in networks.values()))
+    hosts = {member_id: host for member_id, host in config.hosts.items() if member_id not in unused}
+    return replace(config, range=config.range if hosts else "", hosts=hosts, networks=networks)
+
+
+def diff_configs(old: NetworkConfig, new: NetworkConfig) -> tuple[dict[str, object], list[str]]:
+    """Return the values to set and the keys to unset, so that concurrent changes are kept."""
+    changes: dict[str, object] = {} if new.range == old.range else {"range": new.range}
+    removed: list[str] = []
+    for table in ("hosts", "networks"):
+        before, after = getattr(old, table), getattr(new, table)
+        if changed := {key: value for key, value in after.items() if before.get(key) != value}:
+            changes[table] = to_builtins(changed)
+        removed += [f"{table}.{key}" for key in before if key not in after]
+    return changes, removed

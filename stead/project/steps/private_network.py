@@ -1,0 +1,280 @@
+"""Connect a project's hosts with WireGuard, and move its traffic into or out of that tunnel.
+
+Both paths work throughout a move. `set_up` tests the tunnel, lets PostgreSQL accept both addresses
+of each host, and moves the binds and routes. The deployment then changes DATABASE_URL, and `finish`
+closes the path that is no longer used. Each step can be repeated after an interruption.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from itertools import permutations
+from typing import Final
+
+import msgspec
+
+from stead.project import network_rules
+from stead.project.agent_protocol.operations import GetInventory, ReadFile
+from stead.project.configuration.project_file import PROJECT_FILE
+from stead.project.confirmation import confirm_plan
+from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.steps import application, backing_services, settings, web
+from steadlib.cli.console import say
+from steadlib.errors import ConflictError, FormatError, ServiceError, SteadError, UnavailableError
+from supervisor.model.messages.service import LoadService, StartService, UnloadService
+from supervisor.model.private_network import (
+    NETWORK_GROUP,
+    NETWORK_SERVICE,
+    STATUS_FILE,
+    Link,
+    Network,
+    NetworkConfig,
+    TunnelStatus,
+    describe_link,
+)
+from supervisor.model.projects.services import list_project_groups
+
+PACKAGE: Final = f"stead/{NETWORK_SERVICE}"
+START_TIMEOUT_S: Final = 120
+# WireGuard repeats a lost handshake after five seconds.
+PRIVATE_ENDPOINT_TIMEOUT_S: Final = 12.0
+TEST_TIMEOUT_S: Final = 30.0
+POLL_S: Final = 0.3
+
+
+def set_up(hosts: Hosts, members: Sequence[Host]) -> None:
+    """Apply the `private-network` setting to the hosts that will run the application."""
+    project, source = hosts.project, hosts.data_host
+    config = read_config(source)
+    is_new = project.service not in config.networks
+    if is_new and not (project.uses_private_network and len(members) > 1):
+        return
+    users = set(config.networks.get(project.service, Network()).users)
+    if project.uses_private_network:
+        connect(hosts, members)
+        users |= {host.member_id for host in members}
+    elif users:
+        change = f"stop encrypting the traffic of {project.service} between its hosts"
+        confirm_plan([change], yes=hosts.assume_yes)
+        users = set()
+    config = read_config(source)
+    for host in hosts.connected:
+        if (entry := config.hosts.get(host.member_id)) is not None:
+            host.tunnel_ip, host.uses_tunnel = entry.address, host.member_id in users
+    groups = list_project_groups(project.service)
+    moved = network_rules.with_users(config, project.service, users, groups)
+    if moved != config:
+        say(f"moving traffic {'into' if users else 'out of'} the private network")
+        if is_postgresql_ready(hosts):
+            backing_services.restrict_postgresql_clients(hosts, source)
+        write_config(hosts, source, config, moved)
+        await_addresses(hosts, includes_old_instances=True)
+
+
+def finish(hosts: Hosts) -> None:
+    """Close the path that the project no longer uses, and disconnect its lost hosts."""
+    source = hosts.data_host
+    if (network := read_config(source).networks.get(hosts.project.service)) is None:
+        return
+    unused = set(network.peers) - {host.member_id for host in hosts.configured if host.uses_tunnel}
+    has_former_clients = is_postgresql_ready(hosts) and backing_services.has_former_clients(hosts)
+    await_addresses(hosts, includes_old_instances=bool(unused) or has_former_clients)
+    if has_former_clients:
+        backing_services.restrict_postgresql_clients(hosts, source, keeps_former=False)
+    disconnect(hosts, source, unused)
+
+
+def disconnect(hosts: Hosts, source: Host, member_ids: Collection[str]) -> None:
+    """Remove hosts from the project's network, and stop the tunnels that nothing else needs."""
+    config = read_config(source)
+    if hosts.project.service in config.networks:
+        remaining = network_rules.without_peers(config, hosts.project.service, member_ids)
+        write_config(hosts, source, config, remaining)
+        unload_unused([host for host in hosts.connected if host.member_id in member_ids], remaining)
+
+
+def unload_unused(candidates: Sequence[Host], config: NetworkConfig) -> None:
+    for host in candidates:
+        if host.member_id not in config.hosts and NETWORK_SERVICE in host.services:
+            host.send(UnloadService(name=NETWORK_SERVICE))
+            host.refresh_services()
+
+
+def read_config(host: Host) -> NetworkConfig:
+    try:
+        return msgspec.convert(settings.read_applied_config(host, NETWORK_GROUP), NetworkConfig)
+    except msgspec.ValidationError as error:
+        raise FormatError(
+            f"configuration of {NETWORK_GROUP}",
+            f"is invalid: {error}",
+            next=f"on {host.label}: sudo stead config history {NETWORK_GROUP}",
+        ) from None
+
+
+def write_config(hosts: Hosts, source: Host, old: NetworkConfig, new: NetworkConfig) -> None:
+    if new != old:
+        changes, removed = network_rules.diff_configs(old, new)
+        # The group may have unreachable members that belong to other projects.
+        settings.apply_config(hosts, source, NETWORK_GROUP, changes, unset=removed, wait=False)
+        settings.wait_for_replication(source, hosts.connected)
+
+
+def read_status(host: Host) -> TunnelStatus:
+    chunks: list[bytes] = []
+    host.call(ReadFile(f"/hab/svc/{NETWORK_SERVICE}/{STATUS_FILE}"), sink=chunks.append)
+    return msgspec.json.decode(b"".join(chunks), type=TunnelStatus)
+
+
+def read_statuses(members: Sequence[Host]) -> dict[str, TunnelStatus]:
+    statuses = map_concurrently(members, read_status)
+    return {host.member_id: status for host, status in zip(members, statuses, strict=True)}
+
+
+def load_service(host: Host) -> None:
+    """Run the newest installed release of the tunnel."""
+    installed = host.call(GetInventory()).installed
+    releases = [ident for ident in installed if ident.startswith(f"{PACKAGE}/")]
+    if not releases:
+        raise ConflictError(
+            f"Stead on {host.label}",
+            f"lacks the package {PACKAGE}",
+            next=f"use a newer release of Stead, with this host listed in {PROJECT_FILE}",
+        )
+    row = host.services.get(NETWORK_SERVICE)
+    if row is None or (
+        row.ident == PACKAGE and row.release != max(releases, key=web.extract_release)
+    ):
+        host.say("starting the private network")
+        host.send(LoadService(ident=PACKAGE, force=True, wait_s=START_TIMEOUT_S))
+    elif not row.ready:
+        host.send(StartService(name=NETWORK_SERVICE, wait_s=START_TIMEOUT_S))
+    host.refresh_services()
+
+
+def connect(hosts: Hosts, members: Sequence[Host]) -> None:
+    """Start the tunnels and test new links. After a failure, the configuration is as before."""
+    source, name = hosts.data_host, hosts.project.service
+    original = current = read_config(source)
+    try:
+        map_concurrently(members, load_service)
+        statuses = read_statuses(members)
+        is_tested = statuses.keys() <= set(original.networks.get(name, Network()).users)
+        if is_tested and network_rules.with_peers(original, name, statuses, {}) == original:
+            return
+        say("testing the private network between all hosts")
+        for endpoints in network_rules.list_endpoint_choices(original, statuses):
+            attempt = network_rules.with_peers(original, name, statuses, endpoints)
+            reject_collisions(members, statuses, attempt)
+            write_config(hosts, source, current, attempt)
+            current = attempt
+            timeout_s = PRIVATE_ENDPOINT_TIMEOUT_S if endpoints else TEST_TIMEOUT_S
+            if (error := await_links(members, attempt, timeout_s)) is None:
+                return
+        assert error is not None
+        error.cause += "; no traffic was moved"
+        error.next = (
+            f"{error.next}, then run the command again; or, on a network that you trust, set "
+            f"private-network = false in {PROJECT_FILE}"
+        )
+        raise error
+    except SteadError:
+        with suppress(SteadError):  # Report the original error rather than a failure to clean up.
+            write_config(hosts, source, current, original)
+            unload_unused(members, original)
+        raise
+
+
+def reject_collisions(
+    members: Sequence[Host], statuses: network_rules.Statuses, config: NetworkConfig
+) -> None:
+    for host in members:
+        entry = config.hosts[host.member_id]
+        if route := network_rules.find_collision(config.range, statuses[host.member_id]):
+            cause = f"already uses {route}, which overlaps the private network {config.range}"
+        elif not entry.address:
+            cause = f"cannot get an address, because the private network {config.range} is full"
+        elif sum(other.public_key == entry.public_key for other in config.hosts.values()) > 1:
+            raise ConflictError(
+                host.label,
+                "has the same WireGuard key as another host",
+                next=f"delete /hab/svc/{NETWORK_SERVICE}/data on it, then run the command again",
+            )
+        else:
+            continue
+        next_step = 'see "Choose the address range" in docs/reference/private-network.md'
+        raise ConflictError(host.label, cause, next=next_step)
+
+
+def await_links(
+    members: Sequence[Host], config: NetworkConfig, timeout_s: float
+) -> UnavailableError | None:
+    """Wait until full-size packets pass between every pair of hosts, or return the reason."""
+    deadline = time.monotonic() + timeout_s
+    while (error := find_broken_link(members, config)) and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+    return error
+
+
+def find_broken_link(members: Sequence[Host], config: NetworkConfig) -> UnavailableError | None:
+    statuses = read_statuses(members)
+    for host in members:
+        if cause := statuses[host.member_id].error:
+            return UnavailableError(f"the private network on {host.label}", cause, next="fix that")
+    for host, peer in permutations(members, 2):
+        link = statuses[host.member_id].links.get(peer.member_id)
+        if (link or Link()).state != "up":
+            cause, advice = describe_link(link, peer.label, config.port)
+            return UnavailableError(host.label, cause, next=advice)
+    return None
+
+
+def is_postgresql_ready(hosts: Hosts) -> bool:
+    hosts.data_host.refresh_services()
+    row = hosts.data_host.services.get(f"{hosts.project.service}-postgresql")
+    return row is not None and row.ready
+
+
+def await_addresses(hosts: Hosts, *, includes_old_instances: bool) -> None:
+    """Wait until the application runs with its new addresses.
+
+    With `includes_old_instances`, also wait until the instances that it has replaced have exited.
+    """
+    service = hosts.project.service
+    # An application that is not working must not delay the deployment that repairs it.
+    serving = [host for host in hosts.running if host.services[service].ready]
+    deadline = time.monotonic() + application.START_TIMEOUT_S * len(serving)
+    for host in (host for host in serving if host.tunnel_ip):
+        while True:
+            host.refresh_services()
+            row = host.services[service]
+            has_moved = (row.address == host.tunnel_ip) == host.uses_tunnel
+            is_changing = includes_old_instances and (row.earlier or row.next or not row.ready)
+            if row.state == "crash-looping" or (has_moved and not is_changing):
+                break
+            if time.monotonic() > deadline:
+                raise ServiceError(
+                    f"{service} on {host.label}",
+                    f"has not switched to its new addresses: {row.because}",
+                    next=hosts.project.format_command(f"--on {host.label} why {service}"),
+                )
+            time.sleep(POLL_S)
+
+
+def list_problems(hosts: Hosts) -> list[str]:
+    """Report the hosts whose traffic is not in the tunnel although stead.toml requests that."""
+    project = hosts.project
+    if not project.uses_private_network or len(project.hosts) < 2:
+        return []
+    network = read_config(hosts.configured[0]).networks.get(project.service, Network())
+    members = hosts.project_record.hosts
+    labels = [
+        host.label
+        for host in hosts.configured
+        if NETWORK_SERVICE not in host.services
+        or project.group not in network.groups
+        or (host.id in members and members[host.id].member_id not in network.users)
+    ]
+    problem = f"the private network is not in force on {', '.join(labels)}"
+    return [f"{problem}; next: {project.format_command('up')}"] if labels else []

@@ -1,0 +1,110 @@
+"""A running project moves into the private network, changes its hosts, and moves out again."""
+
+import json
+import subprocess
+
+import pytest
+
+from tests.e2e.projects.test_up import DOMAIN, deployed, pages
+from tests.stead.project.lab import Lab
+from tests.stead.project.laptop import Laptop
+from tests.supervisor.ring.lock.keys import write_key
+from tests.waiting import until
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2800)]
+
+# Each request opens a connection to PostgreSQL, which responds with R if it accepts the client.
+CONNECT = r"""
+    my ($server_address) = $ENV{DATABASE_URL} =~ m{@([^/]+)};
+    my $database = IO::Socket::INET->new(PeerAddr => $server_address, Timeout => 5);
+    if ($database) {
+        print $database pack("N2", 18, 196608), "user\0app\0\0";
+        read $database, $word, 1;
+    } else { $word = "unreachable" }
+    print $client"""
+SERVED = {"R fine"}
+
+
+def ip(lab: Lab, host: str, command: str) -> str:
+    argv = ["nsenter", f"--net={lab.get_namespace(host)}", "ip", *command.split()]
+    return subprocess.check_output(argv, text=True)
+
+
+def list_clients(lab: Lab, host: str) -> set[str]:
+    rules = lab.run(host, "cat /hab/svc/greeter-postgresql/config/pg_hba.conf").stdout
+    addresses = {line.split()[3] for line in rules.splitlines() if line.startswith("host")}
+    return {address.removesuffix("/32") for address in addresses} - {"127.0.0.1"}
+
+
+def list_tunnel_addresses(lab: Lab, *hosts: str) -> set[str]:
+    return {ip(lab, host, "-br -4 address show stead0").split()[2].split("/")[0] for host in hosts}
+
+
+def has_remains(lab: Lab, host: str) -> bool:
+    return "stead0" in ip(lab, host, "link") or "unreachable" in ip(lab, host, "route")
+
+
+def test_a_locked_and_isolated_project_uses_the_private_network_from_start_to_end(
+    ann: Laptop, hosts: Lab, tmp_path
+) -> None:
+    line = write_key(tmp_path / "keys", "ann")
+    ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
+    first, second = deployed(
+        ann, 2, f'operators = ["{line}"]\ndatabase = "postgresql"\nisolate = true\n'
+    )
+    ann.commit("server.pl", "\n    print $client", CONNECT)
+    ann.stead("up")
+    for number, host in enumerate((first, second), start=1):  # The provider's private network.
+        ip(hosts, host, f"address add 10.7.0.{number}/24 dev eth0")
+
+    ann.commit("stead.toml", "", "private-network = true\n")
+    ann.stead("status", code=12)
+    ip(hosts, second, "rule add ipproto udp dport 9639 blackhole")
+    with hosts.requests(second, DOMAIN) as responses:
+        ann.stead("up", code=7)
+        until("the attempt is undone", lambda: not has_remains(hosts, first))
+        assert list_clients(hosts, first) == {hosts.address(first), hosts.address(second)}
+        ip(hosts, second, "rule del ipproto udp dport 9639 blackhole")
+        ann.stead("up")
+        assert list_clients(hosts, first) == list_tunnel_addresses(hosts, first, second)
+        status = json.loads(hosts.run(first, "cat /hab/svc/private-network/var/status.json").stdout)
+        assert [link["endpoint"] for link in status["links"].values()] == ["10.7.0.2"]
+        assert (
+            hosts.run(second, "stead config apply private-network.default mtu=900").returncode == 8
+        )
+
+        (third,) = hosts.boot(1)
+        hosts.point(DOMAIN, first, second, third)
+        ann.stead("host", "add", third)
+    assert set(responses) == pages(hosts, [first, second, third]) == SERVED
+    assert ann.json("status")["problems"] == []
+
+    ip(hosts, third, "rule add ipproto udp dport 9639 blackhole")
+    until(
+        "the link is reported",
+        lambda: json.loads(hosts.run(first, "stead svc status private-network --json").stdout)[0][
+            "degraded"
+        ],
+    )
+    ann.stead("status", code=12)
+    hosts.lose(third)
+    hosts.switch_on(third)
+    until("the rebooted host serves", lambda: pages(hosts, [third]) == SERVED, within_s=180)
+
+    ann.stead("host", "remove", second, "--yes", "--purge")
+    assert not has_remains(hosts, second)
+    assert hosts.run(second, "ls -d /hab").stdout == ""
+    assert list_clients(hosts, first) == list_tunnel_addresses(hosts, first, third)
+
+    ann.stead("backup")
+    ann.stead("restore", "--yes", f"--host={third}", f"--host={(fourth := hosts.boot(1)[0])}")
+    assert list_clients(hosts, third) == list_tunnel_addresses(hosts, third, fourth)
+    assert not has_remains(hosts, first)
+
+    ann.commit("stead.toml", "private-network = true", "private-network = false")
+    with hosts.requests(fourth, DOMAIN) as responses:
+        ann.stead("up", "--yes")
+    assert set(responses) == pages(hosts, [third, fourth]) == SERVED
+    assert list_clients(hosts, third) == {hosts.address(third), hosts.address(fourth)}
+    assert not any(has_remains(hosts, host) for host in (third, fourth))
+    assert ann.json("status")["problems"] == []

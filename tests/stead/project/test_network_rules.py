@@ -1,0 +1,59 @@
+"""The choice of tunnel addresses and endpoints, and the sharing of hosts between projects."""
+
+from ipaddress import IPv4Address, IPv4Network
+
+from stead.project import network_rules
+from supervisor.model.private_network import NetworkConfig, TunnelStatus
+
+EMPTY = NetworkConfig()
+
+
+def build_statuses(*names: str) -> dict[str, TunnelStatus]:
+    return {name: TunnelStatus(f"key of {name}") for name in names}
+
+
+def test_the_range_avoids_the_routes_of_all_hosts_but_not_their_default_routes() -> None:
+    vpn = TunnelStatus("a", routes=("0.0.0.0/0", "0.0.0.0/1", "128.0.0.0/1"))
+    assert network_rules.choose_range(EMPTY, {"a": vpn}) == network_rules.RANGES[0]
+    crowded = TunnelStatus("b", routes=("10.0.0.0/8",), addresses=("192.168.208.7",))
+    assert network_rules.choose_range(EMPTY, {"a": vpn, "b": crowded}) == network_rules.RANGES[-1]
+
+
+def test_addresses_are_unique_and_survive_new_hosts_and_new_keys() -> None:
+    small = NetworkConfig(range="10.1.0.0/29")
+    first = network_rules.with_peers(small, "shop", build_statuses(*"def"), {})
+    statuses = build_statuses(*"abcdef") | {"d": TunnelStatus("new key")}
+    second = network_rules.with_peers(first, "shop", statuses, {})
+    assert all(second.hosts[name].address == first.hosts[name].address for name in "def")
+    assert second.hosts["d"].public_key == "new key"
+    addresses = {IPv4Address(host.address) for host in second.hosts.values()}
+    assert addresses == set(IPv4Network(small.range).hosts())
+    assert network_rules.choose_address(second, "g") == ""
+
+
+def test_private_addresses_that_a_peer_can_route_to_are_tried_first() -> None:
+    """The hosts have a public address, Docker's bridge, and two networks of their provider."""
+    routes = ("0.0.0.0/0", "8.1.0.0/20", "172.17.0.0/16", "10.10.0.0/16", "10.114.0.0/20")
+    statuses = {
+        str(n): TunnelStatus(
+            "key",
+            routes=routes,
+            addresses=(f"8.1.0.{n}", "172.17.0.1", f"10.10.0.{n}", f"10.114.0.{n}"),
+        )
+        for n in (1, 2)
+    } | {"elsewhere": TunnelStatus("key", addresses=("192.168.0.4",))}
+    assert network_rules.list_endpoint_choices(EMPTY, statuses) == [
+        {"1": "10.10.0.1", "2": "10.10.0.2"},
+        {"1": "10.114.0.1", "2": "10.114.0.2"},
+        {},
+    ]
+    connected = network_rules.with_peers(EMPTY, "shop", statuses, {})
+    assert network_rules.list_endpoint_choices(connected, statuses) == [{}]
+
+
+def test_a_project_that_leaves_keeps_the_hosts_of_other_projects_connected() -> None:
+    blog = network_rules.with_peers(EMPTY, "blog", build_statuses("b", "c"), {})
+    both = network_rules.with_peers(blog, "shop", build_statuses("a", "b"), {})
+    assert network_rules.without_peers(both, "shop", ["a", "b"]) == blog
+    assert network_rules.diff_configs(both, blog) == ({}, ["hosts.a", "networks.shop"])
+    assert network_rules.without_peers(blog, "blog", ["b", "c"]) == EMPTY
