@@ -15,8 +15,7 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// The interface outlives this process, so that a restart only delays packets. The supervisor
-// deletes it when the host leaves the private network.
+// The interface outlives this process, so that a restart only delays packets.
 const interfaceName = "stead0"
 
 // openInterface creates or adopts the interface. It returns the name of the implementation, and a
@@ -92,6 +91,12 @@ func openPersistentTUN(mtu int) (tun.Device, error) {
 		return nil, err
 	}
 	return tunDevice, nil
+}
+
+func deleteInterface() {
+	if link, err := netlink.LinkByName(interfaceName); err == nil {
+		netlink.LinkDel(link)
+	}
 }
 
 // configureInterface gives the interface exactly this address and MTU, and brings it up.

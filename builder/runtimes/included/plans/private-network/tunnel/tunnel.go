@@ -89,10 +89,15 @@ func (t *tunnel) apply(settingsPath string) error {
 	if err != nil {
 		return err
 	}
-	if wanted != t.device || (t.prober != nil && !isConfigured(wanted)) {
+	wasOpen := t.prober != nil
+	if wasOpen && (wanted != t.device || !isConfigured(wanted)) {
 		t.close()
 	}
 	if wanted == (device{}) {
+		if wasOpen {
+			// The supervisor deletes it too, but the previous round may have created it again.
+			deleteInterface()
+		}
 		return nil
 	}
 	if t.prober == nil {
