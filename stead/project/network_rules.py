@@ -18,6 +18,9 @@ from supervisor.model.private_network import Network, NetworkConfig, TunnelHost,
 
 # The last range is reserved for benchmarks, so it is free even if hosts route all private ranges.
 RANGES: Final = ("10.213.0.0/20", "10.157.0.0/20", "192.168.208.0/20", "198.19.240.0/20")
+PRIVATE_NETWORKS: Final = tuple(
+    map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"))
+)
 # Shorter prefixes are default routes, such as the two halves of 0.0.0.0/0 that a VPN adds.
 SPECIFIC_PREFIX_MIN: Final = 8
 ENDPOINT_ATTEMPTS_MAX: Final = 3  # Each attempt that fails delays the command by seconds.
@@ -62,7 +65,7 @@ def list_private_addresses(member_id: str, statuses: Statuses) -> list[str]:
     return [
         address
         for address in statuses[member_id].addresses
-        if not IPv4Address(address).is_global
+        if any(IPv4Address(address) in network for network in PRIVATE_NETWORKS)
         and any(IPv4Address(address) in route for route in routes)
         and not any(address in status.addresses for status in others)  # Such as Docker's bridge.
     ]
