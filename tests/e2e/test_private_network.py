@@ -35,7 +35,7 @@ pytestmark = [
 ]
 
 APPLICATION = """
-import hashlib, http.server
+import http.server
 class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
@@ -112,10 +112,12 @@ class Ring:
         with entered(Path("/run/netns", self.net.space(number))):
             return socket.create_connection((address, port), timeout=120)
 
-    def post(self, number: int, body: bytes = b"hello") -> tuple[str | None, bytes]:
-        """Send a request to a host's proxy. Return the source that `shop` saw, and the echo."""
+    def post(
+        self, number: int, body: bytes = b"hello", to: tuple[str, int] = ("127.0.0.1", 80)
+    ) -> tuple[str | None, bytes]:
+        """Send a request, by default to the proxy. Return its source at `shop`, and the echo."""
         with closing(http.client.HTTPConnection("shop.test")) as connection:
-            connection.sock = self.connect(number, "127.0.0.1", 80)
+            connection.sock = self.connect(number, *to)
             connection.request("POST", "/", body)
             response = connection.getresponse()
             return response.getheader("Client"), response.read()
@@ -241,7 +243,8 @@ def test_traffic_moves_into_the_tunnel_and_out_of_it_without_a_failed_request(ri
 
     ring.set_path_mtu(1280)
     body = random.Random(1).randbytes(100_000_000)
-    assert hashlib.sha256(ring.post(FRONT, body)[1]).digest() == hashlib.sha256(body).digest()
+    _, echo = ring.post(FRONT, body, to=(TUNNEL_ADDRESSES[BACK], 8000))
+    assert hashlib.sha256(echo).digest() == hashlib.sha256(body).digest()
     ring.set_path_mtu(1500)
 
     with ring.requests():
