@@ -79,9 +79,10 @@ def finish(hosts: Hosts) -> None:
     if (network := read_config(source).networks.get(hosts.project.service)) is None:
         return
     unused = set(network.peers) - {host.member_id for host in hosts.configured if host.uses_tunnel}
-    has_former_clients = is_postgresql_ready(hosts) and backing_services.has_former_clients(hosts)
+    has_postgresql = is_postgresql_ready(hosts)
+    has_former_clients = has_postgresql and backing_services.has_former_clients(hosts)
     await_addresses(hosts, includes_old_instances=bool(unused) or has_former_clients)
-    if has_former_clients:
+    if has_postgresql:  # This also drops the hosts that have just been removed.
         backing_services.restrict_postgresql_clients(hosts, source, keeps_former=False)
     disconnect(hosts, source, unused)
 
