@@ -71,11 +71,22 @@ def list_private_addresses(member_id: str, statuses: Statuses) -> list[str]:
     ]
 
 
+def list_users(config: NetworkConfig) -> set[str]:
+    """Return the hosts whose tunnel is in use. Any other endpoint may never have passed a test."""
+    return {user for network in config.networks.values() for user in network.users}
+
+
+def bypasses_tunnel(config: NetworkConfig, database: str) -> bool:
+    """Return whether a recorded database, `HOST_ID IP:PORT`, has an address outside the tunnel."""
+    ip = database.partition(" ")[2].rpartition(":")[0]
+    return ip not in {"", "127.0.0.1", *(host.address for host in config.hosts.values())}
+
+
 def list_endpoint_choices(config: NetworkConfig, statuses: Statuses) -> list[dict[str, str]]:
     """Return the endpoints to try for the new hosts, in order. The last choice uses none."""
     candidates = {
         member_id: addresses
-        for member_id in statuses.keys() - config.hosts.keys()
+        for member_id in statuses.keys() - list_users(config)
         if (addresses := list_private_addresses(member_id, statuses))
     }
     attempts = min(ENDPOINT_ATTEMPTS_MAX, max(map(len, candidates.values()), default=0))
@@ -95,9 +106,9 @@ def with_peers(
     """Connect hosts to a network without moving traffic. Known hosts keep their addresses."""
     config = replace(config, range=choose_range(config, statuses))
     for member_id, status in sorted(statuses.items()):
-        host = config.hosts.get(member_id) or TunnelHost(
-            choose_address(config, member_id), "", endpoints.get(member_id, "")
-        )
+        host = config.hosts.get(member_id) or TunnelHost(choose_address(config, member_id), "", "")
+        if member_id not in list_users(config):
+            host = replace(host, endpoint=endpoints.get(member_id, ""))
         host = replace(host, public_key=status.public_key)
         config = replace(config, hosts={**config.hosts, member_id: host})
     network = config.networks.get(name, Network())

@@ -17,7 +17,7 @@ from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject,
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from steadlib.errors import ConflictError
 from supervisor.cli.systemd.host_setup import SYSTEM
-from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_SERVICE, STATUS_FILE
 from supervisor.model.projects.services import WEB_SERVER, list_possible_services
 
 # Everything else in a service's directory can contain its secrets.
@@ -36,7 +36,10 @@ def delete_secrets(request: DeleteSecrets) -> list[str]:
     )
     paths = [path for path in entries if path.name not in KEPT_DIRECTORIES]
     if request.with_proxy:
-        paths += [ROOT.service(WEB_SERVER), ROOT.service(NETWORK_SERVICE)]
+        paths.append(ROOT.service(WEB_SERVER))
+        # Without the status file, the directory belongs to a user's service with the same name.
+        if (ROOT.service(NETWORK_SERVICE) / STATUS_FILE).exists():
+            paths.append(ROOT.service(NETWORK_SERVICE))
     return delete(*paths)
 
 

@@ -13,9 +13,11 @@ from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import packages, settings
 from stead.project.steps.build import Builder
+from steadlib.cli.console import warn
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService
 
 READY_TIMEOUT_S = 300
+DATABASE_URL_KEY = "env.DATABASE_URL"
 
 
 def install(hosts: Hosts, builder: Builder | None, package: Package) -> None:
@@ -157,17 +159,36 @@ def provide_database_url(hosts: Hosts, host: Host, taken_ports: set[int]) -> Non
     password = host.call(GetDatabasePassword(project.service))
     server_address = start_postgresql(hosts, host, password, taken_ports)
     database_id = f"{host.id} {server_address}"  # This changes if the server moves.
-    if (
-        hosts.project_record.database != database_id
-        or "DATABASE_URL" not in settings.read_applied_config(host, project.group).get("env", {})
-    ):
-        account = BACKING_SERVICES["postgresql"].account  # The name of the user and the database.
-        url = f"postgresql://{account}:{password}@{server_address}/{account}"
-        settings.store_secret(
-            hosts, host, project.group, "env.DATABASE_URL", url, wait=bool(hosts.running)
-        )
-        hosts.update_record(database=database_id)
-        host.say("set DATABASE_URL to the PostgreSQL server on this host")
+    if "DATABASE_URL" in settings.read_applied_config(host, project.group).get("env", {}):
+        if hosts.project_record.database == database_id:
+            return
+        if former_address := find_former_database_address(hosts):
+            generated = {DATABASE_URL_KEY: format_database_url(password, former_address)}
+            if not settings.find_unchanged_secrets(host, project.group, generated):
+                warn(
+                    f"DATABASE_URL was set by hand, so it keeps its address; next: unset it, and "
+                    f"run {project.format_command('up')}"
+                )
+                return
+    url = format_database_url(password, server_address)
+    settings.store_secret(
+        hosts, host, project.group, DATABASE_URL_KEY, url, wait=bool(hosts.running)
+    )
+    hosts.update_record(database=database_id)
+    host.say("set DATABASE_URL to the PostgreSQL server on this host")
+
+
+def format_database_url(password: str, address: str) -> str:
+    account = BACKING_SERVICES["postgresql"].account  # The name of the user and the database.
+    return f"postgresql://{account}:{password}@{address}/{account}"
+
+
+def find_former_database_address(hosts: Hosts) -> str:
+    """Return the address in DATABASE_URL if it has yet to move into or out of the tunnel."""
+    host = hosts.data_host
+    host_id, _, address = hosts.project_record.database.partition(" ")
+    former_ip = get_ring_ip(host) if host.uses_tunnel else host.tunnel_ip
+    return address if (host_id, address.rpartition(":")[0]) == (host.id, former_ip) else ""
 
 
 def admit_group(host: Host, name: str, group: str) -> None:

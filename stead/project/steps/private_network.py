@@ -78,6 +78,8 @@ def finish(hosts: Hosts) -> None:
     source = hosts.data_host
     if (network := read_config(source).networks.get(hosts.project.service)) is None:
         return
+    if hosts.project.database and backing_services.find_former_database_address(hosts):
+        return  # DATABASE_URL may still need the former path.
     unused = set(network.peers) - {host.member_id for host in hosts.configured if host.uses_tunnel}
     has_postgresql = is_postgresql_ready(hosts)
     has_former_clients = has_postgresql and backing_services.has_former_clients(hosts)
@@ -98,7 +100,7 @@ def disconnect(hosts: Hosts, source: Host, member_ids: Collection[str]) -> None:
 
 def unload_unused(candidates: Sequence[Host], config: NetworkConfig) -> None:
     for host in candidates:
-        if host.member_id not in config.hosts and NETWORK_SERVICE in host.services:
+        if host.member_id not in config.hosts and runs_tunnel(host):
             host.send(UnloadService(name=NETWORK_SERVICE))
             host.refresh_services()
 
@@ -231,6 +233,24 @@ def find_broken_link(members: Sequence[Host], config: NetworkConfig) -> Unavaila
     return None
 
 
+def are_links_up(hosts: Hosts, host: Host) -> bool:
+    """Return whether a host reaches the project's other hosts through its tunnel, if it has one."""
+    if not hosts.project.uses_private_network or not runs_tunnel(host):
+        return True
+    members = {
+        member.member_id for member in hosts.project_record.hosts.values() if not member.departed
+    }
+    status = read_status(host)
+    states = {link.state for peer, link in status.links.items() if peer in members}
+    return not status.error and states <= {"up"}
+
+
+def runs_tunnel(host: Host) -> bool:
+    """Return whether a host has Stead's tunnel, as opposed to another service with that name."""
+    row = host.services.get(NETWORK_SERVICE)
+    return row is not None and f"{row.ident}/".startswith(f"{PACKAGE}/")
+
+
 def is_postgresql_ready(hosts: Hosts) -> bool:
     hosts.data_host.refresh_services()
     row = hosts.data_host.services.get(f"{hosts.project.service}-postgresql")
@@ -268,7 +288,8 @@ def list_problems(hosts: Hosts) -> list[str]:
     project = hosts.project
     if not project.uses_private_network or len(project.hosts) < 2:
         return []
-    network = read_config(hosts.configured[0]).networks.get(project.service, Network())
+    config = read_config(hosts.configured[0])
+    network = config.networks.get(project.service, Network())
     members = hosts.project_record.hosts
     labels = [
         host.label
@@ -277,5 +298,9 @@ def list_problems(hosts: Hosts) -> list[str]:
         or project.group not in network.groups
         or (host.id in members and members[host.id].member_id not in network.users)
     ]
-    problem = f"the private network is not in force on {', '.join(labels)}"
-    return [f"{problem}; next: {project.format_command('up')}"] if labels else []
+    up_command = project.format_command("up")
+    if labels:
+        return [f"the private network is not in force on {', '.join(labels)}; next: {up_command}"]
+    if project.database and network_rules.bypasses_tunnel(config, hosts.project_record.database):
+        return [f"DATABASE_URL may bypass the private network; next: {up_command}"]
+    return []

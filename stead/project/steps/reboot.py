@@ -15,6 +15,7 @@ from typing import Final
 from stead.project import reboot_rules
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.ssh_transport.ssh import Ssh
+from stead.project.steps import private_network
 from steadlib.errors import (
     ConflictError,
     ErrorCode,
@@ -135,6 +136,8 @@ def wait_until_recovered(hosts: Hosts, host: Host, deadline: float) -> Host:
             pending = reboot_rules.list_unrecovered_services(
                 hosts.project.service, host.services, rebooted.services
             )
+            if not pending and not private_network.are_links_up(hosts, rebooted):
+                pending = ["the private network"]
         if not pending:
             host.say("is healthy")
             return rebooted

@@ -355,7 +355,8 @@ def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None
 
 def runs_only_project(hosts: Hosts, host: Host) -> bool:
     own_services = select_project_services(hosts.project.service, host.services)
-    return host.services.keys() <= {*own_services, WEB_SERVER, NETWORK_SERVICE}
+    tunnel = [NETWORK_SERVICE] if private_network.runs_tunnel(host) else []
+    return host.services.keys() <= {*own_services, WEB_SERVER, *tunnel}
 
 
 def remove(hosts: Hosts, host: Host) -> bool:

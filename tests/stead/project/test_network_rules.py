@@ -48,7 +48,23 @@ def test_private_addresses_that_a_peer_can_route_to_are_tried_first() -> None:
         {},
     ]
     connected = network_rules.with_peers(EMPTY, "shop", statuses, {})
-    assert network_rules.list_endpoint_choices(connected, statuses) == [{}]
+    in_use = network_rules.with_users(connected, "shop", statuses, ())
+    assert network_rules.list_endpoint_choices(in_use, statuses) == [{}]
+
+
+def test_an_endpoint_from_an_interrupted_test_is_chosen_again() -> None:
+    statuses = build_statuses("a", "b")
+    interrupted = network_rules.with_peers(EMPTY, "shop", statuses, {"a": "10.0.0.1"})
+    assert network_rules.with_peers(interrupted, "shop", statuses, {}).hosts["a"].endpoint == ""
+    in_use = network_rules.with_users(interrupted, "shop", statuses, ())
+    assert network_rules.with_peers(in_use, "shop", statuses, {}) == in_use
+
+
+def test_a_database_at_a_ring_address_bypasses_the_tunnel() -> None:
+    config = network_rules.with_peers(EMPTY, "shop", build_statuses("a", "b"), {})
+    assert network_rules.bypasses_tunnel(config, "id 192.0.2.1:5432")
+    assert not network_rules.bypasses_tunnel(config, f"id {config.hosts['a'].address}:5432")
+    assert not network_rules.bypasses_tunnel(config, "")
 
 
 def test_a_project_that_leaves_keeps_the_hosts_of_other_projects_connected() -> None:
