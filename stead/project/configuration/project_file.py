@@ -29,6 +29,7 @@ from steadlib.spelling import did_you_mean
 from supervisor.model.groups.web_table import parse_domain
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import parse_operators
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.spec.spec import JobMode
 from supervisor.model.spec.update_policy import TrafficCheck
 
@@ -63,7 +64,7 @@ ENVIRONMENT_KEYS: Final = (
 )
 NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}")
 # Names reserved for Stead's own origins and services.
-RESERVED_NAMES: Final = ("stead", "included", "web-server", "private-network")
+RESERVED_NAMES: Final = ("stead", "included", "web-server")
 # The name suffixes of the services that run alongside an application.
 RESERVED_SUFFIXES: Final = tuple(f"-{kind}" for kind in ("backup", *BACKING_SERVICES))
 # For example, `web1`, `deploy@web1.example.org:2222` or `deploy@[2001:db8::1]`.
@@ -258,7 +259,8 @@ def parse(text: str, environment: str) -> Project:
         inherited = {key: value for key, value in table.items() if key not in UNINHERITED_KEYS}
         table = inherited | dict(environments.subtable(environment).table)
     project = build_project(Fields(table, PROJECT_FILE), environment)
-    if project.service.endswith(RESERVED_SUFFIXES) or project.service in RESERVED_NAMES:
+    reserved = (*RESERVED_NAMES, *([NETWORK_SERVICE] if project.uses_private_network else []))
+    if project.service.endswith(RESERVED_SUFFIXES) or project.service in reserved:
         cause = "is reserved for a service that Stead runs alongside applications"
         raise FormatError(
             project.service,
