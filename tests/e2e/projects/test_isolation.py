@@ -1,6 +1,5 @@
 """Projects whose services are isolated from each other."""
 
-import json
 from itertools import permutations
 from pathlib import Path
 
@@ -17,21 +16,13 @@ ISOLATED = 'isolate = true\ndatabase = "postgresql"\n'
 CONNECT = (
     'for target; do (timeout 3 bash -c ": </dev/tcp/${target/://}" && echo $target) & done; wait'
 )
-
-
-def read_ports(lab: Lab, host: str) -> dict[str, int]:
-    """Return the port of each application and database on a host."""
-    rows = json.loads(lab.run(host, "stead svc status --json").stdout)
-    names = [row["service"] for row in rows if not row["service"].endswith(("backup", "server"))]
-    show = "stead config show {}.default --json"
-    return {
-        name: next(
-            int(row["value"])
-            for row in json.loads(lab.run(host, show.format(name)).stdout)["rows"]
-            if row["key"] == "port"
-        )
-        for name in names
-    }
+# The second environment gets the next free ports.
+PORTS = {
+    "greeter": 8000,
+    "greeter-postgresql": 5432,
+    "greeter-staging": 8001,
+    "greeter-staging-postgresql": 5433,
+}
 
 
 def run_as(lab: Lab, host: str, service: str, script: str, *arguments: str) -> list[str]:
@@ -49,16 +40,14 @@ def test_only_declared_connections_succeed(ann: Laptop, hosts: Lab) -> None:
     assert status["problems"] == []
     assert not [warning for warning in status["warnings"] if "greeter" in warning.split(":")[1]]
 
-    ports = read_ports(hosts, first)
-    assert len(ports) == 4
-    targets = {f"{hosts.address(first)}:{port}": name for name, port in ports.items()}
-    for host, client in [*((first, name) for name in ports), (second, "greeter-staging")]:
+    targets = {f"{hosts.address(first)}:{port}": name for name, port in PORTS.items()}
+    for host, client in [*((first, name) for name in PORTS), (second, "greeter-staging")]:
         reached = {targets[target] for target in run_as(hosts, host, client, CONNECT, *targets)}
-        assert reached == {client, f"{client}-postgresql"} & ports.keys(), (host, client)
+        assert reached == {client, f"{client}-postgresql"} & PORTS.keys(), (host, client)
 
     search = "grep -rlas 'marked-secre[t]\\|PRIVATE KE[Y]' /hab/svc /hab/sup /proc/[0-9]*/environ"
     assert run_as(hosts, first, "greeter", search)
-    for client, other in permutations(ports, 2):
+    for client, other in permutations(PORTS, 2):
         assert not run_as(hosts, first, client, f"ls -d /hab/svc/{other}")
     assert not run_as(hosts, first, "greeter-staging", search)
 
