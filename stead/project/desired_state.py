@@ -65,13 +65,13 @@ def build_load_options(
     )
 
 
-def is_isolated(project: Project, record: Record, rows: Sequence[ServiceRow]) -> bool:
-    """Return whether the project's services are to be isolated. Only the setting changes that.
+def choose_isolation(project: Project, record: Record, rows: Sequence[ServiceRow]) -> bool | None:
+    """Return whether to isolate the project, or None if it is new and has no setting.
 
-    `rows` has the application's status on each host. An older version of Stead drops the option
-    from the record, but does not change the services.
+    Only the setting converts a deployed project. `rows` has the application's status on each host.
+    An older version of Stead drops the option from the record, but does not change the services.
     """
-    if project.isolate is not None:
+    if project.isolate is not None or not (record.options or rows):
         return project.isolate
     return ISOLATE_OPTION in record.options or (bool(rows) and all(row.is_isolated for row in rows))
 

@@ -20,7 +20,7 @@ from stead.project.agent_protocol.operations import Forward, Lock, ReadRecord, S
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.commit import get_deployer_name
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
-from stead.project.desired_state import is_isolated
+from stead.project.desired_state import choose_isolation
 from stead.project.history import is_fork
 from stead.project.preflight import PROGRAM
 from stead.project.signing import sign_for_agent
@@ -135,6 +135,7 @@ class Hosts(ExitStack):
         self.project_record = Record()
         self.forked_hosts: list[str] = []
         self.is_locked = False
+        self.is_isolated_by_default = True  # A restore takes this from the backup.
 
     @property
     def connected(self) -> list[Host]:
@@ -146,9 +147,22 @@ class Hosts(ExitStack):
         return [host for host in self.connected if self.project.service in host.services]
 
     @property
-    def is_isolated(self) -> bool:
+    def chosen_isolation(self) -> bool | None:
+        """The isolation that the setting or an earlier deployment has chosen, if any."""
         rows = [host.services[self.project.service] for host in self.running]
-        return is_isolated(self.project, self.project_record, rows)
+        return choose_isolation(self.project, self.project_record, rows)
+
+    @property
+    def is_isolated(self) -> bool:
+        if (choice := self.chosen_isolation) is not None:
+            return choice
+        is_supported = all(host.supports_isolation for host in self.configured)
+        return self.is_isolated_by_default and is_supported
+
+    @property
+    def uses_private_network(self) -> bool:
+        setting = self.project.private_network
+        return self.is_isolated if setting is None else setting
 
     @property
     def data_host(self) -> Host:

@@ -121,6 +121,7 @@ def up(checkout: ProjectDirectory, request: Request) -> Result:
         mark_restore_finished(hosts)
         states.record_state(hosts, request.command_name, working_tree)
         warn_about_unplaced_processes(hosts)
+        isolation.recommend(hosts)
         for warning in capabilities.list_host_warnings(hosts):
             warn(warning)
         return build_result(hosts, deployment, web.await_addresses(hosts))

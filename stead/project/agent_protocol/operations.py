@@ -405,7 +405,8 @@ class StageBackup(Operation[StagedBackup], tag="stage_backup"):
     key: str
     snapshot: str
     packages: Mapping[str, str]  # The package ident for each of the project's services.
-    isolate: bool = False  # Whether the services that are not loaded yet will be isolated.
+    # Whether the services that are not loaded yet will be isolated. With None, the backup decides.
+    isolate: bool | None = None
 
 
 class DiscardStaged(Operation[None], tag="discard_snapshot"):

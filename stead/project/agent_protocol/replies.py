@@ -130,6 +130,7 @@ class BackupSettings(GroupSettings, kw_only=True):
     format: int = 1
     groups: dict[str, GroupSettings] = {}
     commit: str = ""
+    is_isolated: bool = False
     folders: dict[str, str] = {}  # The path of each saved data directory, by service.
     sqlite: dict[str, str] = {}  # The SHA-256 of each SQLite database, by relative path.
     servers: list[str] | UnsetType = UNSET  # Only makes old versions reject the backup.

@@ -183,7 +183,7 @@ def status(environment: str, *, as_json: bool) -> int:
 def build_service_rows(hosts: Hosts) -> list[StatusRow]:
     service = hosts.project.service
     rows: list[StatusRow] = []
-    shared = (WEB_SERVER, NETWORK_SERVICE) if hosts.project.uses_private_network else (WEB_SERVER,)
+    shared = (WEB_SERVER, NETWORK_SERVICE) if hosts.uses_private_network else (WEB_SERVER,)
     for host in hosts.configured:
         names: list[str] = []
         if service in host.services:

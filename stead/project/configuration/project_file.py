@@ -151,7 +151,7 @@ class Project:
     requires_password: bool = False
     database: str = ""
     allows_separate_data: bool = False  # Whether each host may keep its own, different files.
-    uses_private_network: bool = False  # Whether traffic between the hosts uses WireGuard.
+    private_network: bool | None = None  # None uses WireGuard if the project is isolated.
     certificate_authority: str = "letsencrypt"  # One of AUTHORITIES, or an ACME directory URL.
     trusted_ca_file: str = ""  # A file with CAs to trust when connecting to that URL.
     backup_location: str = ""  # The value of `backup-to`, or empty for the default location.
@@ -159,7 +159,7 @@ class Project:
     builder: Login | None = None  # The machine on which packages are built.
     depot_url: str = ""  # The URL of a package server.
     operators: OperatorList | None = None  # The ring's lock, or None to leave it as it is.
-    isolate: bool | None = None  # None keeps the setting of the last deployment.
+    isolate: bool | None = None  # None isolates a new project, and leaves others as they are.
     published_networks: tuple[str, ...] = ()  # These can reach an isolated application's ports.
 
     @property
@@ -186,7 +186,7 @@ class Project:
             "hosts-at-once": self.rollout_batch_size,
             "traffic-check": self.traffic_check,
             "database": self.database,
-            "private-network": self.uses_private_network,
+            "private-network": self.private_network,
             "certificates": self.certificate_authority,
             "backup-to": self.backup_location,
             "backup-at": self.backup_schedule,
@@ -259,7 +259,7 @@ def parse(text: str, environment: str) -> Project:
         inherited = {key: value for key, value in table.items() if key not in UNINHERITED_KEYS}
         table = inherited | dict(environments.subtable(environment).table)
     project = build_project(Fields(table, PROJECT_FILE), environment)
-    reserved = (*RESERVED_NAMES, *([NETWORK_SERVICE] if project.uses_private_network else []))
+    reserved = (*RESERVED_NAMES, *([NETWORK_SERVICE] if project.private_network else []))
     if project.service.endswith(RESERVED_SUFFIXES) or project.service in reserved:
         cause = "is reserved for a service that Stead runs alongside applications"
         raise FormatError(
@@ -313,7 +313,7 @@ def build_project(fields: Fields, environment: str) -> Project:
         requires_password=fields.flag("password", False),
         database=fields.text("database", ""),
         allows_separate_data=fields.flag("separate-data", False),
-        uses_private_network=fields.flag("private-network", False),
+        private_network=fields.flag("private-network", None),
         certificate_authority=fields.text("certificates", "letsencrypt"),
         trusted_ca_file=fields.text("certificates-trust", ""),
         backup_location=fields.text("backup-to", ""),

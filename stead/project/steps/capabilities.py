@@ -48,7 +48,7 @@ def build_requirements(hosts: Hosts, host: Host) -> Requirements:
     return Requirements(
         services=[row for name, row in host.services.items() if name in names],
         public_ports=web_ports if project.domains else (),
-        needs_private_network=len(project.hosts) > 1 and not project.uses_private_network,
+        needs_private_network=len(project.hosts) > 1 and not hosts.uses_private_network,
         setup_command=project.format_command("up"),
         reboot_command=reboot_command,
         restart_command=lambda _: reboot_command,

@@ -9,9 +9,11 @@ from contextlib import suppress
 from typing import Final
 
 from stead.project import desired_state
+from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import refresh
 from stead.project.steps.build import Builder
+from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.model.messages.service import LoadOptions, LoadService
 from supervisor.model.spec.spec import ServiceSpec
@@ -28,6 +30,16 @@ def find_servers_to_convert(hosts: Hosts) -> list[ServiceSpec]:
         return []
     specs = hosts.data_host.read_specs()
     return [specs[name] for name in sorted(names) if specs[name].isolate != hosts.is_isolated]
+
+
+def recommend(hosts: Hosts) -> None:
+    """Recommend the conversion, unless the user has decided against it."""
+    if hosts.project.isolate is None and not hosts.is_isolated:
+        warn(
+            f"{hosts.project.service} is not isolated, so other services on its hosts can read its "
+            f"data and secrets; next: read docs/reference/isolation.md, then set isolate = true in "
+            f"{PROJECT_FILE}, or isolate = false to hide this warning"
+        )
 
 
 def plan_restarts(hosts: Hosts) -> list[str]:

@@ -49,10 +49,10 @@ def set_up(hosts: Hosts, members: Sequence[Host]) -> None:
     project, source = hosts.project, hosts.data_host
     config = read_config(source)
     is_new = project.service not in config.networks
-    if is_new and not (project.uses_private_network and len(members) > 1):
+    if is_new and not (hosts.uses_private_network and len(members) > 1):
         return
     users = set(config.networks.get(project.service, Network()).users)
-    if project.uses_private_network:
+    if hosts.uses_private_network:
         connect(hosts, members)
         users |= {host.member_id for host in members}
     elif users:
@@ -235,7 +235,7 @@ def find_broken_link(members: Sequence[Host], config: NetworkConfig) -> Unavaila
 
 def are_links_up(hosts: Hosts, host: Host) -> bool:
     """Return whether a host reaches the project's other hosts through its tunnel, if it has one."""
-    if not hosts.project.uses_private_network or not runs_tunnel(host):
+    if not hosts.uses_private_network or not runs_tunnel(host):
         return True
     members = {
         member.member_id for member in hosts.project_record.hosts.values() if not member.departed
@@ -286,7 +286,7 @@ def await_addresses(hosts: Hosts, *, includes_old_instances: bool) -> None:
 def list_problems(hosts: Hosts) -> list[str]:
     """Report the hosts whose traffic is not in the tunnel although stead.toml requests that."""
     project = hosts.project
-    if not project.uses_private_network or len(project.hosts) < 2:
+    if not hosts.uses_private_network or len(project.hosts) < 2:
         return []
     config = read_config(hosts.configured[0])
     network = config.networks.get(project.service, Network())

@@ -245,10 +245,11 @@ def stage_backup(
             key=backup.key,
             snapshot=backup.id,
             packages=packages,
-            isolate=hosts.is_isolated,
+            isolate=hosts.chosen_isolation,
         ),
         told=host.say,
     )
+    hosts.is_isolated_by_default = staged.is_isolated
     check_staged_backup(hosts, options, backup, staged, kinds)
     return staged
 

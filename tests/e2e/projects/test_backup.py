@@ -172,7 +172,7 @@ def test_a_damaged_upload_a_wrong_clock_and_a_full_disk_do_not_spoil_the_backups
         whole.executescript("CREATE TABLE t AS SELECT zeroblob(100000)")
     hosts.feed(
         host,
-        f"cd {uploads}; cat > attachment.bin; echo first > note; chown hab: *",
+        f"cd {uploads}; cat > attachment.bin; echo first > note; chown hab-greeter: *",
         (tmp_path / "whole.db").read_bytes()[:8192],
     )
     hosts.feed(host, "cat > /tmp/motd; stead file upload greeter.default /tmp/motd", b"welcome")
@@ -236,7 +236,9 @@ def test_an_incomplete_backup_is_restored_only_on_request(
     with closing(sqlite3.connect(tmp_path / "app.db")) as database:
         database.executescript("CREATE TABLE t AS SELECT 1")
     hosts.feed(
-        host, f"cd {data}; cat > app.db; chown hab: app.db", (tmp_path / "app.db").read_bytes()
+        host,
+        f"cd {data}; cat > app.db; chown hab-greeter: app.db",
+        (tmp_path / "app.db").read_bytes(),
     )
     ann.stead("backup")
     hosts.feed(host, f"echo destroyed > {data}/app.db", b"")

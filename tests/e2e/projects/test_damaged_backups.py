@@ -50,7 +50,7 @@ def test_damage_is_reported_until_a_test_passes_and_never_reaches_the_copy(
     ann.stead("backup", code=11)
     ann.stead("status", code=12)
     hosts.feed(old, f"cp /root/pack {LARGEST_PACK}", b"")
-    upload = f"cat > {DATA}/contacts.db; chown hab: {DATA}/contacts.db"
+    upload = f"cat > {DATA}/contacts.db; chown hab-greeter: {DATA}/contacts.db"
     hosts.feed(old, upload, b"SQLite format 3\0".ljust(4096, b"x"))
     ann.stead("backup")
     results = [row["test_passed"] for row in ann.json("backup", "--list")]

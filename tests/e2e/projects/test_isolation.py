@@ -1,28 +1,29 @@
 """Projects whose services are isolated from each other."""
 
-from itertools import permutations
+import json
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.projects.test_up import DOMAIN, QUICK, deployed, pages
+from tests.e2e.projects.test_up import DOMAIN, QUICK, pages
 from tests.e2e.projects.test_upgrade import OldLaptop, read_data, run_sql
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
+from tests.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-ISOLATED = 'isolate = true\ndatabase = "postgresql"\n'
+DATABASE = 'database = "postgresql"\n'
 # This prints the arguments of the form ADDRESS:PORT that accept a connection.
 CONNECT = (
     'for target; do (timeout 3 bash -c ": </dev/tcp/${target/://}" && echo $target) & done; wait'
 )
-# The second environment gets the next free ports.
-PORTS = {
-    "greeter": 8000,
-    "greeter-postgresql": 5432,
-    "greeter-staging": 8001,
-    "greeter-staging-postgresql": 5433,
-}
+# This prints the services whose directories, the users whose processes, and the secrets it finds.
+SEARCH = r"""
+ls /hab/svc
+stat -c %U /proc/[0-9]* 2>/dev/null | sed s/^hab-//
+grep -rhoas 'secret-o[f]-[a-z-]*\|PRIVATE KE[Y]' /hab/svc /hab/sup /hab/projects /tmp \
+  /proc/[0-9]*/environ /proc/[0-9]*/cmdline
+"""
 
 
 def run_as(lab: Lab, host: str, service: str, script: str, *arguments: str) -> list[str]:
@@ -30,35 +31,74 @@ def run_as(lab: Lab, host: str, service: str, script: str, *arguments: str) -> l
     return lab.run(host, command, script).stdout.split()
 
 
-def test_only_declared_connections_succeed(ann: Laptop, hosts: Lab) -> None:
-    first, second = both = deployed(ann, 2, ISOLATED)
-    hosts.point("staging.test", *both)
-    ann.stead("up", "--env=staging", *naming(both), "--domain=staging.test")
-    ann.stead("set", "API_TOKEN", given="marked-secret\n")
-    assert pages(hosts, both) == pages(hosts, both, "staging.test") == {"one fine"}
-    status = ann.json("status")
-    assert status["problems"] == []
-    assert not [warning for warning in status["warnings"] if "greeter" in warning.split(":")[1]]
+def list_listeners(lab: Lab, host: str) -> dict[str, str]:
+    """Return the owner of each listening TCP socket of a host, by ADDRESS:PORT."""
+    users = dict(
+        line.split(":")[2::-2] for line in lab.run(host, "cat /etc/passwd").stdout.splitlines()
+    )
+    sockets = map(str.split, lab.run(host, "cat /proc/net/tcp /proc/net/tcp6").stdout.splitlines())
+    tunnel = json.loads(lab.run(host, "stead svc status greeter --json").stdout)[0]["address"]
+    return {
+        f"{address}:{int(fields[1].partition(':')[2], 16)}": users[fields[7]]
+        for fields in sockets
+        if fields[3] == "0A"
+        for address in (lab.address(host), tunnel)
+    }
 
-    targets = {f"{hosts.address(first)}:{port}": name for name, port in PORTS.items()}
-    for host, client in [*((first, name) for name in PORTS), (second, "greeter-staging")]:
-        reached = {targets[target] for target in run_as(hosts, host, client, CONNECT, *targets)}
-        assert reached == {client, f"{client}-postgresql"} & PORTS.keys(), (host, client)
 
-    search = "grep -rlas 'marked-secre[t]\\|PRIVATE KE[Y]' /hab/svc /hab/sup /proc/[0-9]*/environ"
-    assert run_as(hosts, first, "greeter", search)
-    for client, other in permutations(PORTS, 2):
-        assert not run_as(hosts, first, client, f"ls -d /hab/svc/{other}")
-    assert not run_as(hosts, first, "greeter-staging", search)
+def test_only_declared_connections_succeed(ann: Laptop, hosts: Lab, release: Path) -> None:
+    """Two new projects with two environments each share three hosts, with default settings."""
+    members = hosts.boot(3)
+    bob = Laptop(hosts, release, ann.home.with_name("bob"), "bob").create(
+        "greeter", QUICK + DATABASE
+    )
+    for name in ("stead.toml", "habitat/plan.toml"):
+        bob.commit(name, 'name = "greeter"', 'name = "other"')
+    applications = {
+        "greeter": (ann.create("greeter", QUICK + DATABASE), "production", members),
+        "greeter-staging": (ann, "staging", members[1:]),
+        "other": (bob, "production", members[::-1]),
+        "other-staging": (bob, "staging", members[:2]),
+    }
+    for name, (laptop, environment, own_hosts) in applications.items():
+        hosts.point(f"{name}.test", *own_hosts)
+        laptop.stead("up", f"--env={environment}", *naming(own_hosts), f"--domain={name}.test")
+        laptop.stead("set", f"--env={environment}", "API_TOKEN", given=f"secret-of-{name}\n")
+        laptop.commit()
+    for name, (laptop, environment, own_hosts) in applications.items():
+        assert pages(hosts, own_hosts, f"{name}.test") == {"one fine"}
+        status = laptop.json("status", f"--env={environment}")
+        assert status["problems"] == []
+        assert not [warning for warning in status["warnings"] if name in warning.split(":")[1]]
+
+    listeners = {
+        target: user for host in members for target, user in list_listeners(hosts, host).items()
+    }
+    ports = {target: user[4:] for target, user in listeners.items() if user.startswith("hab-")}
+    ports = {target: service for target, service in ports.items() if service != "web-server"}
+    for name, (_, _, own_hosts) in applications.items():
+        database = f"{name}-postgresql"
+        for host, client in [*((host, name) for host in own_hosts), (own_hosts[0], database)]:
+            reached = {ports[target] for target in run_as(hosts, host, client, CONNECT, *ports)}
+            assert reached == {client, database}, (host, client)
+            own_secrets = {f"secret-of-{name}"} if client == name else set()
+            assert set(run_as(hosts, host, client, SEARCH)) == {client, *own_secrets}
 
     (outsider,) = hosts.boot(1)
-    public = [f"{hosts.address(first)}:{port}" for port in (22, 80, 443)]
-    connect = f"bash -s {' '.join([*public, *targets])}"
-    assert set(hosts.run(outsider, connect, CONNECT).stdout.split()) == set(public)
+    first = members[0]
+    targets = [target for target in listeners if target.startswith(f"{hosts.address(first)}:")]
+
+    def scan() -> set[int]:
+        reached = hosts.run(outsider, f"bash -s {' '.join(targets)}", CONNECT).stdout.split()
+        return {int(target.partition(":")[2]) for target in reached}
+
+    assert scan() == {22, 80, 443, 9638}
+    hosts.feed(first, "systemctl restart nftables", b"")  # This flushes the whole ruleset.
+    until("the ports are closed again", lambda: scan() == {22, 80, 443, 9638})
     hosts.lose(first)
     hosts.switch_on(first)
     assert hosts.run(first, "stead svc status greeter --wait 120").returncode == 0
-    assert set(hosts.run(outsider, connect, CONNECT).stdout.split()) == set(public)
+    assert scan() == {22, 80, 443, 9638}
 
 
 def test_a_released_project_is_converted_and_moved(
@@ -101,8 +141,14 @@ def test_a_released_project_is_converted_and_moved(
     ann.stead("run", "touch", "uploads/a.png")
     assert ann.json("status")["problems"] == []
 
+    # Without the setting, the project stays isolated, even if it is restored on a new host.
     ann.commit("stead.toml", "isolate = true\n", "\n")
     ann.stead("up", "--yes")
+    ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
+    hosts.lose(host, new_host)
+    (new_host,) = hosts.boot(1)
+    hosts.point(DOMAIN, new_host)
+    ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
     assert ann.run("run", "id", "-un").stdout == "hab-greeter\n"
     ann.commit("stead.toml", "healthy-for", "isolate = false\nhealthy-for")
     ann.stead("up", "--yes")

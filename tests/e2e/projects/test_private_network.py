@@ -50,14 +50,14 @@ def test_a_locked_and_isolated_project_uses_the_private_network_from_start_to_en
     line = write_key(tmp_path / "keys", "ann")
     ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
     first, second = deployed(
-        ann, 2, f'operators = ["{line}"]\ndatabase = "postgresql"\nisolate = true\n'
+        ann, 2, f'operators = ["{line}"]\ndatabase = "postgresql"\nprivate-network = false\n'
     )
     ann.commit("server.pl", "\n    print $client", CONNECT)
     ann.stead("up")
     for number, host in enumerate((first, second), start=1):  # The provider's private network.
         ip(hosts, host, f"address add 10.7.0.{number}/24 dev eth0")
 
-    ann.commit("stead.toml", "", "private-network = true\n")
+    ann.commit("stead.toml", "private-network = false", "private-network = true")
     ann.stead("status", code=12)
     ip(hosts, second, "rule add ipproto udp dport 9639 blackhole")
     with hosts.requests(second, DOMAIN) as responses:

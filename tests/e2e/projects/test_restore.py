@@ -22,7 +22,7 @@ POSTGRESQL = (
 )
 MARIADB = (
     "stead svc exec --plain greeter-mariadb env -C data/tables {} --no-defaults "
-    "--socket=mariadb.sock --user=hab"
+    "--socket=mariadb.sock --user=$(stead svc exec --plain greeter-mariadb id -un </dev/null)"
 )
 REDIS = (
     """stead svc exec --plain greeter-redis sh -c 'REDISCLI_AUTH=$(cat config/password) exec """
@@ -131,7 +131,7 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
     fill = sqlite.format("c.executescript(sys.stdin.read())")
     hosts.feed(
         old,
-        f"{fill} {DATA}/a.db; chown hab: {DATA}/*",
+        f"{fill} {DATA}/a.db; chown hab-greeter: {DATA}/*",
         (SERVER_CONTENTS / "sqlite.sql").read_bytes(),
     )
 

@@ -130,7 +130,7 @@ def test_changes_failures_and_secrets(ann: Laptop, hosts: Lab) -> None:
     ann.stead("set", "API_TOKEN", given=f"{SECRET}\n")
     assert (
         ann.run("run", "sh", "-c", 'echo "$(id -un) $(ls) $API_TOKEN" | rev; exit 3', code=3).stdout
-        == f"hab server.pl {SECRET}"[::-1] + "\n"
+        == f"hab-greeter server.pl {SECRET}"[::-1] + "\n"
     )
     assert {"key": "API_TOKEN", "value": "***"} in ann.json("set")
     ann.stead("backup")

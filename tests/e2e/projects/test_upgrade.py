@@ -194,3 +194,11 @@ def test_old_backups_of_mariadb_and_redis_restore_on_a_new_host(
     ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
     assert hosts.run(new_host, mariadb, "SELECT note FROM notes").stdout == "saved\n"
     assert hosts.run(new_host, REDIS, "GET note\n").stdout == "cached\n"
+    assert ann.run("run", "id", "-un").stdout == "hab\n"
+
+    ann.commit("stead.toml", "healthy-for", "isolate = true\nhealthy-for")
+    ann.stead("up", "--yes")
+    assert ann.run("run", "id", "-un").stdout == "hab-greeter\n"
+    ann.stead("backup")
+    assert hosts.run(new_host, mariadb, "SELECT note FROM notes").stdout == "saved\n"
+    assert hosts.run(new_host, REDIS, "GET note\n").stdout == "cached\n"

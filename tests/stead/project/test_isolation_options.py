@@ -2,6 +2,7 @@ import pytest
 
 from stead.project import desired_state
 from stead.project.configuration.project_file import PRODUCTION, parse
+from stead.project.hosts import Hosts
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.projects.record import Record
 
@@ -27,7 +28,26 @@ def read_project(settings: str):
 def test_only_the_setting_converts_a_project(settings, was_recorded, rows, expected) -> None:
     project = read_project(settings)
     record = Record(options=desired_state.build_load_options(project, isolate=was_recorded))
-    assert desired_state.is_isolated(project, record, rows) is expected
+    assert desired_state.choose_isolation(project, record, rows) is expected
+
+
+@pytest.mark.parametrize(
+    ("settings", "options", "expected"),
+    [
+        ("", (), (True, True)),
+        ("private-network = false", (), (True, False)),
+        ("isolate = false", (), (False, False)),
+        ("", ("--strategy=rolling",), (False, False)),
+        ("isolate = true", ("--strategy=rolling",), (True, True)),
+        ("private-network = true", ("--strategy=rolling",), (False, True)),
+    ],
+)
+def test_a_new_project_is_isolated_and_uses_the_private_network(
+    settings, options, expected, tmp_path
+) -> None:
+    hosts = Hosts(read_project(settings), tmp_path)
+    hosts.project_record = Record(options=options)
+    assert (hosts.is_isolated, hosts.uses_private_network) == expected
 
 
 @pytest.mark.parametrize(

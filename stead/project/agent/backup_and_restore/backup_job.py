@@ -40,6 +40,7 @@ from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ensure_project_dir, load_record
 from stead.project.agent_protocol.replies import BackupSettings
 from stead.project.backups.backup_catalog import Snapshot, choose_expired, find_last_passed
+from stead.project.desired_state import ISOLATE_OPTION
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, ServiceError, SteadError, UnavailableError, with_next
 from steadlib.files import write_atomic
@@ -209,13 +210,15 @@ def _write_settings(path: Path, settings: BackupSettings, report: Report) -> Non
 def collect_backup_settings(service: str) -> BackupSettings:
     """Collect the settings of the application and its database servers, and the deployed commit."""
     kinds = [kind for kind in BACKING_SERVICES if databases.is_loaded(f"{service}-{kind}")]
-    release = next((row.release for row in send(GetStatus()) if row.service == service), None)
-    deployment = load_record(service).find_deployment(release)
+    row = next((row for row in send(GetStatus()) if row.service == service), None)
+    record = load_record(service)
+    deployment = record.find_deployment(row.release if row else None)
     return BackupSettings(
         format=staging.BACKUP_FORMAT,
         **asdict(group_state.export_group(f"{service}.default")),
         groups={kind: group_state.export_group(f"{service}-{kind}.default") for kind in kinds},
         commit=deployment.commit if deployment else "",
+        is_isolated=row.is_isolated if row else ISOLATE_OPTION in record.options,
     )
 
 

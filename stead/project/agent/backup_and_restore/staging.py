@@ -61,12 +61,11 @@ class StagingArea:
     """The directories in which a project's data is staged for a restore or a restore test.
 
     A backup stores numeric owners, which differ between hosts. The staged data is therefore given
-    to the user of its service. `isolate` selects that user for services that are not loaded yet.
+    to the user of its service.
     """
 
     service: str
     purpose: str
-    isolate: bool = False
 
     @property
     def directories(self) -> list[DataDirectory]:
@@ -87,12 +86,14 @@ class StagingArea:
         snapshot: str,
         packages: Mapping[str, str] | None = None,
         *,
+        isolate: bool | None = None,
         say: Callable[[str], None],
     ) -> StagedBackup:
         """Download a backup and build the staged data directories from it.
 
         `packages` maps each service that will use the data to its package. If it is None, the
-        backup is only tested, using the packages of the loaded services.
+        backup is only tested, using the packages of the loaded services. `isolate` overrides the
+        backup's isolation, which selects the users of services that are not loaded yet.
         """
         self.discard()
         downloads = ensure_project_dir(self.service) / self.purpose
@@ -101,6 +102,8 @@ class StagingArea:
             snapshot, ensure_project_dir(self.service) / "copies", downloads, DiskGuard(downloads)
         )
         settings = _read_settings(copies_dir, snapshot)
+        if isolate is not None:
+            settings.is_isolated = isolate
         # A format 1 backup has its dumps directly in the `copies` directory.
         kinds = [
             kind
@@ -117,7 +120,7 @@ class StagingArea:
             package = databases.find_package(name, (packages or {}).get(name, ""))
             differences += [
                 f"{title}: {difference}"
-                for difference in self._load_server(kind, package, copies_dir)
+                for difference in self._load_server(kind, package, copies_dir, settings)
             ]
         shutil.rmtree(downloads)
         # Older backups contain Redis's data directory instead of a dump.
@@ -161,7 +164,8 @@ class StagingArea:
                 differences += sqlite.restore_copies(copies_dir / "sqlite", data, settings.sqlite)
             if packages is not None:
                 package = databases.find_package(name, packages[name])
-                chown_tree(data, databases.find_account(name, package, isolate=self.isolate))
+                account = databases.find_account(name, package, isolate=settings.is_isolated)
+                chown_tree(data, account)
         return differences
 
     def _download_directory(
@@ -172,11 +176,13 @@ class StagingArea:
         downloaded = source.download(snapshot, saved_path, scratch / "download", DiskGuard(scratch))
         return downloaded.rename(self.get_staged_path(directory))
 
-    def _load_server(self, kind: str, package: InstalledPackage, copies_dir: Path) -> list[str]:
+    def _load_server(
+        self, kind: str, package: InstalledPackage, copies_dir: Path, settings: StagedBackup
+    ) -> list[str]:
         """Load a dump into a new, staged database server, and return the differences."""
         directory = DataDirectory.locate(self.service, f"{self.service}-{kind}")
         server = databases.SERVERS[kind]
-        account = databases.find_account(directory.name, package, isolate=self.isolate)
+        account = databases.find_account(directory.name, package, isolate=settings.is_isolated)
         dump = copies_dir / "servers" / kind
         scratch = directory.make_scratch(self.purpose)
         scratch.chmod(0o711)  # The server's user must be able to reach the staged directory.
@@ -187,7 +193,7 @@ class StagingArea:
             package,
             self.get_staged_path(directory),
             DiskGuard(scratch, copies_dir),
-            isolate=self.isolate,
+            isolate=settings.is_isolated,
         )
         is_whole_server = dump.exists()  # This is false for a format 1 backup.
         differences: list[str] = []
@@ -269,7 +275,7 @@ def _find_key_and_snapshots(request: FindBackup) -> tuple[str, list[Snapshot]]:
 def stage_backup(request: StageBackup, channel: Channel) -> StagedBackup:
     """Stage a backup for a cutover (the switch to the restored data), and return its settings."""
     add_user()
-    area = StagingArea(request.service, RESTORE_PURPOSE, request.isolate)
+    area = StagingArea(request.service, RESTORE_PURPOSE)
     for directory in area.directories:
         directory.check_replaceable()
     with lock_backups(request.service):
@@ -277,6 +283,7 @@ def stage_backup(request: StageBackup, channel: Channel) -> StagedBackup:
             replace(open_repository(request.service, request.place), password=request.key),
             request.snapshot,
             request.packages,
+            isolate=request.isolate,
             say=channel.say,
         )
     # A new host continues the backup's history, so that it can tell databases from uploads.
