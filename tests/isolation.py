@@ -12,6 +12,7 @@ import ctypes
 import os
 import socket
 import subprocess
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from ipaddress import ip_address
@@ -114,6 +115,31 @@ def entered(namespace: Path) -> Iterator[None]:
             yield
         finally:
             _call("setns", usual.fileno(), CLONE_NEWNET)
+
+
+@contextmanager
+def capture(interface: str) -> Iterator[list[bytes]]:
+    """Collect the frames on a network interface."""
+    frames, is_over = list[bytes](), threading.Event()
+    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as tap:
+        tap.setsockopt(socket.SOL_SOCKET, 33, 1 << 26)  # SO_RCVBUFFORCE
+        tap.bind((interface, ETH_P_ALL))
+        tap.settimeout(0.1)
+
+        def read() -> None:
+            while True:
+                try:
+                    frames.append(tap.recv(1 << 16))
+                except TimeoutError:
+                    if is_over.is_set():
+                        return
+
+        (thread := threading.Thread(target=read)).start()
+        try:
+            yield frames
+        finally:
+            is_over.set()
+            thread.join()
 
 
 def destination(packet: bytes) -> str:

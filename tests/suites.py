@@ -70,7 +70,7 @@ SUITES = {
         dist="load",
     ),
     # Emulated guests take longer than 15 minutes. One at a time needs 1 GiB and one core.
-    "machines": Suite(("machines",), workers=1),
+    "machines": Suite(("machines", "e2e/projects/test_isolation_in_guest.py"), workers=1),
     "long": Suite(("sim", "hart"), workers=2, dist="load", is_long=True),
     "plans-long": Suite(("plans",), workers=1, is_long=True),
     "depot-faults": Suite(name_files("depot/", "shared_process"), dist="load", is_long=True),

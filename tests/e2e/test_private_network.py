@@ -23,7 +23,7 @@ from hart.root import Root
 from hart.toml import dumps
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
 from tests.e2e.namespaces import Network, ip, network
-from tests.isolation import ETH_P_ALL, entered, loopback_only
+from tests.isolation import capture, entered, loopback_only
 from tests.release_builds import build_included
 from tests.supervisor.real_supervisor import STEAD, Supervised, config, lay_package, supervised
 
@@ -122,32 +122,8 @@ class Ring:
             response = connection.getresponse()
             return response.getheader("Client"), response.read()
 
-    @contextmanager
-    def capture(self) -> Iterator[list[bytes]]:
-        """Collect the frames on the cable of FRONT."""
-        frames, is_over = list[bytes](), threading.Event()
-        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as tap:
-            tap.setsockopt(socket.SOL_SOCKET, 33, 1 << 26)  # SO_RCVBUFFORCE
-            tap.bind((f"{self.net.mark}v{FRONT}", ETH_P_ALL))
-            tap.settimeout(0.1)
-
-            def read() -> None:
-                while True:
-                    try:
-                        frames.append(tap.recv(1 << 16))
-                    except TimeoutError:
-                        if is_over.is_set():
-                            return
-
-            (thread := threading.Thread(target=read)).start()
-            try:
-                yield frames
-            finally:
-                is_over.set()
-                thread.join()
-
     def count_visible_markers(self) -> int:
-        with self.capture() as frames:
+        with capture(f"{self.net.mark}v{FRONT}") as frames:
             for number in range(1000):
                 marker = b"MARKER-%04d" % number
                 assert self.post(FRONT, marker)[1] == marker

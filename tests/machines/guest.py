@@ -15,10 +15,12 @@ from pathlib import Path
 
 from tests import debian
 from tests.machines.image import READY_LINE, pack_disk
+from tests.stead.project.lab import ROUTER, Lab
 from tests.waiting import until
 
 HOST = "root@127.0.0.1"
 PORTS = (22, 443, 8000)
+LAB_TAP = "guest"
 # This only guards against hangs. An emulated guest is 10 to 30 times slower than a real machine.
 DEADLINE_S = 600
 KVM_PROBE_S = 20  # A working KVM boots the kernel in about one second.
@@ -66,8 +68,7 @@ def choose_accelerator(image: Path, architecture: str) -> tuple[str, ...]:
         probe = [*build_base_command(image, architecture), *kvm, "-append", KERNEL_OPTIONS]
         if subprocess.run(["timeout", str(KVM_PROBE_S), *probe], check=False).returncode == 0:
             return kvm
-    # With -icount, the guest's clock counts instructions, so a slow host breaks no deadline in it.
-    return ("-accel", "tcg", "-cpu", EMULATED_CPUS[architecture], "-icount", "shift=0")
+    return ("-accel", "tcg", "-cpu", EMULATED_CPUS[architecture])
 
 
 class Guest:
@@ -78,6 +79,7 @@ class Guest:
 
     def __init__(self, image: Path, architecture: str, directory: Path) -> None:
         self.architecture, self.directory, self._image = architecture, directory, image
+        self._lab_address = ""
         self._qemu: subprocess.Popen[bytes] | None = None
         self._ssh = directory / "bin/ssh"
         self._ssh.parent.mkdir(parents=True)
@@ -99,20 +101,37 @@ class Guest:
         shutil.rmtree(self.directory / "hab")
         self._drives += ["-drive", "file=hab-disk,format=raw,if=virtio"]
 
+    def join(self, lab: Lab) -> str:
+        """Become a host of a lab, and return the login. Use the guest in the lab's network."""
+        login = lab.add_tap(LAB_TAP, self._image / "key", self._image / "known_hosts")
+        self._lab_address = lab.address(login)
+        return login
+
     def boot(self) -> None:
         """Start the guest, and wait until it accepts logins."""
         forwards = ",".join(f"hostfwd=tcp:127.0.0.1:{port}-:{port}" for port in PORTS)
         boots = self.read_console().count(READY_LINE)
+        accelerator = choose_accelerator(self._image, self.architecture)
+        kernel_options = f"console={CONSOLES[self.architecture]} {KERNEL_OPTIONS}"
+        options: tuple[str, ...] = ()
+        if self._lab_address:  # The guest's clock must agree with those of the other hosts.
+            kernel_options += f" lab_address={self._lab_address} lab_router={ROUTER}"
+            options = ("-netdev", f"tap,id=lab,ifname={LAB_TAP},script=no,downscript=no")
+            options += ("-device", "virtio-net-pci,netdev=lab,romfile=")
+        elif "tcg" in accelerator:
+            # The guest's clock counts instructions, so a slow host breaks no deadline in it.
+            options = ("-icount", "shift=0")
         command = [
             *build_base_command(self._image, self.architecture),
-            *choose_accelerator(self._image, self.architecture),
+            *accelerator,
             *("-initrd", f"{self._image}/initrd"),
-            *("-append", f"console={CONSOLES[self.architecture]} {KERNEL_OPTIONS}"),
+            *("-append", kernel_options),
             *("-chardev", "file,id=console,path=console,append=on", "-serial", "chardev:console"),
             *self._drives,
             *("-device", "virtio-rng-pci"),
             *("-netdev", f"user,id=net,restrict=on,ipv6=off,{forwards}"),
             *("-device", "virtio-net-pci,netdev=net,romfile="),
+            *options,
         ]
         # The guest must not outlive a test process that is killed.
         self._qemu = qemu = subprocess.Popen(

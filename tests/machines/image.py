@@ -21,15 +21,16 @@ DEBIAN_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 PACKAGES = (
     *("?essential", "mawk", "systemd-sysv", "dbus", "openssh-server"),
-    *("passwd", "procps", "libstdc++6", "tzdata"),
+    *("passwd", "procps", "libstdc++6", "tzdata", "nftables"),
 )
 # The drivers for the disk, the network and the random number generator. Some are built in.
 DRIVERS = ("virtio_pci", "virtio_blk", "virtio_net", "virtio_rng", "crc32c_generic", "ext4")
-# A complete installation loads the modules for listing sockets on demand, through modprobe.
-MODULES = (*DRIVERS, "tcp_diag", "udp_diag")
+# A complete installation loads the other modules on demand, through modprobe.
+MODULES = (*DRIVERS, "tcp_diag", "udp_diag", "nft_reject_inet", "nft_fib_inet", "wireguard")
 DISK_SIZE = "4G"  # The file is sparse. An installation of Stead takes less than 1 GiB.
 
 # The address is the one to which QEMU's user networking forwards ports. A second disk is /hab.
+# A second network card connects the guest to a lab, and gets its addresses from kernel parameters.
 INIT = """#!/busybox sh
 set -e
 /busybox mkdir -p /dev /newroot
@@ -38,6 +39,12 @@ for module in /*.ko; do /busybox insmod "$module"; done
 /busybox ip address add 10.0.2.15/24 dev eth0
 /busybox ip link set eth0 up
 /busybox mount -t ext4 /dev/vda /newroot
+if [ -n "$lab_address" ]; then
+  /busybox ip address add "$lab_address/24" dev eth1
+  /busybox ip link set eth1 up
+  /busybox ip route add default via "$lab_router"
+  echo "nameserver $lab_router" > /newroot/etc/resolv.conf
+fi
 if [ -b /dev/vdb ]; then
   /busybox mkdir -p /newroot/hab
   /busybox mount -t ext4 /dev/vdb /newroot/hab

@@ -91,8 +91,8 @@ class Lab:
 
     def __init__(self, folder: Path, system: Path, network: int, authority: Pebble) -> None:
         self.folder, self.system, self.authority = folder, system, authority
-        self._network = Path(f"/proc/{network}/ns/net")
-        self.inside = ["nsenter", f"--net={self._network}"]
+        self.network = Path(f"/proc/{network}/ns/net")
+        self.inside = ["nsenter", f"--net={self.network}"]
         self._hosts: dict[str, subprocess.Popen[bytes]] = {}
         self._count, self.servers = 0, ExitStack()
         (folder / "bin").mkdir()
@@ -115,6 +115,18 @@ class Lab:
         for host in hosts:
             self._await_login(host)
         return hosts
+
+    def add_tap(self, interface: str, key: Path, known_hosts: Path) -> str:
+        """Create the network interface of a virtual machine, and return the login of its root."""
+        self._count += 1
+        name = f"web{self._count}.test"
+        with (self.folder / "ssh_config").open("a") as config:
+            config.write(f"Host {name}\n  HostName {self.address(name)}\n  IdentityFile {key}\n")
+        with (self.folder / "known_hosts").open("a") as keys:
+            keys.write(known_hosts.read_text())
+        script = f"ip tuntap add {interface} mode tap; ip link set {interface} up master lab"
+        subprocess.run([*self.inside, "sh", "-ec", script], check=True)
+        return f"root@{name}"
 
     def switch_on(self, host: str, script: str = "true") -> None:
         """Boot a host again after `lose`, with the disk that it had. `script` runs first."""
@@ -190,7 +202,7 @@ class Lab:
         return Path(f"{control_groups()}/stead-lab-{os.getpid()}-{name}")
 
     def address(self, host: str) -> str:
-        return f"192.0.2.{10 + int(host.removeprefix('deploy@web').removesuffix('.test'))}"
+        return f"192.0.2.{10 + int(host.partition('web')[2].removesuffix('.test'))}"
 
     def get_namespace(self, host: str) -> Path:
         """Return the network namespace of a running host."""
@@ -198,7 +210,7 @@ class Lab:
 
     def point(self, domain: str, *hosts: str) -> None:
         """DNS leads to these hosts."""
-        with entered(self._network):
+        with entered(self.network):
             self.authority.point(domain, *map(self.address, hosts))
 
     def bucket(self, name: str) -> str:
@@ -238,7 +250,7 @@ class Lab:
 
             def log_message(self, *_: object) -> None: ...
 
-        with entered(self._network):
+        with entered(self.network):
             server = ThreadingHTTPServer((ROUTER, 0), Receiver)
         self.servers.enter_context(serving(server))
         return f"http://{ROUTER}:{server.server_port}/hooks/T0K3N", messages
@@ -267,12 +279,9 @@ class Lab:
 
     def run(self, host: str, script: str, given: str = "") -> subprocess.CompletedProcess[str]:
         """As root."""
-        argv = [
-            self.folder / "bin/ssh",
-            "-oConnectTimeout=5",
-            host,
-            f"sudo sh -c {shlex.quote(script)}",
-        ]
+        command = f"{'' if host.startswith('root@') else 'sudo '}sh -c {shlex.quote(script)}"
+        timeout_s = 120 if host.startswith("root@") else 5  # An emulated guest is slow.
+        argv = [self.folder / "bin/ssh", f"-oConnectTimeout={timeout_s}", host, command]
         result = subprocess.run(
             argv,
             input=given,
