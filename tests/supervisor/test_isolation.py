@@ -8,6 +8,7 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -36,13 +37,15 @@ SLEEP = "#!/bin/sh\nexec sleep 600\n"
 
 
 @pytest.fixture
-def root(tmp_path: Path) -> Iterator[Root]:
+def root() -> Iterator[Root]:
     if obstacle := find_view_obstacle():
         pytest.skip(obstacle)
-    root = Root(tmp_path / "root")
-    yield root
-    for user in list_service_users(root.path / "svc"):
-        subprocess.run(["userdel", user], check=True)
+    with TemporaryDirectory() as directory:  # Other users cannot enter pytest's directories.
+        Path(directory).chmod(0o711)
+        root = Root(Path(directory, "root"))
+        yield root
+        for user in list_service_users(root.path / "svc"):
+            subprocess.run(["userdel", user], check=True)
 
 
 def lay(root: Root, name: str, settings: str = "", files=None, version: int = 1, **metafiles):
@@ -180,8 +183,6 @@ def test_later_releases_and_restored_hosts_keep_the_user(root: Root) -> None:
     with supervised(root) as host:
         host.load(f"t/{BANK}", isolate=True)
         assert not (root.service(BANK) / "data").stat().st_mode & 0o007
-        for directory in root.path.parents[:3]:  # The install hook runs outside the view.
-            directory.chmod(directory.stat().st_mode | 0o011)
         hook = "#!/bin/sh\ntouch {{sh pkg.svc_var_path}}/installed\n"
         lay(root, BANK, files={"hooks/install": hook}, version=2)
         host.load(f"t/{BANK}/2", force=True)
@@ -224,8 +225,6 @@ def test_an_unrelated_user_with_the_same_name_is_not_used(root: Root) -> None:
 
 def test_a_host_without_mount_namespaces_still_separates_users_and_says_so(root: Root) -> None:
     lay(root, BANK, files={"service.toml": "[limits]\n", "hooks/run": SLEEP})
-    for directory in root.path.parents[:3]:
-        directory.chmod(directory.stat().st_mode | 0o011)
     with supervised(root, within=["setpriv", "--bounding-set=-sys_admin"]) as host:
         row = host.load(f"t/{BANK}", isolate=True)
         assert get_owner(Path(f"/proc/{row['pid']}")) == f"hab-{BANK}"
