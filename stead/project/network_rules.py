@@ -38,10 +38,24 @@ def find_collision(tunnel_range: str, status: TunnelStatus) -> IPv4Network | Non
     return next(filter(IPv4Network(tunnel_range).overlaps, list_used_networks(status)), None)
 
 
+def is_valid_range(text: str) -> bool:
+    """Return whether the text is an IPv4 network in CIDR notation, without host bits."""
+    try:
+        return str(IPv4Network(text)) == text
+    except ValueError:
+        return False
+
+
 def choose_range(config: NetworkConfig, statuses: Statuses) -> str:
-    """Return the configured range, or else one that no host uses, if there is any."""
-    return config.range or min(
-        RANGES, key=lambda text: any(find_collision(text, status) for status in statuses.values())
+    """Return the configured range, or else one that no host uses, if there is any.
+
+    One of RANGES that is left from a former network is replaced if it now overlaps a route.
+    """
+    if config.range and (config.hosts or config.range not in RANGES):
+        return config.range
+    return min(
+        filter(None, (config.range, *RANGES)),
+        key=lambda text: any(find_collision(text, status) for status in statuses.values()),
     )
 
 
@@ -76,10 +90,32 @@ def list_users(config: NetworkConfig) -> set[str]:
     return {user for network in config.networks.values() for user in network.users}
 
 
+def get_database_ip(database: str) -> str:
+    return database.partition(" ")[2].rpartition(":")[0]
+
+
 def bypasses_tunnel(config: NetworkConfig, database: str) -> bool:
     """Return whether a recorded database, `HOST_ID IP:PORT`, has an address outside the tunnel."""
-    ip = database.partition(" ")[2].rpartition(":")[0]
+    ip = get_database_ip(database)
     return ip not in {"", "127.0.0.1", *(host.address for host in config.hosts.values())}
+
+
+def will_change(
+    config: NetworkConfig, name: str, members: set[str], *, is_on: bool, database: str
+) -> bool:
+    """Return whether a deployment to exactly these hosts changes the project's network.
+
+    `database` is the recorded database, as in `bypasses_tunnel`.
+    """
+    if (network := config.networks.get(name)) is None:
+        return is_on and len(members) > 1
+    if set(network.peers) - members:
+        return True
+    if is_on:
+        return set(network.users) != members
+    # The hosts stay connected while a DATABASE_URL that was set by hand has a tunnel address.
+    addresses = {host.address for host in config.hosts.values()}
+    return bool(network.users) or get_database_ip(database) not in addresses
 
 
 def list_endpoint_choices(config: NetworkConfig, statuses: Statuses) -> list[dict[str, str]]:
@@ -132,7 +168,7 @@ def without_peers(config: NetworkConfig, name: str, member_ids: Collection[str])
         networks[name] = replace(network, peers=peers, users=users)
     unused = set(member_ids).difference(*(other.peers for other in networks.values()))
     hosts = {member_id: host for member_id, host in config.hosts.items() if member_id not in unused}
-    return replace(config, range=config.range if hosts else "", hosts=hosts, networks=networks)
+    return replace(config, hosts=hosts, networks=networks)
 
 
 def diff_configs(old: NetworkConfig, new: NetworkConfig) -> tuple[dict[str, object], list[str]]:

@@ -120,8 +120,7 @@ def run_restore(
         abandoned_hosts.reset_listed(hosts)
         ring.read_ring_keys(hosts)  # This raises an error if the hosts are in different rings.
         cutover = Cutover(hosts, options.retry_command)
-        with add_hosts_for_restore(context, old_record, cutover):
-            private_network.set_up(hosts, hosts.configured)
+        with add_hosts_for_restore(context, old_record, cutover), set_up_network(hosts, cutover):
             prepare_hosts(hosts)
             backups.distribute_backup_key(hosts, backup.key)
             run_cutover(context, cutover, deployment, package, backup, staged)
@@ -209,6 +208,21 @@ def describe_other_changes(
             f"with commit {backup_commit[:7]}"
         )
     return lines
+
+
+@contextmanager
+def set_up_network(hosts: Hosts, cutover: Cutover) -> Iterator[None]:
+    """Apply the `private-network` setting for a cutover, and revert that if it rolls back."""
+    former_users = private_network.read_users(hosts)
+    try:
+        private_network.set_up(hosts, hosts.configured)
+        yield
+    except SteadError:
+        if cutover.outcome is Outcome.ROLLED_BACK:
+            # Report the original error rather than a failure to clean up.
+            with suppress(SteadError):
+                private_network.revert_users(hosts, former_users)
+        raise
 
 
 @contextmanager

@@ -253,7 +253,6 @@ def lock_hosts(hosts: Hosts, checkout: ProjectDirectory, request: Request) -> No
         hosts, checkout.previous_hosts, is_restore=request.restore_options is not None
     )
     hosts.lock(request.command_name)
-    operators.require_key(hosts)
     logins = [member.login for member in hosts.project_record.hosts.values()]
     labels = [Login.parse(login).label for login in (*logins, *hosts.project_record.abandoned)]
     for label in set(request.unlisted_hosts) - set(labels):
@@ -272,6 +271,7 @@ def lock_hosts(hosts: Hosts, checkout: ProjectDirectory, request: Request) -> No
     for host in hosts.connected:
         with suppress(UnavailableError):  # A new host has no supervisor yet.
             host.refresh_services()
+    operators.require_key(hosts, is_deployment=True)
 
 
 def join_ring(hosts: Hosts) -> None:

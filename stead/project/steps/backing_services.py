@@ -120,7 +120,7 @@ def restrict_postgresql_clients(hosts: Hosts, host: Host, *, keeps_former: bool 
         clients.add(format_client(get_host_ip(client)))
         if keeps_former and client.tunnel_ip:
             both = {format_client(client.tunnel_ip), format_client(get_ring_ip(client))}
-            clients |= both.intersection(current)
+            clients |= both if needs_former_path(hosts) else both.intersection(current)
     if current != sorted(clients):
         settings.apply_config(hosts, host, group, {"clients": sorted(clients)})
 
@@ -162,9 +162,16 @@ def provide_database_url(hosts: Hosts, host: Host, taken_ports: set[int]) -> Non
     if "DATABASE_URL" in settings.read_applied_config(host, project.group).get("env", {}):
         if hosts.project_record.database == database_id:
             return
-        if former_address := find_former_database_address(hosts):
-            generated = {DATABASE_URL_KEY: format_database_url(password, former_address)}
-            if not settings.find_unchanged_secrets(host, project.group, generated):
+        former_host_id, _, former_address = hosts.project_record.database.partition(" ")
+        if former_host_id == host.id and host.tunnel_ip:
+            # An interrupted command may have stored the new URL without recording it.
+            generated = [
+                {DATABASE_URL_KEY: format_database_url(password, address)}
+                for address in (former_address, server_address)
+            ]
+            if not any(
+                settings.find_unchanged_secrets(host, project.group, values) for values in generated
+            ):
                 warn(
                     f"DATABASE_URL was set by hand, so it keeps its address; next: unset it, and "
                     f"run {project.format_command('up')}"
@@ -183,12 +190,13 @@ def format_database_url(password: str, address: str) -> str:
     return f"postgresql://{account}:{password}@{address}/{account}"
 
 
-def find_former_database_address(hosts: Hosts) -> str:
-    """Return the address in DATABASE_URL if it has yet to move into or out of the tunnel."""
+def needs_former_path(hosts: Hosts) -> bool:
+    """Return whether DATABASE_URL has yet to move into or out of the tunnel."""
     host = hosts.data_host
     host_id, _, address = hosts.project_record.database.partition(" ")
     former_ip = get_ring_ip(host) if host.uses_tunnel else host.tunnel_ip
-    return address if (host_id, address.rpartition(":")[0]) == (host.id, former_ip) else ""
+    is_former = (host_id, address.rpartition(":")[0]) == (host.id, former_ip)
+    return is_former and bool(hosts.project.database)
 
 
 def admit_group(host: Host, name: str, group: str) -> None:

@@ -10,43 +10,55 @@ from stead.project import commit, history
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
+from stead.project.steps import private_network
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, UnavailableError
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.lock.operator_list import OperatorList, matches_any
 from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import GetLock, LockStatus, PinOperators
+from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.projects.record import Deployment
 from supervisor.ring.lock.client import KEY_VARIABLE, has_key
 from supervisor.ring.lock.replacement import replace_operators
 
 
-def read_lock(hosts: Hosts) -> LockStatus | None:
-    """Return the state of the ring's lock, or None if no supervisor can report it."""
+def read_lock(hosts: Hosts) -> tuple[LockStatus, Host] | None:
+    """Return the state of the ring's lock and the host that reported it, or None if none can."""
     members = [host for host in hosts.connected if host.id in hosts.project_record.hosts]
     for host in members or hosts.configured:
         # The supervisor may be stopped, or too old to know the command.
         with suppress(UnavailableError, NotFoundError):
-            return host.send(GetLock())
+            return host.send(GetLock()), host
     return None
 
 
-def require_key(hosts: Hosts) -> None:
+def require_key(hosts: Hosts, *, is_deployment: bool = False) -> None:
     """Raise DeniedError if the ring is locked and the user has no key for the project.
 
     Some steps need no signature, so a command could otherwise stop services before it fails.
+    A deployment that changes the private network also needs a key for that group.
     """
-    status = read_lock(hosts)
-    if status is None or not status.locked:
+    if (lock := read_lock(hosts)) is None:
         return
+    status, host = lock
+    if not status.locked:
+        return
+    require_key_for_group(status, hosts.project.group, hosts.project.service)
+    if is_deployment and private_network.will_change(hosts, host):
+        subject = f"the private network of {hosts.project.service} ({NETWORK_GROUP})"
+        require_key_for_group(status, NETWORK_GROUP, subject)
+
+
+def require_key_for_group(status: LockStatus, group: str, subject: str) -> None:
     allowed = [
         row
         for row in status.operators
-        if row.role != OperatorRole.VIEW and matches_any(hosts.project.group, row.groups)
+        if row.role != OperatorRole.VIEW and matches_any(group, row.groups)
     ]
     if not has_key([row.fingerprint for row in allowed]):
         raise DeniedError(
-            hosts.project.service,
+            subject,
             f"can be changed only by {', '.join(row.name for row in allowed)}, "
             "and you have none of their SSH keys",
             next=f"add your key to the agent with ssh-add, or set {KEY_VARIABLE} to its file",
@@ -55,8 +67,7 @@ def require_key(hosts: Hosts) -> None:
 
 def list_warnings(hosts: Hosts) -> list[str]:
     wanted = hosts.project.operators
-    status = read_lock(hosts) if wanted is not None else None
-    if wanted is None or status is None or not list_changes(status, wanted):
+    if wanted is None or (lock := read_lock(hosts)) is None or not list_changes(lock[0], wanted):
         return []
     next_step = f"git pull, then {hosts.project.format_command('up')}"
     return [f"the ring's lock differs from the operators in {PROJECT_FILE}; next: {next_step}"]

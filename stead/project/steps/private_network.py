@@ -45,16 +45,19 @@ POLL_S: Final = 0.3
 
 
 def set_up(hosts: Hosts, members: Sequence[Host]) -> None:
-    """Apply the `private-network` setting to the hosts that will run the application."""
+    """Apply the `private-network` setting. `members` will run the application during the command.
+
+    The tunnel of a leaving host is neither started nor tested, so a broken host can be removed.
+    """
     project, source = hosts.project, hosts.data_host
     config = read_config(source)
     is_new = project.service not in config.networks
-    if is_new and not (hosts.uses_private_network and len(members) > 1):
+    if is_new and not (hosts.uses_private_network and len(hosts.configured) > 1):
         return
     users = set(config.networks.get(project.service, Network()).users)
     if hosts.uses_private_network:
-        connect(hosts, members)
-        users |= {host.member_id for host in members}
+        connect(hosts, hosts.configured)
+        users |= {host.member_id for host in hosts.configured}
     elif users:
         change = f"stop encrypting the traffic of {project.service} between its hosts"
         confirm_plan([change], yes=hosts.assume_yes)
@@ -67,10 +70,46 @@ def set_up(hosts: Hosts, members: Sequence[Host]) -> None:
     moved = network_rules.with_users(config, project.service, users, groups)
     if moved != config:
         say(f"moving traffic {'into' if users else 'out of'} the private network")
-        if is_postgresql_ready(hosts):
-            backing_services.restrict_postgresql_clients(hosts, source)
+        # The server that a restore replaces must stay usable, in case the restore is rolled back.
+        for host in [source] if users else [source, *hosts.leaving]:
+            if is_postgresql_ready(hosts, host):
+                backing_services.restrict_postgresql_clients(hosts, host)
         write_config(hosts, source, config, moved)
         await_addresses(hosts, includes_old_instances=True)
+    if users and project.database and any(host in hosts.running for host in hosts.configured):
+        # These hosts cannot follow DATABASE_URL into the tunnel, and would fail its rollout.
+        for host in (host for host in members if not host.uses_tunnel):
+            host.say(f"draining and stopping {project.service}")
+            host.send(UnloadService(name=project.service))
+            host.refresh_services()
+
+
+def will_change(hosts: Hosts, source: Host) -> bool:
+    """Return whether a deployment changes the configuration. The ring need not be formed yet."""
+    record = hosts.project_record
+    members = {
+        record.hosts[host.id].member_id if host.id in record.hosts else host.id  # It is new.
+        for host in hosts.configured
+    }
+    return network_rules.will_change(
+        read_config(source),
+        hosts.project.service,
+        members,
+        is_on=hosts.uses_private_network,
+        database=record.database if hosts.project.database else "",
+    )
+
+
+def read_users(hosts: Hosts) -> tuple[str, ...]:
+    return read_config(hosts.data_host).networks.get(hosts.project.service, Network()).users
+
+
+def revert_users(hosts: Hosts, users: Collection[str]) -> None:
+    """Return the traffic to the path that it took before `set_up`, which is still open."""
+    config, name = read_config(hosts.data_host), hosts.project.service
+    if name in config.networks:
+        reverted = network_rules.with_users(config, name, users, list_project_groups(name))
+        write_config(hosts, hosts.data_host, config, reverted)
 
 
 def finish(hosts: Hosts) -> None:
@@ -78,14 +117,15 @@ def finish(hosts: Hosts) -> None:
     source = hosts.data_host
     if (network := read_config(source).networks.get(hosts.project.service)) is None:
         return
-    if hosts.project.database and backing_services.find_former_database_address(hosts):
-        return  # DATABASE_URL may still need the former path.
-    unused = set(network.peers) - {host.member_id for host in hosts.configured if host.uses_tunnel}
-    has_postgresql = is_postgresql_ready(hosts)
-    has_former_clients = has_postgresql and backing_services.has_former_clients(hosts)
-    await_addresses(hosts, includes_old_instances=bool(unused) or has_former_clients)
+    keeps_former = backing_services.needs_former_path(hosts)
+    needed = {host.member_id for host in hosts.configured if host.uses_tunnel or keeps_former}
+    unused = set(network.peers) - needed
+    has_postgresql = is_postgresql_ready(hosts, source)
+    if not keeps_former:
+        has_former_clients = has_postgresql and backing_services.has_former_clients(hosts)
+        await_addresses(hosts, includes_old_instances=bool(unused) or has_former_clients)
     if has_postgresql:  # This also drops the hosts that have just been removed.
-        backing_services.restrict_postgresql_clients(hosts, source, keeps_former=False)
+        backing_services.restrict_postgresql_clients(hosts, source, keeps_former=keeps_former)
     disconnect(hosts, source, unused)
 
 
@@ -160,6 +200,12 @@ def connect(hosts: Hosts, members: Sequence[Host]) -> None:
     """Start the tunnels and test new links. After a failure, the configuration is as before."""
     source, name = hosts.data_host, hosts.project.service
     original = current = read_config(source)
+    if original.range and not network_rules.is_valid_range(original.range):
+        raise FormatError(
+            f"range {original.range!r} of {NETWORK_GROUP}",
+            "is not an IPv4 network without host bits, such as 10.99.0.0/20",
+            next=f"on {source.label}: sudo stead config apply {NETWORK_GROUP} range=NETWORK",
+        )
     try:
         map_concurrently(members, load_service)
         statuses = read_statuses(members)
@@ -235,14 +281,18 @@ def find_broken_link(members: Sequence[Host], config: NetworkConfig) -> Unavaila
 
 def are_links_up(hosts: Hosts, host: Host) -> bool:
     """Return whether a host reaches the project's other hosts through its tunnel, if it has one."""
-    if not hosts.uses_private_network or not runs_tunnel(host):
+    if not runs_tunnel(host):
         return True
-    members = {
-        member.member_id for member in hosts.project_record.hosts.values() if not member.departed
-    }
+    users = read_config(host).networks.get(hosts.project.service, Network()).users
+    peers = [
+        member.member_id
+        for host_id, member in hosts.project_record.hosts.items()
+        if host_id != host.id and not member.departed and member.member_id in users
+    ]
+    if not peers:
+        return True
     status = read_status(host)
-    states = {link.state for peer, link in status.links.items() if peer in members}
-    return not status.error and states <= {"up"}
+    return not status.error and all(status.links.get(peer, Link()).state == "up" for peer in peers)
 
 
 def runs_tunnel(host: Host) -> bool:
@@ -251,9 +301,9 @@ def runs_tunnel(host: Host) -> bool:
     return row is not None and f"{row.ident}/".startswith(f"{PACKAGE}/")
 
 
-def is_postgresql_ready(hosts: Hosts) -> bool:
-    hosts.data_host.refresh_services()
-    row = hosts.data_host.services.get(f"{hosts.project.service}-postgresql")
+def is_postgresql_ready(hosts: Hosts, host: Host) -> bool:
+    host.refresh_services()
+    row = host.services.get(f"{hosts.project.service}-postgresql")
     return row is not None and row.ready
 
 
@@ -264,7 +314,8 @@ def await_addresses(hosts: Hosts, *, includes_old_instances: bool) -> None:
     """
     service = hosts.project.service
     # An application that is not working must not delay the deployment that repairs it.
-    serving = [host for host in hosts.running if host.services[service].ready]
+    running = [host for host in hosts.running if host in hosts.configured]
+    serving = [host for host in running if host.services[service].ready]
     deadline = time.monotonic() + application.START_TIMEOUT_S * len(serving)
     for host in (host for host in serving if host.tunnel_ip):
         while True:

@@ -17,6 +17,8 @@ def test_the_range_avoids_the_routes_of_all_hosts_but_not_their_default_routes()
     assert network_rules.choose_range(EMPTY, {"a": vpn}) == network_rules.RANGES[0]
     crowded = TunnelStatus("b", routes=("10.0.0.0/8",), addresses=("192.168.208.7",))
     assert network_rules.choose_range(EMPTY, {"a": vpn, "b": crowded}) == network_rules.RANGES[-1]
+    unused = NetworkConfig(range=network_rules.RANGES[0])
+    assert network_rules.choose_range(unused, {"b": crowded}) == network_rules.RANGES[-1]
 
 
 def test_addresses_are_unique_and_survive_new_hosts_and_new_keys() -> None:
@@ -72,4 +74,4 @@ def test_a_project_that_leaves_keeps_the_hosts_of_other_projects_connected() -> 
     both = network_rules.with_peers(blog, "shop", build_statuses("a", "b"), {})
     assert network_rules.without_peers(both, "shop", ["a", "b"]) == blog
     assert network_rules.diff_configs(both, blog) == ({}, ["hosts.a", "networks.shop"])
-    assert network_rules.without_peers(blog, "blog", ["b", "c"]) == EMPTY
+    assert network_rules.without_peers(blog, "blog", ["b", "c"]) == NetworkConfig(range=blog.range)

@@ -1,0 +1,165 @@
+"""Hosts that keep their services and their ring's configuration in memory."""
+
+from __future__ import annotations
+
+import tomllib
+from collections import defaultdict
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from stead.project.agent_protocol import operations
+from stead.project.agent_protocol.replies import Inventory
+from stead.project.configuration import variables
+from stead.project.configuration.project_file import Login, Project
+from stead.project.hosts import Host, Hosts
+from stead.project.steps.private_network import PACKAGE
+from steadlib.errors import ServiceError
+from supervisor.gossip.keys.identity import MemberKey
+from supervisor.model.messages import config, service
+from supervisor.model.messages.lock import GetLock, LockStatus
+from supervisor.model.messages.service_status import GetStatus, ServiceRow
+from supervisor.model.private_network import (
+    NETWORK_GROUP,
+    NETWORK_SERVICE,
+    Link,
+    PrivateNetwork,
+    TunnelStatus,
+    read_private_network,
+)
+from supervisor.model.projects.record import Member, Record
+from supervisor.model.secrets import sealed
+
+PASSWORD = "password"
+
+
+class FakeRing:
+    """The state that all hosts share. `configs` holds each group's values by dotted key."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.record = directory, Record()
+        self.configs = defaultdict[str, dict[str, Any]](dict)
+        self.secrets: dict[str, str] = {}
+        self.lock: LockStatus | None = None
+        self.hosts = [FakeHost(self, number) for number in (1, 2, 3)]
+
+    def read_config(self, group: str) -> dict[str, Any]:
+        return variables.unflatten(self.configs[group])
+
+    def connect(self, project: Project, configured: list[FakeHost]) -> Hosts:
+        """Begin a command. The recorded hosts that are not `configured` are leaving."""
+        logins = tuple(Login.parse(host.label) for host in configured)
+        hosts = Hosts(replace(project, hosts=logins), self.directory, assume_yes=True)
+        hosts.configured, hosts.project_record = list(configured), self.record
+        hosts.leaving = [
+            host for host in self.hosts if host.id in self.record.hosts and host not in configured
+        ]
+        for host in self.hosts:
+            host.tunnel_ip, host.uses_tunnel = "", False
+            host.refresh_services()
+        return hosts
+
+    def join(self, hosts: Hosts) -> None:
+        members = {h.id: Member(login=h.label, member_id=h.member_id) for h in hosts.connected}
+        hosts.update_record(hosts=members, data_host=self.record.data_host or hosts.data_host.id)
+
+
+class FakeHost(Host):
+    """A host whose services are ready at once. `links` replaces the results of its probes."""
+
+    def __init__(self, ring: FakeRing, number: int) -> None:
+        self.ring, self.key = ring, MemberKey(bytes([number]) * 32)
+        self.id = self.label = f"web{number}"
+        self.member_id, self.ring_ip = self.key.id.hex(), f"192.0.2.{number}"
+        self.ring_address = f"{self.ring_ip}:9638"
+        self.loaded: dict[str, str] = {}  # The ident of each service.
+        self.broken: set[str] = set()  # The services that cannot start.
+        self.links: dict[str, Link] | None = None
+
+    @property
+    def network(self) -> PrivateNetwork:
+        with suppress(ValueError):
+            return read_private_network(self.ring.read_config(NETWORK_GROUP), self.member_id)
+        return PrivateNetwork()
+
+    def resolve(self, group: str, other: FakeHost) -> str:
+        """Return the `sys.ip` that this host sees for another host's member of a group."""
+        return self.network.get_address(group, other.member_id) or other.ring_ip
+
+    def describe_service(self, name: str) -> ServiceRow:
+        return ServiceRow(
+            service=name,
+            ident=self.loaded[name],
+            release=f"{self.loaded[name]}/1/20260101000000",
+            state="starting" if name in self.broken else "ready",
+            ready=name not in self.broken,
+            address=self.resolve(f"{name}.default", self),
+        )
+
+    def probe(self) -> dict[str, Link]:
+        return {
+            peer.member_id: Link(state="unreachable" if NETWORK_SERVICE in peer.broken else "up")
+            for peer in self.ring.hosts
+            if peer is not self and peer.member_id in self.network.addresses
+        }
+
+    def send(self, request: Any, **_: Any) -> Any:
+        match request:
+            case GetStatus():
+                return [self.describe_service(name) for name in self.loaded]
+            case GetLock():
+                return self.ring.lock
+            case service.LoadService():
+                name = request.options.name or request.ident.partition("/")[2]
+                self.loaded[name] = request.ident
+                self.send(service.StartService(name=name))
+            case service.StartService():
+                if request.name in self.broken:
+                    raise ServiceError(request.name, "does not start")
+            case service.UnloadService():
+                del self.loaded[request.name]
+            case config.ApplyConfig():
+                values = self.ring.configs[request.group]
+                values.update(variables.flatten(tomllib.loads(request.body.decode())))
+                prefixes = tuple(f"{key}." for key in request.unset)
+                for key in [key for key in values if f"{key}.".startswith(prefixes)]:
+                    del values[key]
+            case config.ChangeSecretReaders():
+                return config.SecretReaders(request.group, [], [], "")
+            case config.GetSecretRecipients():
+                readers = [self.key.public_key.hex()]
+                return config.SecretRecipients(readers=readers, hosts=[], revision=0)
+            case config.ApplySecret():
+                group, key = request.group, request.key
+                secret = sealed.parse(request.body)
+                self.ring.secrets[key] = sealed.unseal(secret, group, key, self.key)
+                self.ring.configs[group][key] = {"secret": f"ring:{group}/{key}"}
+            case _:
+                raise NotImplementedError(request)
+        return None
+
+    def call(self, operation: Any, **options: Any) -> Any:
+        match operation:
+            case operations.ReadConfig():
+                return self.ring.read_config(operation.group)
+            case operations.GetInventory():
+                return Inventory(installed=[f"{PACKAGE}/1/20260101000000"], packages=[], keys=[])
+            case operations.ReadFile():
+                links = self.probe() if self.links is None else self.links
+                options["sink"](msgspec.json.encode(TunnelStatus(self.id, links=links)))
+            case operations.ListVersions():
+                return {}
+            case operations.SaveRecord():
+                self.ring.record = Record.from_wire(operation.value)
+            case operations.GetDatabasePassword():
+                return PASSWORD
+            case operations.CompareSecrets():
+                return [key for key, _ in operation.values.items() & self.ring.secrets.items()]
+            case operations.LoadNeeds():
+                pass  # The tests load the servers that a plan binds.
+            case _:
+                raise NotImplementedError(operation)
+        return None

@@ -1,0 +1,289 @@
+"""The steps that move a project into and out of the private network, against fake hosts."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from stead.project import recovery
+from stead.project.agent_protocol.replies import Package
+from stead.project.configuration.project_file import Project
+from stead.project.hosts import Hosts
+from stead.project.steps import backing_services, operators, private_network
+from stead.project.steps.cutover import Cutover
+from steadlib.errors import DeniedError, InputError, ServiceError
+from supervisor.model.lock.ssh_keys import compute_fingerprint
+from supervisor.model.messages.lock import LockStatus, OperatorRow
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, Link
+from supervisor.ring.lock.client import KEY_VARIABLE
+from tests.stead.project.fake_ring import FakeHost, FakeRing
+from tests.supervisor.ring.lock.keys import write_key
+
+OFF = Project(name="shop", database="postgresql", isolate=False, private_network=False)
+ON = replace(OFF, private_network=True)
+POSTGRESQL = "shop-postgresql.default"
+URL_KEY = backing_services.DATABASE_URL_KEY
+
+
+@pytest.fixture
+def ring(tmp_path: Path) -> FakeRing:
+    return FakeRing(tmp_path)
+
+
+def begin(ring: FakeRing, project: Project, configured: list[FakeHost]) -> Hosts:
+    hosts = ring.connect(project, configured)
+    ring.join(hosts)
+    return hosts
+
+
+def up(ring: FakeRing, project: Project, configured: list[FakeHost], *binds: str) -> Hosts:
+    """Run the steps of `stead up` that concern the network and the databases."""
+    hosts = begin(ring, project, configured)
+    private_network.set_up(hosts, backing_services.list_application_hosts(hosts))
+    hosts.data_host.loaded |= {f"shop-{kind}": f"shop/{kind}" for kind in binds}
+    backing_services.start_backing_services(hosts, "shop/shop", Package(binds=list(binds)), set())
+    if URL_KEY in ring.secrets:  # A rollout fails if any instance has lost its database.
+        assert all(can_use_url(ring, host) for host in hosts.running)
+    for host in configured:
+        host.loaded["shop"] = "shop/shop"
+        host.refresh_services()
+    while hosts.leaving:
+        host = hosts.leaving[0]
+        host.loaded.clear()
+        host.refresh_services()
+        private_network.disconnect(hosts, hosts.data_host, [host.member_id])
+        hosts.leaving.remove(host)
+    ring.join(hosts)
+    private_network.finish(hosts)
+    return hosts
+
+
+def list_clients(ring: FakeRing) -> set[str]:
+    clients = ring.read_config(POSTGRESQL)["clients"]
+    return {client.removesuffix("/32") for client in clients} - {"127.0.0.1"}
+
+
+def list_tunnel_addresses(*hosts: FakeHost) -> set[str]:
+    return {host.network.addresses[host.member_id] for host in hosts}
+
+
+def can_connect(ring: FakeRing, client: FakeHost, address: str) -> bool:
+    """Return whether PostgreSQL, on the first host, accepts a client that connects to `address`."""
+    server = ring.hosts[0]
+    if address == "127.0.0.1":
+        return client is server
+    if address == server.ring_ip:
+        return client.ring_ip in list_clients(ring)
+    has_route = address == client.network.addresses.get(server.member_id)
+    return has_route and list_tunnel_addresses(client) <= list_clients(ring)
+
+
+def can_use_url(ring: FakeRing, client: FakeHost) -> bool:
+    return can_connect(ring, client, urlsplit(ring.secrets[URL_KEY]).hostname or "")
+
+
+def can_use_bind(ring: FakeRing, client: FakeHost) -> bool:
+    return can_connect(ring, client, client.resolve(POSTGRESQL, ring.hosts[0]))
+
+
+def lock(ring: FakeRing, monkeypatch: pytest.MonkeyPatch, *groups: str) -> None:
+    """Lock the ring, and use the key of an operator who may change only these groups."""
+    rows = [
+        OperatorRow(
+            name=name,
+            role="administer",
+            groups=patterns,
+            fingerprint=compute_fingerprint(write_key(ring.directory, name)),
+        )
+        for name, patterns in (("ann", ["*"]), ("ci", list(groups)))
+    ]
+    monkeypatch.setenv(KEY_VARIABLE, str(ring.directory / "ci"))
+    ring.lock = LockStatus(
+        locked=True,
+        pinned=False,
+        list_id="list",
+        generation=1,
+        operators=rows,
+        open_groups=[],
+        unconfirmed=[],
+        unpermitted=[],
+    )
+
+
+@pytest.mark.parametrize("after", [(ON, 1), (ON, 2), (ON, 3), (OFF, 1), (OFF, 2), (OFF, 3)])
+@pytest.mark.parametrize("before", [(ON, 1), (ON, 2), (ON, 3), (OFF, 2)])
+def test_a_key_must_cover_the_network_exactly_if_the_command_changes_it(
+    ring: FakeRing,
+    monkeypatch: pytest.MonkeyPatch,
+    before: tuple[Project, int],
+    after: tuple[Project, int],
+) -> None:
+    up(ring, before[0], ring.hosts[: before[1]])
+    hosts = ring.connect(after[0], ring.hosts[: after[1]])
+    lock(ring, monkeypatch, "shop*", NETWORK_GROUP)
+    operators.require_key(hosts, is_deployment=True)
+    lock(ring, monkeypatch, "shop*")
+    operators.require_key(hosts)
+    try:
+        operators.require_key(hosts, is_deployment=True)
+        is_denied = False
+    except DeniedError:
+        is_denied = True
+    config = ring.read_config(NETWORK_GROUP)
+    up(ring, after[0], ring.hosts[: after[1]])
+    assert is_denied == (ring.read_config(NETWORK_GROUP) != config)
+
+
+@pytest.mark.parametrize("remaining", [1, 2])
+@pytest.mark.parametrize("before", [ON, OFF])
+def test_a_host_with_a_broken_tunnel_can_be_removed(
+    ring: FakeRing, before: Project, remaining: int
+) -> None:
+    up(ring, before, ring.hosts)
+    ring.hosts[2].broken.add(NETWORK_SERVICE)
+    hosts = up(ring, ON, ring.hosts[:remaining])
+    assert ring.hosts[2].network.range is None
+    assert private_network.list_problems(hosts) == []
+
+
+@pytest.mark.parametrize("is_move", [False, True])
+@pytest.mark.parametrize("is_ready", [False, True])
+@pytest.mark.parametrize(("before", "after"), [(ON, OFF), (OFF, ON)])
+def test_a_restore_that_is_rolled_back_returns_the_traffic_to_its_path(
+    ring: FakeRing, before: Project, after: Project, is_ready: bool, is_move: bool
+) -> None:
+    first, second, third = ring.hosts
+    up(ring, before, [first, second], "postgresql")
+    address = second.resolve(POSTGRESQL, first)
+    if not is_ready:
+        first.broken.add("shop-postgresql")
+    hosts = begin(ring, after, [third, second] if is_move else [first, second])
+    with pytest.raises(ServiceError), recovery.set_up_network(hosts, Cutover(hosts, "restore")):
+        raise ServiceError("shop", "does not start")
+    assert second.resolve(POSTGRESQL, first) == address
+    assert can_use_bind(ring, second)
+
+
+def test_the_former_database_stays_open_while_a_restore_leaves_the_tunnel(ring: FakeRing) -> None:
+    """If the command is interrupted, the hosts roll back without it, and not into the tunnel."""
+    first, second, third = ring.hosts
+    up(ring, ON, [first, second], "postgresql")
+    hosts = begin(ring, OFF, [third, second])
+    private_network.set_up(hosts, hosts.configured)
+    assert second.resolve(POSTGRESQL, first) == first.ring_ip
+    assert can_use_bind(ring, second)
+
+
+@pytest.mark.parametrize(
+    "text", ["10.99.0.1/20", "10.99.0.0/33", "10.300.0.0/20", "10.99.0.0/255.255.0.0", "fd00::/64"]
+)
+def test_an_invalid_range_is_refused_and_affects_no_other_project(
+    ring: FakeRing, text: str
+) -> None:
+    ring.configs[NETWORK_GROUP]["range"] = text
+    up(ring, OFF, ring.hosts)
+    with pytest.raises(InputError):
+        up(ring, ON, ring.hosts)
+    assert ring.read_config(NETWORK_GROUP) == {"range": text}
+    assert not any(NETWORK_SERVICE in host.loaded for host in ring.hosts)
+
+
+@pytest.mark.parametrize("text", ["10.99.0.0/20", "10.157.0.0/20"])
+def test_a_chosen_range_survives_turning_the_network_off(ring: FakeRing, text: str) -> None:
+    ring.configs[NETWORK_GROUP]["range"] = text
+    for project in (ON, OFF, ON):
+        up(ring, project, ring.hosts)
+    assert str(ring.hosts[0].network.range) == text
+
+
+def test_a_project_gets_a_tunnel_with_its_second_host(ring: FakeRing) -> None:
+    first, second, _ = ring.hosts
+    up(ring, ON, [first])
+    assert NETWORK_SERVICE not in first.loaded
+    hosts = up(ring, ON, [first, second])
+    assert {urlsplit(ring.secrets[URL_KEY]).hostname} == list_tunnel_addresses(first)
+    assert list_clients(ring) == list_tunnel_addresses(first, second)
+    assert private_network.list_problems(hosts) == []
+
+
+def test_a_database_url_that_was_set_by_hand_keeps_working_as_hosts_change(ring: FakeRing) -> None:
+    first, second, third = ring.hosts
+    up(ring, OFF, [first, second])
+    ring.secrets[URL_KEY] = url = f"{ring.secrets[URL_KEY]}?pool=5"
+    for configured in ([first, second], [first, second, third], [first, third]):
+        hosts = up(ring, ON, configured)
+        assert ring.secrets[URL_KEY] == url
+        assert all(can_use_url(ring, host) for host in configured)
+        assert private_network.list_problems(hosts)
+    ring_ips = {first.ring_ip, third.ring_ip}
+    assert list_clients(ring) == ring_ips | list_tunnel_addresses(first, third)
+
+    del ring.configs[ON.group][URL_KEY]
+    assert private_network.list_problems(up(ring, ON, [first, third])) == []
+    assert list_clients(ring) == list_tunnel_addresses(first, third)
+
+
+def test_a_database_url_that_was_set_by_hand_keeps_the_tunnel_that_it_needs(
+    ring: FakeRing, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second, third = ring.hosts
+    up(ring, ON, ring.hosts)
+    ring.secrets[URL_KEY] = url = f"{ring.secrets[URL_KEY]}?pool=5"
+    up(ring, OFF, ring.hosts)
+    lock(ring, monkeypatch, "shop*")
+    operators.require_key(ring.connect(OFF, ring.hosts), is_deployment=True)
+
+    del ring.record.hosts[third.id]  # The host is lost.
+    up(ring, OFF, [first, second])
+    assert ring.secrets[URL_KEY] == url
+    assert can_use_url(ring, second)
+    assert third.member_id not in first.network.addresses
+
+
+def test_a_database_url_that_was_set_by_hand_survives_the_second_host(ring: FakeRing) -> None:
+    first, second, _ = ring.hosts
+    up(ring, ON, [first])
+    ring.secrets[URL_KEY] = url = f"{ring.secrets[URL_KEY]}?pool=5"
+    up(ring, ON, [first, second])
+    assert ring.secrets[URL_KEY] == url
+
+
+def test_an_interrupted_change_of_the_database_url_is_completed(ring: FakeRing) -> None:
+    recorded = up(ring, OFF, ring.hosts).project_record.database
+    hosts = begin(ring, ON, ring.hosts)
+    private_network.set_up(hosts, hosts.configured)
+    backing_services.provide_database_url(hosts, hosts.data_host, set())
+    hosts.update_record(database=recorded)  # The command exits while it waits for the rollout.
+    assert private_network.list_problems(up(ring, ON, ring.hosts)) == []
+    assert list_clients(ring) == list_tunnel_addresses(*ring.hosts)
+
+
+@pytest.mark.parametrize("count_before", [1, 2])
+def test_bound_databases_move_into_the_tunnel_and_out_of_it(
+    ring: FakeRing, count_before: int
+) -> None:
+    first, second, _ = ring.hosts
+    kinds = ("postgresql", "mariadb", "redis")
+    up(ring, replace(OFF, database=""), ring.hosts[:count_before], *kinds)
+    for project in (ON, OFF):
+        up(ring, replace(project, database=""), [first, second], *kinds)
+        addresses = {host.resolve(project.group, host) for host in (first, second)}
+        assert addresses.isdisjoint({first.ring_ip, second.ring_ip}) == (project is ON)
+        assert list_clients(ring) == addresses
+        # Generated plans connect over loopback if the server has the application's own address.
+        servers = {h.resolve(f"shop-{k}.default", first) for h in (first, second) for k in kinds}
+        assert servers == {first.resolve(project.group, first)}
+
+
+def test_a_rebooted_host_has_recovered_when_it_reaches_all_other_hosts(ring: FakeRing) -> None:
+    first, second, third = ring.hosts
+    assert private_network.are_links_up(up(ring, ON, [first]), first)
+    hosts = up(ring, ON, ring.hosts)
+    assert private_network.are_links_up(hosts, first)
+    # The tunnel lists a peer only after the host has learned its address from the ring.
+    for links in ({}, {third.member_id: Link(state="unreachable")}):
+        first.links = {second.member_id: Link(state="up"), **links}
+        assert not private_network.are_links_up(hosts, first)
