@@ -155,6 +155,7 @@ COMMANDS: dict[str, tuple[str, str, tuple[int, str]]] = {
         ADMINISTER,
         (5, "is not configured, so no host can request"),
     ),
+    "certificate hosts": ("web.default www.example.com", ADMINISTER, (OK, "all")),
     "certificate list": ("", VIEW, (OK, "no group has certificates")),
     "certificate renew": (
         "web.default www.example.com",

@@ -1,7 +1,8 @@
 """Configure a project's certificate authority (CA) and give the hosts access to its secrets.
 
 All projects on a cluster of hosts share one reverse proxy. Its certificates and CA account are
-secrets, each encrypted for its readers, which are the hosts that may decrypt it.
+secrets, each encrypted for its readers, which are the hosts that may decrypt it. The
+certificates of isolated projects are not shared (see tls_keys.py).
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ def share_certificates(hosts: Hosts) -> None:
     A project without domains does not use these secrets. Its hosts only get access if a host that
     can read them is leaving, because a reader can only be removed by another reader.
     """
-    secrets = hosts.configured[0].list_secrets(PROXY_GROUP)
+    secrets = settings.list_shared_secrets(hosts.configured[0], PROXY_GROUP)
     if not hosts.project.domains and not any(
         secret.is_readable_by(host.member_id)
         for host in hosts.leaving
@@ -66,17 +67,21 @@ def share_certificates(hosts: Hosts) -> None:
         if not any(secret.is_readable_by(host.member_id) for host in hosts.connected)
     }
     if unreadable:
-        discard_unreadable(hosts, unreadable)
+        additions = " ".join(f"--add {host.member_id}" for host in hosts.configured)
+        command = f"sudo stead config secret-readers {PROXY_GROUP} {additions}"
+        discard_unreadable(hosts, unreadable, share_command=command)
     settings.share_secrets(hosts, PROXY_GROUP)
 
 
-def discard_unreadable(hosts: Hosts, unreadable: Mapping[str, StoredSecret]) -> None:
+def discard_unreadable(
+    hosts: Hosts, unreadable: Mapping[str, StoredSecret], *, share_command: str
+) -> None:
     """Remove the secrets that only lost hosts could read, so that they can be recreated.
 
-    Raise ConflictError if a live host of another project could still share them.
+    Raise ConflictError if a live host of another project could share them with `share_command`.
     """
     host = hosts.configured[0]
-    confirm_plan(plan_discard(hosts, unreadable), yes=hosts.assume_yes)
+    confirm_plan(plan_discard(hosts, unreadable, share_command), yes=hosts.assume_yes)
     warn(
         f"no remaining host can read {', '.join(unreadable)}; these secrets are discarded, and new "
         "certificates will be issued"
@@ -90,7 +95,9 @@ def discard_unreadable(hosts: Hosts, unreadable: Mapping[str, StoredSecret]) -> 
     settings.wait_for_replication(host, hosts.connected)
 
 
-def plan_discard(hosts: Hosts, unreadable: Mapping[str, StoredSecret]) -> list[str]:
+def plan_discard(
+    hosts: Hosts, unreadable: Mapping[str, StoredSecret], share_command: str
+) -> list[str]:
     """Return a line to confirm for each unreachable reader that belongs to another project.
 
     Raise ConflictError if a reader is still alive.
@@ -103,13 +110,7 @@ def plan_discard(hosts: Hosts, unreadable: Mapping[str, StoredSecret]) -> list[s
         ):
             continue
         if row.health == "alive":
-            additions = " ".join(
-                f"--add {project_host.member_id}" for project_host in hosts.configured
-            )
-            next_step = (
-                f"on {row.name}: sudo stead config secret-readers {PROXY_GROUP} {additions}; "
-                "then run the command again"
-            )
+            next_step = f"on {row.name}: {share_command}; then run the command again"
             raise ConflictError(
                 "the certificates of these hosts",
                 f"can be read only by {row.name}, which is not a host of this project and must "

@@ -32,7 +32,7 @@ from stead.project.backups.backup_location import DEFAULT_LOCATION
 from stead.project.configuration import variables
 from stead.project.configuration.project_file import PROJECT_FILE, Login
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import data, packages, private_network, settings
+from stead.project.steps import data, packages, private_network, settings, tls_keys
 from stead.project.steps.web import PROXY_GROUP
 from steadlib.cli.console import warn
 from steadlib.errors import (
@@ -314,7 +314,8 @@ def expel(hosts: Hosts, member_id: str, label: str) -> None:
 
 
 def revoke_secret_access(hosts: Hosts, member_id: str, groups: Sequence[str]) -> None:
-    """Remove a member from the readers of the secrets of these groups."""
+    """Remove a member from the readers of the secrets of these groups and of the TLS keys."""
+    tls_keys.revoke(hosts, member_id)
     for group in groups:
         secrets = hosts.configured[0].list_secrets(group).values()
         if any(secret.is_readable_by(member_id) for secret in secrets):

@@ -34,8 +34,10 @@ from supervisor.model.messages.config import (
     ApplySecret,
     ChangeSecretReaders,
     GetSecretRecipients,
+    StoredSecret,
 )
 from supervisor.model.secrets import sealed
+from supervisor.model.secrets.certificate_hosts import is_restricted
 from supervisor.monitoring.notifications import message
 
 T = TypeVar("T")
@@ -166,9 +168,15 @@ def delete_secrets(host: Host, group: str, names: Collection[str]) -> None:
         host.send(ChangeSecretReaders(group=group, keys_to_delete=list(names)))
 
 
+def list_shared_secrets(host: Host, group: str) -> dict[str, StoredSecret]:
+    """Return a group's secrets, without the certificates that are restricted to certain hosts."""
+    secrets = host.list_secrets(group)
+    return {key: secret for key, secret in secrets.items() if not is_restricted(key, secrets)}
+
+
 def share_secrets(hosts: Hosts, group: str) -> None:
     """Give all of the project's hosts access to a group's secrets."""
-    secrets = hosts.data_host.list_secrets(group).values()
+    secrets = list_shared_secrets(hosts.data_host, group).values()
 
     def count_readable(host: Host) -> int:
         return sum(secret.is_readable_by(host.member_id) for secret in secrets)
@@ -186,7 +194,7 @@ def share_secrets(hosts: Hosts, group: str) -> None:
 
 def can_read_secrets(host: Host, group: str) -> bool:
     """Return whether a group has secrets and the host can read all of them."""
-    secrets = host.list_secrets(group).values()
+    secrets = list_shared_secrets(host, group).values()
     return bool(secrets) and all(secret.is_readable_by(host.member_id) for secret in secrets)
 
 

@@ -20,7 +20,7 @@ from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.steps import authority, settings
+from stead.project.steps import authority, settings, tls_keys
 from steadlib import legacy_text
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, ServiceError, UnavailableError
@@ -72,6 +72,7 @@ def set_up_proxy(hosts: Hosts) -> None:
         map_concurrently(hosts.configured, load)
     authority.share_certificates(hosts)
     if hosts.project.domains:
+        tls_keys.apply_restrictions(hosts)
         authority.apply_setting(hosts)
         changes = site_rules.build_rule_changes(hosts.project, read_rules(hosts))
         confirm_plan(site_rules.describe_lost_protection(changes), yes=hosts.assume_yes)

@@ -53,6 +53,7 @@ from supervisor.model.messages.config import (
     StoreSecret,
 )
 from supervisor.model.secrets import removed_readers, sealed
+from supervisor.model.secrets.certificate_hosts import get_allowed_readers, may_read
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.admission.secret_permits import encode_rules, read_rules_text, rules_key
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
@@ -117,6 +118,7 @@ async def get_recipients(
         secret
         for secret_name in sealed.list_secret_names(host.records, group)
         if secret_name != PERMIT_SECRET
+        and get_allowed_readers(host.records, group, secret_name) is None
         and (secret := sealed.get_stored_secret(host.records, group, secret_name)) is not None
     ]
     readers = sealed.choose_readers(
@@ -125,6 +127,8 @@ async def get_recipients(
         group_secrets,
     )
     if not request.hosts:
+        if (allowed := get_allowed_readers(host.records, group, name)) is not None:
+            readers = readers & allowed or allowed
         readers -= removed_readers.get_removed_readers(host.records, group)
     if not readers and len(list(host.ring.members)) == 1:
         readers = frozenset([host.ring.identity.key.public_key])
@@ -161,6 +165,12 @@ async def store(host: Host, request: StoreSecret, _: ProgressCallback) -> None:
 async def store_value(host: Host, request: StoreSecret | ApplySecret) -> None:
     group, name = parse_secret_name(host, request)
     secret = sealed.parse(request.body)
+    if excluded := [key for key in secret.readers if not may_read(host.records, group, name, key)]:
+        raise ConflictError(
+            f"secret {name} of {group}",
+            f"is restricted to other hosts than {', '.join(format_readers(host, excluded))}",
+            next="omit --for, or change the hosts with `stead certificate hosts`",
+        )
     removed = removed_readers.get_removed_readers(host.records, group).intersection(secret.readers)
     if removed and request.has_default_readers and len(secret.readers) > 1:
         raise ConflictError(
@@ -388,8 +398,9 @@ async def _update_readers(
     for name in revisions:
         secret = sealed.get_stored_secret(host.records, group, name)
         assert secret is not None
-        if add or remove:
-            updated = sealed.change_readers(secret, group, name, own_key, add=add, remove=remove)
+        if (add or remove) and _is_changeable(host, group, name, secret, remove):
+            added = [key for key in add if may_read(host.records, group, name, key)]
+            updated = sealed.change_readers(secret, group, name, own_key, add=added, remove=remove)
             if updated.readers.keys() != secret.readers.keys():
                 changed[name] = updated
             if set(remove) & secret.readers.keys():
@@ -419,6 +430,19 @@ async def _update_readers(
             by=by,
         )
     return rows, exposed
+
+
+def _is_changeable(
+    host: Host, group: str, name: str, secret: sealed.SealedSecret, remove: list[sealed.PublicKey]
+) -> bool:
+    """Return False for a restricted certificate that would make a change to the group fail.
+
+    The certificate's own hosts carry out a removal later (see conflicts/settler.py).
+    """
+    if get_allowed_readers(host.records, group, name) is None:
+        return True
+    is_reader = host.ring.identity.key.public_key in secret.readers
+    return is_reader and not set(remove).issuperset(secret.readers)
 
 
 def build_remote_readers_error(host: Host, group: str) -> DeniedError:

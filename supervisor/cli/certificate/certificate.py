@@ -1,4 +1,4 @@
-"""The `stead certificate add`, `list`, `renew` and `remove` commands."""
+"""The `stead certificate add`, `list`, `hosts`, `renew` and `remove` commands."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import click
 
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_outcome, show_rows
+from steadlib.cli.console import say, show_json, show_outcome, show_rows
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
@@ -17,6 +17,7 @@ from supervisor.cli.options import seconds_option, send
 from supervisor.cluster.certificates.core.documents import normalize_domain_name, secret_name
 from supervisor.model.messages.certificate import (
     CertificateRow,
+    ChangeCertificateHosts,
     ListCertificates,
     OrderCertificates,
     RemoveCertificates,
@@ -117,6 +118,54 @@ def add(
 def list_(group: str | None, root: str | None, *, as_json: bool) -> None:
     """List certificates with their expiry dates, issuers and renewal errors."""
     show_certificates(send(root, ListCertificates(group=group or "")).rows, as_json=as_json)
+
+
+@declare.command(
+    "certificate hosts",
+    "Show or change which hosts can read the keys of certificates",
+    scope="ring",
+)
+@click.argument("group")
+@click.argument("names", nargs=-1, required=True, metavar="DOMAIN...")
+@root_option
+@click.option("--for", "hosts", metavar="HOST,HOST", help="Restrict the keys to these hosts.")
+@click.option("--all", "is_shared", is_flag=True, help="Share the keys with the whole group again.")
+@json_option
+def hosts_(
+    group: str,
+    names: tuple[str, ...],
+    root: str | None,
+    hosts: str | None,
+    *,
+    is_shared: bool,
+    as_json: bool,
+) -> None:
+    """Show or change which hosts can read the current and future keys of certificates.
+
+    Other hosts do not serve these domains over HTTPS. To make a change, run this command on a host
+    that can read the certificates.
+
+    Example:  stead certificate hosts web-server shop.example.com --for web-1,web-2
+    """
+    host_names = None if hosts is None else hosts.split(",")
+    if host_names is not None and (is_shared or not all(host_names)):
+        raise UsageError(
+            "--for",
+            "requires a list of hosts, and cannot be combined with --all",
+            next="stead certificate hosts --help",
+        )
+    request = ChangeCertificateHosts(
+        group=group, names=list(names), hosts=[] if is_shared else host_names
+    )
+    result = send(root, request)
+    if as_json:
+        show_json(result)
+        return
+    rows = [
+        {"name": row.name, "hosts": ", ".join(row.hosts) if row.is_restricted else "all"}
+        for row in result.rows
+    ]
+    show_rows(rows, ("name", "hosts"), as_json=False, empty_message="")
 
 
 @declare.command(

@@ -7,7 +7,7 @@ request by writing its own name into it, so that the other hosts do not place th
 - Validation starts when every serving host has confirmed that it responds to the challenges, or
   after CHALLENGE_WAIT_S.
 - The certificate is encrypted for the hosts that can read the group's CA account, provided that
-  this host trusts the account (see account.py).
+  this host trusts the account (see account.py). A restriction narrows these hosts down.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from steadlib.errors import ConflictError, SteadError, with_next
 from steadlib.linux.system_calls import memfd_create
 from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
-from supervisor.cluster.certificates import account
+from supervisor.cluster.certificates import account, restriction
 from supervisor.cluster.certificates.core import documents, schedule
 from supervisor.cluster.certificates.core.challenges import responds_to
 from supervisor.cluster.certificates.core.documents import (
@@ -254,6 +254,7 @@ class Attempt:
             if trusted_account is not None
             else [self._host.ring.identity.key.public_key]
         )
+        readers = restriction.select_readers(self._host, self._group, key, readers)
         secret = sealed.seal(
             self._group, key, text, readers, by=self._host.sys.hostname, at=clock.wall()
         )

@@ -2,7 +2,8 @@
 
 This module writes certificates from the ring to disk, and orders new ones when it is this host's
 turn. Nothing is ordered until an operator has chosen a certificate authority (CA). The live hosts
-that can read the group's CA account take turns.
+that can read the group's CA account take turns. A host neither installs nor orders a certificate
+that is restricted to other hosts, but it still responds to its challenges.
 
 See core/schedule.py for the turn order, core/documents.py for the ring records and attempt.py for a
 single order.
@@ -23,7 +24,7 @@ from steadlib.wire import encode
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
-from supervisor.cluster.certificates import account
+from supervisor.cluster.certificates import account, restriction
 from supervisor.cluster.certificates.attempt import Attempt, BeginOrder
 from supervisor.cluster.certificates.core import documents, schedule
 from supervisor.cluster.certificates.core.challenges import FACT
@@ -208,7 +209,7 @@ class CertificateKeeper(HostPart):
         stored_references = {
             name: secret_reference
             for name, secret_reference in references.items()
-            if self._is_stored(group, name)
+            if self._is_stored(group, name) and not restriction.is_excluded(self._host, group, name)
         }
         self._host.secrets.set_references(SUBSCRIBER_NAME.format(group), stored_references.values())
         loaded = self._host.secrets.values
@@ -261,8 +262,10 @@ class CertificateKeeper(HostPart):
         return os.path.isdir(f"{self._host.root.service(service)}/{CERTIFICATES_DIR}")  # noqa: PTH112
 
     def _is_removed(self, group: str, name: str) -> bool:
+        """Return whether a certificate was removed from the ring or from this host."""
         record = self._host.records.get(documents.request_key(group, name))
-        return record is not None and record.body is None
+        is_deleted = record is not None and record.body is None
+        return is_deleted or restriction.is_excluded(self._host, group, name)
 
     @contextmanager
     def _log_errors(self, group: str) -> Iterator[None]:
@@ -315,7 +318,7 @@ class CertificateKeeper(HostPart):
         for name, state in states.items():
             if not self._renewal_info.is_due(group, name, state, authority):
                 continue
-            if schedule.rank_hosts(name, eligible)[0] == this_member:
+            if schedule.rank_hosts(name, state.select_hosts(eligible))[:1] == [this_member]:
                 chain = certificates_by_name[name].chain
                 poll = partial(
                     self._renewal_info.poll, group, name, records[name], chain, authority
@@ -349,7 +352,13 @@ class CertificateKeeper(HostPart):
                 # A previous supervisor process on this host made the claim. Overstate its age, so
                 # that it expires sooner than another host's claim would.
                 age_s += schedule.CLAIM_S - schedule.compute_own_claim_s(request)
-            states[name] = DomainState(request=request, age_s=age_s, begins=begins, ends=ends)
+            states[name] = DomainState(
+                request=request,
+                age_s=age_s,
+                begins=begins,
+                ends=ends,
+                allowed_hosts=restriction.get_allowed_hosts(self._host, group, name),
+            )
         return states
 
     def _has_unused_binding(self, group: str) -> bool:

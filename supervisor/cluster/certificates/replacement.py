@@ -2,6 +2,7 @@
 
 The new account and certificates stay in memory until the last order succeeds. Until then, only
 challenge responses are written to the ring, so a failure or a crash leaves the old CA in use.
+A certificate that is restricted to other hosts is renewed by those hosts after the switch.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.base import clock
-from supervisor.cluster.certificates import account
+from supervisor.cluster.certificates import account, restriction
 from supervisor.cluster.certificates.attempt import Attempt, RefusedError
 from supervisor.cluster.certificates.core import documents, schedule
 from supervisor.cluster.certificates.core.documents import (
@@ -45,12 +46,17 @@ class Replacement:
             sealed.unseal(secret, group, ACCOUNT_SECRET, host.ring.identity.key)
         )
         self._certificates: dict[str, StoredCertificate] = {}
+        self._deferred_names: list[str] = []
 
     async def obtain_certificates(
         self, names: Sequence[str], report_progress: Callable[[str], None]
     ) -> None:
         """Order all certificates, or raise UnavailableError if the CA fails to issue one."""
         for name in names:
+            if restriction.is_excluded(self._host, self._group, name):
+                report_progress(f"{name} is restricted to other hosts, which renew it afterwards")
+                self._deferred_names.append(name)
+                continue
             report_progress(f"ordering a certificate for {name} from {self._authority.directory}")
             attempt = Attempt(
                 self._host,
@@ -97,6 +103,11 @@ class Replacement:
             )
             await self._put_secret(documents.secret_name(name), certificate.to_json())
             await self._host.ring.put(key, documents.encode_request(done), expect=None)
+        for name in self._deferred_names:
+            key = documents.request_key(self._group, name)
+            if (request := documents.read_request(self._host.records.get(key))) is not None:
+                pending = schedule.mark_pending(request, clock.wall())
+                await self._host.ring.put(key, documents.encode_request(pending), expect=None)
         self._host.sync.notify_services_soon()
 
     async def _ensure_request(self, name: str) -> Record:
@@ -114,9 +125,8 @@ class Replacement:
         return record
 
     async def _put_secret(self, key: str, text: str) -> None:
-        secret = sealed.seal(
-            self._group, key, text, self._secret.readers, by=self._secret.by, at=clock.wall()
-        )
+        readers = restriction.select_readers(self._host, self._group, key, self._secret.readers)
+        secret = sealed.seal(self._group, key, text, readers, by=self._secret.by, at=clock.wall())
         await self._host.ring.put(
             sealed.record_key(self._group, key), secret.encode_body(), expect=None, requested=True
         )

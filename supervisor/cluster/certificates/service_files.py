@@ -6,7 +6,7 @@
 
 The directory for `*.example.com` is named `_.example.com`. A challenge file holds the response for
 `http://<name>/.well-known/acme-challenge/<token>`. Only the service's user can read these files. A
-certificate is deleted when it is removed from the ring.
+certificate is deleted when it is removed from the ring or restricted to other hosts.
 
 When certificates change, the `reconfigure` hook runs once for all of them, and is retried if it
 fails. Challenges need no hook, because the server looks up the file on each request.

@@ -10,12 +10,14 @@ from typing import TYPE_CHECKING, Final
 
 from steadlib.errors import ConflictError, DeniedError, InputError, NotFoundError, SteadError
 from supervisor.base import clock
-from supervisor.cluster.certificates import account
+from supervisor.cluster.certificates import account, restriction
 from supervisor.cluster.certificates.core import documents
 from supervisor.cluster.certificates.core.schedule import CertificateRequest, Stage
+from supervisor.gossip.keys.identity import member_id
 from supervisor.model.groups.web_routes import list_certifiable_domains
 from supervisor.model.messages.certificate import CertificateRow
 from supervisor.model.secrets import sealed
+from supervisor.model.secrets.certificate_hosts import get_allowed_readers
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort
@@ -45,11 +47,12 @@ def build_certificate_rows(
     for name in names:
         request = get_request(host, group, name)
         problem = request.problem if request.stage is Stage.FAILED else None
-        state = _describe_stage(host, group, request)
+        state = _describe_stage(host, group, name, request)
         if request.is_for_service_domain and name not in service_domains:
             state = "will not be renewed: no service uses this domain"
         next_step = problem.next_step if problem is not None else ""
-        if trust_error is not None and not request.is_uploaded:
+        is_excluded = restriction.is_excluded(host, group, name)
+        if trust_error is not None and not request.is_uploaded and not is_excluded:
             state = f"cannot be renewed by this host: {trust_error}"
             next_step = trust_error.next
         conflict = find_secret_conflict(host, group, name)
@@ -71,6 +74,13 @@ def build_certificate_rows(
                 warning = f"cannot be read by {', '.join(denied_hosts)}"
             elif conflict or is_missing:
                 warning = state
+        if not warning and is_restriction_broken(host, group, name):
+            warning = "is also encrypted for hosts outside its restriction"
+            state += f"; {warning}"
+            next_step = format_restrict_command(group, name)
+        if is_excluded:  # The certificate's own hosts report its problems.
+            state += "; restricted to other hosts"
+            warning = ""
         yield CertificateRow(
             group=group,
             name=name,
@@ -88,10 +98,26 @@ def build_certificate_rows(
         )
 
 
-def _describe_stage(host: HostPort, group: str, request: CertificateRequest) -> str:
+def is_restriction_broken(host: HostPort, group: str, name: str) -> bool:
+    """Return whether an excluded host can read a certificate, as after an older host's order."""
+    key = documents.secret_name(name)
+    if (allowed := get_allowed_readers(host.records, group, key)) is None:
+        return False
+    try:
+        secret = sealed.get_stored_secret(host.records, group, key)
+    except InputError:
+        return False
+    return secret is not None and not allowed.issuperset(secret.readers)
+
+
+def format_restrict_command(group: str, name: str) -> str:
+    return shlex.join(["stead", "certificate", "hosts", group, name, "--for", "HOST,HOST"])
+
+
+def _describe_stage(host: HostPort, group: str, name: str, request: CertificateRequest) -> str:
     match request.stage:
         case Stage.WANTED:
-            return explain_waiting(host, group)
+            return explain_waiting(host, group, name)
         case Stage.ASKING:
             return f"being requested by {request.hostname}"
         case Stage.FAILED:
@@ -100,7 +126,7 @@ def _describe_stage(host: HostPort, group: str, request: CertificateRequest) -> 
         case Stage.DONE:
             if request.is_uploaded:
                 return "uploaded by an operator"
-            return describe_renewal(host, group, request)
+            return describe_renewal(host, group, name, request)
 
 
 def is_certificate_stored(host: HostPort, group: str, name: str) -> bool:
@@ -154,7 +180,7 @@ def find_trust_error(host: HostPort, group: str) -> DeniedError | None:
     return None
 
 
-def describe_renewal(host: HostPort, group: str, request: CertificateRequest) -> str:
+def describe_renewal(host: HostPort, group: str, name: str, request: CertificateRequest) -> str:
     """Describe whether the certificate is being renewed on time.
 
     Renewal is due when a third of the lifetime remains, and overdue when a sixth remains.
@@ -163,7 +189,7 @@ def describe_renewal(host: HostPort, group: str, request: CertificateRequest) ->
     if not is_overdue(request, clock.wall()):
         return "renews automatically"
     state = "is overdue for renewal" if remaining_s > 0 else "has expired"
-    return f"{state}: {explain_waiting(host, group)}"
+    return f"{state}: {explain_waiting(host, group, name)}"
 
 
 def is_overdue(request: CertificateRequest, wall_s: float) -> bool:
@@ -173,7 +199,7 @@ def is_overdue(request: CertificateRequest, wall_s: float) -> bool:
     return request.expires_at - wall_s <= lifetime_s / 6
 
 
-def explain_waiting(host: HostPort, group: str) -> str:
+def explain_waiting(host: HostPort, group: str, name: str) -> str:
     """Explain why no host has ordered the certificate yet."""
     if documents.read_authority(host.records.get(documents.authority_key(group))) is None:
         return (
@@ -188,22 +214,31 @@ def explain_waiting(host: HostPort, group: str) -> str:
             "no host in the group can read the CA account: "
             f"{format_add_readers_command(group, denied_hosts)}"
         )
+    allowed = restriction.get_allowed_hosts(host, group, name)
+    if allowed is not None and allowed.isdisjoint(member.sys.member_id for member in members):
+        return (
+            f"none of the hosts to which it is restricted runs {group}: "
+            f"{format_restrict_command(group, name)}"
+        )
     return "the request is queued"
 
 
 def list_hosts_without_access(host: HostPort, group: str, key: str) -> list[str]:
-    """Return the names of the group's hosts that cannot decrypt a secret."""
+    """Return the names of the group's hosts that should be able to decrypt a secret but cannot."""
     try:
         secret = sealed.get_stored_secret(host.records, group, key)
     except InputError:
         return []
     if secret is None:
         return []
-    readers = {member_id.hex() for member_id in secret.get_reader_ids()}
+    readers = {reader_id.hex() for reader_id in secret.get_reader_ids()}
+    allowed = get_allowed_readers(host.records, group, key)
+    allowed_ids = None if allowed is None else {member_id(reader).hex() for reader in allowed}
     return sorted(
         member.sys.hostname
         for member in host.census.reachable_members(group)
         if member.sys.member_id not in readers
+        and (allowed_ids is None or member.sys.member_id in allowed_ids)
     )
 
 

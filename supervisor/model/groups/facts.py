@@ -73,12 +73,15 @@ LARGE_ROLLOUTS_FEATURE: Final = "large rollouts"
 # This feature token means that the host confirms revocations and fetches keys after an expulsion.
 INTEGRITY_FEATURE: Final = "integrity"
 LOCK_FEATURE: Final = "lock"  # The host can enforce the ring lock.
+# The host respects the restriction of a certificate to certain hosts.
+CERTIFICATE_HOSTS_FEATURE: Final = "certificate hosts"
 SUPPORTED_FEATURES: Final = (
     *NEWER_SETTINGS,
     LARGE_ROLLOUTS_FEATURE,
     RESTORES_FEATURE,
     INTEGRITY_FEATURE,
     LOCK_FEATURE,
+    CERTIFICATE_HOSTS_FEATURE,
 )
 TIMESTAMP_MAX: Final = 1 << 36  # A Unix time in the year 4147.
 

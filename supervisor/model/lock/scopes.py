@@ -35,6 +35,7 @@ GROUP_SCOPES: Final[Mapping[str, tuple[str, ...]]] = {
     "config secret store": SECRETS,
     "config secret-readers": (*SECRETS, "secret-rules"),
     **{f"certificate {verb}": CERTIFICATES for verb in ("add", "authority", "dns", "remove")},
+    "certificate hosts": ("secret/certificate.*", "secret/tls-hosts.*", "removed-readers/*"),
     "certificate renew": ("certificate/*",),
     **dict.fromkeys(("file upload", "file remove"), ("file/*",)),
     "lease electorate": ("electorate",),
@@ -68,6 +69,8 @@ def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
     command = str(request.get("command"))
     changes_readers = any(request.get(name) for name in ("add", "remove", "forget"))
     if command == "config secret-readers" and not changes_readers and request.get("rules") is None:
+        return ()
+    if command == "certificate hosts" and request.get("hosts") is None:
         return ()
     if group := get_request_group(request):
         return (*(f"group/{group}/{name}" for name in GROUP_SCOPES[command]), DELETIONS)

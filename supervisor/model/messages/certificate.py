@@ -136,3 +136,38 @@ class CertificatesRemoved(Struct):
 class RemoveCertificates(GroupRequest[CertificatesRemoved], tag="certificate remove"):
     required_role = OperatorRole.ADMINISTER
     names: list[str] = []
+
+
+class CertificateUser(Struct, kw_only=True):
+    """A service group that has a domain for which a certificate is valid."""
+
+    group: str
+    members: list[str]  # The member IDs of the group's hosts.
+    is_isolated: bool  # Whether all members report closed ports, as only isolated services do.
+
+
+class CertificateHosts(Struct, kw_only=True):
+    """The hosts to which a certificate is restricted, by name and by member ID."""
+
+    name: str
+    is_restricted: bool
+    hosts: list[str]
+    members: list[str]
+    users: list[CertificateUser]
+
+
+class CertificateHostsList(Struct, kw_only=True):
+    group: str
+    rows: list[CertificateHosts]
+    older_hosts: list[str]  # The group's hosts that do not support restrictions.
+
+
+class ChangeCertificateHosts(GroupRequest[CertificateHostsList], tag="certificate hosts"):
+    """A request to restrict certificates to `hosts`.
+
+    An empty list lifts the restrictions, and None only lists them.
+    """
+
+    required_role = OperatorRole.ADMINISTER
+    names: list[str] = []
+    hosts: list[str] | None = None

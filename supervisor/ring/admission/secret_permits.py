@@ -36,6 +36,7 @@ from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
 from supervisor.model.cloud import Clouds
 from supervisor.model.secrets import sealed
+from supervisor.model.secrets.certificate_hosts import may_read
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.secrets.removed_readers import get_removed_readers
 from supervisor.ring.admission.core.rules import JoinRules, read_rules
@@ -238,6 +239,7 @@ class SecretPermits(HostPart):
                 name: secret
                 for name, secret in grantable.items()
                 if public_key_of_host not in secret.readers
+                and may_read(records, group, name, public_key_of_host)
             }
             if public_key_of_host in get_removed_readers(records, group):
                 continue

@@ -78,3 +78,29 @@ def test_a_project_moves_away_from_the_hosts_that_can_read_its_certificates(
     hosts.point(DOMAIN, third)
     assert "new certificates will be issued" in ann.stead("up", f"--domain={DOMAIN}")
     assert hosts.get(third, DOMAIN) == "one fine"
+
+
+def test_only_the_hosts_of_an_isolated_project_have_its_key(ann: Laptop, hosts: Lab) -> None:
+    first, second, third = everywhere = hosts.boot(3)
+    hosts.point(DOMAIN, first, second)
+    hosts.point("staging.test", second, third)
+
+    def list_holders(domain: str) -> list[str]:
+        path = f"/hab/svc/web-server/data/certificates/{domain}/privkey.pem"
+        return [host for host in everywhere if not hosts.run(host, f"test -f {path}").returncode]
+
+    ann.create("greeter", f"isolate = true\n{QUICK}")
+    ann.stead("up", *naming([first, second]), f"--domain={DOMAIN}")
+    ann.stead("up", "--env=staging", *naming([second, third]), "--domain=staging.test", "--yes")
+    assert list_holders(DOMAIN) == [first, second]
+    assert list_holders("staging.test") == [second, third]
+
+    before = hosts.run(first, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout
+    ann.stead("host", "add", third)
+    ann.stead("host", "remove", second, "--yes")
+    until("the removed host has deleted the key", lambda: list_holders(DOMAIN) == [first, third])
+    assert (
+        hosts.run(third, f"cat /hab/svc/web-server/data/certificates/{DOMAIN}/*").stdout == before
+    )
+    assert pages(hosts, [first, third]) == {"one fine"}
+    assert list_holders("staging.test") == [second, third]

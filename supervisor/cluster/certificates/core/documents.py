@@ -6,6 +6,8 @@ The following keys exist under `group/<service.group>/`:
                                  {"directory": URL, "email": …, "trust_anchor": PEM, "by": user}
     certificate/<name>           The latest request, readable by all hosts (schedule.py).
     secret/certificate.<name>    The chain and key, encrypted for the group's hosts.
+    secret/tls-hosts.<name>      The only hosts that may read that certificate, if it is restricted
+                                 (model/secrets/certificate_hosts.py).
     secret/certificate-account   The group's CA account.
     secret/certificate-dns       The provider for DNS challenges and its credentials
                                  (dns_providers/table.py).
@@ -45,6 +47,7 @@ from supervisor.cluster.certificates.core.schedule import (
     Stage,
 )
 from supervisor.gossip.messages import Record
+from supervisor.model.secrets.certificate_hosts import CERTIFICATE_PREFIX, RESTRICTION_PREFIX
 
 # Used instead of a directory URL to select the group's internal CA.
 INTERNAL_CA: Final = "internal"
@@ -54,7 +57,6 @@ DNS_SECRET: Final = "certificate-dns"  # noqa: S105
 # The account field that holds the `kid` and `key` of an external account binding (RFC 8555, section
 # 7.3.4).
 BINDING_FIELD: Final = "binding"
-SECRET_PREFIX: Final = "certificate."  # noqa: S105
 # Matches a lowercase domain name of at most 110 characters that has at least two labels and an
 # optional wildcard, such as www.example.com or *.example.com.
 DOMAIN_PATTERN: Final = re.compile(
@@ -332,14 +334,23 @@ class StoredCertificate(Struct, frozen=True, kw_only=True):
 
 def secret_name(name: str) -> str:
     """Return the name of the secret that holds a domain's certificate."""
-    return f"{SECRET_PREFIX}{encode_file_name(name)}"
+    return f"{CERTIFICATE_PREFIX}{encode_file_name(name)}"
 
 
 def iter_certificate_names(secrets: Iterable[str]) -> Iterator[str]:
     """Yield the domain names that have a certificate among these secret names."""
+    return _iter_names(secrets, CERTIFICATE_PREFIX)
+
+
+def iter_restricted_names(secrets: Iterable[str]) -> Iterator[str]:
+    """Yield the domain names that have a restriction among these secret names."""
+    return _iter_names(secrets, RESTRICTION_PREFIX)
+
+
+def _iter_names(secrets: Iterable[str], prefix: str) -> Iterator[str]:
     for key in secrets:
-        name = decode_file_name(key.removeprefix(SECRET_PREFIX))
-        if key.startswith(SECRET_PREFIX) and DOMAIN_PATTERN.fullmatch(name):
+        name = decode_file_name(key.removeprefix(prefix))
+        if key.startswith(prefix) and DOMAIN_PATTERN.fullmatch(name):
             yield name
 
 
@@ -348,6 +359,8 @@ def find_managing_command(records: RecordReader, group: str, key: str) -> str:
 
     Return an empty string for an ordinary secret.
     """
+    for name in iter_restricted_names([key]):
+        return shlex.join(["stead", "certificate", "hosts", group, name, "--for", "HOST,HOST"])
     for name in iter_certificate_names([key]):
         if read_request(records.get(request_key(group, name))) is not None:
             return shlex.join(

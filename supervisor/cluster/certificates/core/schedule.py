@@ -133,13 +133,19 @@ class DomainState:
     """One host's view of a domain.
 
     `age_s` is the time since the request last changed. `begins` and `ends` give the certificate's
-    validity period, and are 0 if there is no certificate.
+    validity period, and are 0 if there is no certificate. If the certificate is restricted,
+    `allowed_hosts` holds the only hosts that may order it.
     """
 
     request: CertificateRequest
     age_s: float
     begins: float = 0.0
     ends: float = 0.0
+    allowed_hosts: frozenset[str] | None = None
+
+    def select_hosts(self, hosts: Collection[str]) -> Collection[str]:
+        """Return those of the hosts that may order the certificate."""
+        return hosts if self.allowed_hosts is None else self.allowed_hosts.intersection(hosts)
 
 
 def compute_renewal_time(valid_from: float, expires_at: float) -> float:
@@ -224,7 +230,9 @@ def choose_domain(
         delaying_domains = delaying_retries if is_retry else delaying_first_orders
         if overdue_s < 0 or any(other != domain for other in delaying_domains):
             continue
-        turn = rank_hosts(domain, hosts, state.request.failures, at_risk).index(this_member)
+        if this_member not in (domain_hosts := state.select_hosts(hosts)):
+            continue
+        turn = rank_hosts(domain, domain_hosts, state.request.failures, at_risk).index(this_member)
         if overdue_s >= turn * TURN_S:
             candidates.append((is_retry, -overdue_s, domain))
     if not candidates:

@@ -1,0 +1,347 @@
+"""Only the hosts of an isolated project can read its TLS keys.
+
+The steps of `stead up` run against a simulated ring. Unless a test says otherwise, the project
+`shop` is isolated and runs on h1 and h2, and `blog` is not isolated and runs on h2 and h3.
+"""
+
+import asyncio
+import json
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from stead.project.agent_protocol.operations import Forward, ListVersions
+from stead.project.configuration.project_file import Project
+from stead.project.hosts import Host, Hosts
+from stead.project.steps import authority, removal, settings, tls_keys
+from stead.project.steps.authority import PROXY_GROUP
+from steadlib.errors import ConflictError, DeniedError
+from steadlib.messages import from_plain
+from supervisor.base import clock
+from supervisor.cluster.certificates import replacement
+from supervisor.cluster.certificates.core.order_messages import OrderEvent
+from supervisor.cluster.certificates.keeper import CertificateKeeper
+from supervisor.cluster.certificates.pem import new_key
+from supervisor.model.groups import facts
+from supervisor.model.messages.host_file import GetGroupVersions
+from supervisor.model.secrets import sealed
+from supervisor.monitoring.incidents.finding_watch import check_certificates
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_aws import SECRET_RULES
+from tests.sim.fleet_service import PACKAGE
+from tests.sim.test_concurrent_changes import run
+from tests.supervisor.cluster.certificates.pairs import certificate_for
+from tests.supervisor.ring.lock.keys import People
+
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+SHOP, BLOG = "www.shop.test", "www.blog.test"
+CA = "https://ca.test/directory"
+TOKEN = "abcdefghijklmnopqrstuvwxyz"
+
+
+class ProjectHost(Host):
+    """A project's connection to a simulated host."""
+
+    def __init__(self, host):
+        self.host, self.label, self.services = host, host.name, {}
+        self.member_id = host.inside.sys.member_id
+        self.id, self.supports_isolation = host.name, True
+
+    def call(self, operation, **_):
+        if isinstance(operation, ListVersions):
+            self.host.wait(0.5)
+            return self.send(GetGroupVersions())
+        assert isinstance(operation, Forward)
+        return self.host.ask(operation.command, **operation.fields)
+
+
+class Ring:
+    """The fleet and its CA. `orders` holds the host and the domain of each order."""
+
+    def __init__(self, fleet):
+        self.fleet, self.orders, self.lifetime_s = fleet, [], 90 * 86_400
+        self.challenged = {}  # The hosts that served the challenge of each domain's last order.
+
+    @asynccontextmanager
+    async def begin_order(self, request, _):
+        if request.renewal_of:
+            events = [{"renewal": {"at": 0, "retry_s": 0}}]
+        else:
+            self.orders.append((asyncio.get_running_loop().machine.name, request.name))
+            certificate = {
+                "chain": f"chain {len(self.orders)}",
+                "key": f"key {len(self.orders)}",
+                "begins": clock.wall(),
+                "ends": clock.wall() + self.lifetime_s,
+                "issuer": request.directory,
+            }
+            events = [{"answers": {TOKEN: request.name}}, {"certificate": certificate}]
+
+        async def get_next():
+            return from_plain(events.pop(0), OrderEvent, thing="event")
+
+        async def confirm():
+            self.challenged[request.name] = self.list_hosts_with(f"challenges/{TOKEN}")
+
+        yield SimpleNamespace(next=get_next, confirm_challenges=confirm)
+
+    def list_hosts_with(self, path):
+        return [
+            host.name
+            for host in self.fleet.hosts
+            if (host.root.service("web-server") / "data" / path).exists()
+        ]
+
+    def list_readers(self, key):
+        """Return the hosts that can decrypt a secret of the reverse proxy."""
+        names = []
+        for host in self.fleet.hosts:
+            try:
+                sealed.read(
+                    host.inside.records, host.inside.ring.identity.key, f"{PROXY_GROUP}/{key}"
+                )
+            except DeniedError:
+                continue
+            names.append(host.name)
+        return names
+
+    def expect(self, domain, *hosts):
+        """Assert that exactly these hosts have a domain's key, and that no host has a problem."""
+        self.fleet.wait(25)
+        name, names = domain.replace("*", "_"), [host.name for host in hosts]
+        assert self.list_readers(f"certificate.{name}") == names
+        assert self.list_hosts_with(f"certificates/{name}/privkey.pem") == names
+        for host in self.fleet.hosts:
+            assert not list(check_certificates(host.inside))
+            assert not any(row["warning"] for row in host.ask("certificate list")["rows"])
+
+    def list_orders(self, domain):
+        return [host for host, name in self.orders if name == domain]
+
+
+def connect(name, configured, *, leaving=(), **options):
+    options = {"domains": (f"www.{name}.test",), "isolate": name == "shop", **options}
+    hosts = Hosts(Project(name=name, **options), Path(), assume_yes=True)
+    hosts.configured += map(ProjectHost, configured)
+    hosts.leaving += map(ProjectHost, leaving)
+    return hosts
+
+
+def up(name, configured, **options):
+    hosts = connect(name, configured, **options)
+    authority.share_certificates(hosts)
+    tls_keys.apply_restrictions(hosts)
+    body = f"[web]\ndomains = {json.dumps(hosts.project.domains)}".encode()
+    configured[0].ask("config apply", group=hosts.project.group, body=body, wait_s=0)
+    for host in configured:
+        if name not in host.inside.services:
+            host.load("t/web", name=name, wait_s=0)
+    return hosts
+
+
+@pytest.fixture
+def ring(tmp_path, monkeypatch):
+    with simulated_fleet(tmp_path) as fleet:
+        ring = Ring(fleet)
+        monkeypatch.setattr(CertificateKeeper.__init__, "__defaults__", (ring.begin_order,))
+        monkeypatch.setattr(replacement, "begin_order", ring.begin_order)
+        fleet.publish("t/web/1")
+        fleet.publish(
+            "t/web-server/1", {"service.toml": "routes = true\n" + PACKAGE["service.toml"]}
+        )
+        fleet.load("t/web-server")
+        first, *_ = fleet.add_hosts(3)
+        fleet.wait(5)
+        run(first, "certificate", "authority", PROXY_GROUP, CA, "--agree-tos", "--for=h1,h2,h3")
+        fleet.wait(2)
+        yield ring
+
+
+def test_only_the_projects_hosts_order_and_read_its_keys(ring):
+    a, b, c = ring.fleet.hosts
+    ring.lifetime_s = 360
+    domains = tuple(f"{label}.shop.test" for label in ("www", "a", "b", "c"))
+    up("shop", [a, b], domains=domains)
+    up("blog", [b, c])
+    ring.fleet.until("all are issued", lambda: len(ring.orders) == 5)
+    ring.expect(SHOP, a, b)
+    ring.expect(BLOG, a, b, c)
+    assert ring.challenged[SHOP] == ["h1", "h2", "h3"]
+
+    ring.lifetime_s = 90 * 86_400
+    ring.fleet.until("all are renewed", lambda: len(ring.orders) == 10, within_s=1200)
+    run(c, "certificate", "renew", PROXY_GROUP, SHOP)
+    up("blog", [c])
+    for domain in domains:
+        ring.expect(domain, a, b)
+        assert "h3" not in ring.list_orders(domain)
+    assert "not encrypted for this host" not in c.log()
+
+
+def test_a_key_follows_the_projects_hosts_without_a_new_order(ring):
+    a, b, c = ring.fleet.hosts
+    up("shop", [a, b], isolate=False)
+    up("blog", [b, c])
+    ring.expect(SHOP, a, b, c)
+    up("shop", [a, b])
+    ring.expect(SHOP, a, b)
+
+    d = ring.fleet.add_host()
+    up("blog", [b, c, d])
+    ring.expect(SHOP, a, b)
+    up("shop", [a, b, d])
+    ring.expect(SHOP, a, b, d)
+
+    hosts = up("shop", [a, d], leaving=[b])
+    ring.expect(SHOP, a, b, d)
+    removal.revoke_secret_access(hosts, b.inside.sys.member_id, [])
+    ring.expect(SHOP, a, d)
+    ring.expect(BLOG, a, b, c, d)
+    assert not any(reference.name.endswith(SHOP) for reference in b.inside.secrets.values.values)
+
+    # The other project gives up a host that has nothing else on it.
+    c.ask("unload", name="web-server")
+    removal.revoke_secret_access(connect("blog", [b]), c.inside.sys.member_id, [PROXY_GROUP])
+    ring.fleet.remove_host(c)
+    up("shop", [a, d], isolate=False)
+    ring.expect(SHOP, a, b, d)
+    assert len(ring.list_orders(SHOP)) == 1
+
+
+def test_only_the_project_itself_replaces_the_keys_of_its_lost_hosts(ring):
+    a, b, c = ring.fleet.hosts
+    up("shop", [a])
+    up("blog", [b, c])
+    ring.expect(SHOP, a)
+    with pytest.raises(ConflictError):
+        up("shop", [b])
+    ring.fleet.lose_host(a)
+    ring.fleet.wait(60)
+    up("blog", [b, c])
+    assert f"certificate.{SHOP}" in ProjectHost(b).list_secrets(PROXY_GROUP)
+
+    up("shop", [b])
+    ring.fleet.wait(5)
+    run(b, "certificate", "renew", PROXY_GROUP, SHOP)
+    ring.expect(SHOP, b)
+    assert ring.list_orders(SHOP) == ["h1", "h2"]
+
+
+def test_another_project_changes_the_authority(ring):
+    a, b, c = ring.fleet.hosts
+    up("shop", [a, b])
+    up("blog", [b, c])
+    ring.expect(SHOP, a, b)
+    for count, host in enumerate((c, b), 2):
+        new_ca = f"https://{host.name}.test/directory"
+        renewals = (f"--renew={SHOP}", f"--renew={BLOG}")
+        run(host, "certificate", "authority", PROXY_GROUP, new_ca, "--agree-tos", *renewals)
+        ring.expect(SHOP, a, b)
+        assert {row["issuer"] for row in c.ask("certificate list")["rows"]} == {new_ca}
+        assert len(ring.list_orders(SHOP)) == count
+    assert "h3" not in ring.list_orders(SHOP)
+
+
+def test_an_uploaded_wildcard_stays_with_the_project(ring, tmp_path):
+    a, b, c = ring.fleet.hosts
+    key = new_key()
+    (tmp_path / "key").write_bytes(key)
+    (tmp_path / "chain").write_bytes(certificate_for("*.shop.test", key=key))
+    files = (f"--chain={tmp_path / 'chain'}", f"--key={tmp_path / 'key'}")
+    upload = ("certificate", "add", PROXY_GROUP, "*.shop.test", *files)
+    run(a, *upload)
+    up("shop", [a, b])
+    ring.expect("*.shop.test", a, b)
+    run(c, *upload)
+    assert c.stead(*upload, "--for=h1,h3").returncode == ConflictError.exit_code
+    up("blog", [b, c], domains=("blog.shop.test",))
+    ring.expect("*.shop.test", a, b)
+
+    # A new secret of the group does not inherit the readers of the newest certificate.
+    run(a, "config", "apply", "--secret", PROXY_GROUP, "password", stdin="secret")
+    ring.fleet.wait(5)
+    assert ring.list_readers("password") == ["h1", "h2", "h3"]
+
+
+def test_rules_grant_no_restricted_key(ring, tmp_path):
+    a, b, c = ring.fleet.hosts
+    up("shop", [a, b])
+    up("blog", [b, c])
+    (tmp_path / "rules").write_text(SECRET_RULES)
+    run(a, "config", "secret-readers", PROXY_GROUP, "--rules", str(tmp_path / "rules"))
+    ring.expect(SHOP, a, b)
+    d = ring.fleet.add_host()
+    ring.expect(BLOG, a, b, c, d)
+    ring.expect(SHOP, a, b)
+
+
+def test_a_restriction_gives_no_key_to_a_host_that_cannot_read_the_account(ring):
+    a, b, _ = ring.fleet.hosts
+    d = ring.fleet.add_host(load=False)
+    ring.fleet.wait(5)
+    run(d, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1,h4")
+    ring.fleet.wait(5)
+    run(b, "certificate", "add", PROXY_GROUP, SHOP)
+    ring.expect(SHOP, a)
+    for option in ("--all", "--for=h2"):
+        result = b.stead("certificate", "hosts", PROXY_GROUP, SHOP, option)
+        assert result.returncode == DeniedError.exit_code
+
+
+def test_keys_stay_shared_while_a_proxy_runs_on_an_older_host(ring, monkeypatch):
+    a, b, c = ring.fleet.hosts
+    with monkeypatch.context() as patch:
+        patch.setattr(facts, "SUPPORTED_FEATURES", (facts.INTEGRITY_FEATURE,))
+        c.restart()
+        ring.fleet.wait(10)
+        up("shop", [a, b])
+        ring.expect(SHOP, a, b, c)
+    for host in (a, b, c):
+        host.restart()
+    ring.fleet.wait(10)
+    up("shop", [a, b])
+    ring.expect(SHOP, a, b)
+
+
+def test_a_locked_ring_requires_an_operator_for_a_restriction(ring, tmp_path, monkeypatch):
+    a, b, c = ring.fleet.hosts
+    up("shop", [a, b], isolate=False)
+    people = People(tmp_path / "people", monkeypatch)
+    ring.expect(SHOP, a, b, c)
+    run(a, "ring", "lock", people.write_file("ann"))
+    ring.fleet.wait(10)
+    run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1,h2")
+    ring.expect(SHOP, a, b)
+    run(c, "certificate", "renew", PROXY_GROUP, SHOP)
+    ring.expect(SHOP, a, b)
+
+    people.log_in("nobody")
+    result = a.stead("certificate", "hosts", PROXY_GROUP, SHOP, "--all")
+    assert result.returncode == DeniedError.exit_code
+    listing = json.loads(run(c, "certificate", "hosts", PROXY_GROUP, SHOP, "--json"))
+    assert listing["rows"][0]["members"] == sorted(host.inside.sys.member_id for host in (a, b))
+    people.log_in("ann")
+    run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--all")
+    ring.expect(SHOP, a, b, c)
+
+
+def test_the_applications_secrets_reach_only_the_projects_hosts(ring):
+    a, b, c = ring.fleet.hosts
+    hosts = up("shop", [a])
+    up("blog", [b, c])
+    group = hosts.project.group
+
+    def list_readers():
+        ring.fleet.wait(5)
+        secret = ProjectHost(c).list_secrets(group)["password"]
+        return [host for host in (a, b, c) if secret.is_readable_by(host.inside.sys.member_id)]
+
+    settings.store_secret(hosts, hosts.configured[0], group, "password", "secret")
+    assert list_readers() == [a]
+    hosts = connect("shop", [a, b])
+    settings.share_secrets(hosts, group)
+    assert list_readers() == [a, b]
+    removal.revoke_secret_access(connect("shop", [b], leaving=[a]), a.inside.sys.member_id, [group])
+    assert list_readers() == [b]
