@@ -71,7 +71,7 @@ async def restrict(host: Host, group: str, name: str, hosts: Sequence[str], auth
     revision = config_secret.get_revision(host, group, key)
     certificate = reencrypt_certificate(host, group, name, readers)
     await config_secret.undo_removals(host, group, readers)
-    if readers != allowed:
+    if frozenset(readers) != allowed:
         restriction_name = get_restriction_name(key)
         await config_secret.put_secret(
             host,
