@@ -57,6 +57,9 @@ PROGRAMS: Final = {
         long=True,
     ),
     "web-servers": Program("Reverse proxy", "benchmarks/web_servers.py", long=True),
+    "isolation": Program(
+        "Isolation and the private network", "benchmarks/isolation/cost.py", long=True
+    ),
     "up": Program("`stead up`", "benchmarks/up.py", long=True),
     "set": Program("`stead set --from`", "benchmarks/set_variables.py", long=True),
     # These stress tests add nothing to the results page. They fail if an invariant is violated.

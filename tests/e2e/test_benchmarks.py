@@ -15,6 +15,7 @@ from tests.suites import SUITES
 
 PARTS = (PROJECT / "benchmarks" / "README.md").read_text().split("\n## ")
 OTHERS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites run these targets.
+FETCHING_COMMANDS = ("benchmarks/isolation/cost.py",)  # These download sources to build packages.
 
 
 def commands(page: str) -> Iterator[str]:
@@ -67,6 +68,12 @@ def test_commands_are_found_with_their_options() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("command", sorted({each for part in PARTS for each in commands(part)}))
+@pytest.mark.parametrize(
+    "command",
+    [
+        pytest.param(command, marks=[pytest.mark.network] if command in FETCHING_COMMANDS else [])
+        for command in sorted({each for part in PARTS for each in commands(part)})
+    ],
+)
 def test_a_documented_command_works(command: str) -> None:
     subprocess.run([sys.executable, *argv(command)], cwd=PROJECT, check=True)

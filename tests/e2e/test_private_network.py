@@ -159,6 +159,13 @@ class Ring:
 
 @pytest.fixture
 def ring(tmp_path: Path) -> Iterator[Ring]:
+    with running_ring(tmp_path, APPLICATION) as ring:
+        yield ring
+
+
+@contextmanager
+def running_ring(tmp_path: Path, application: str) -> Iterator[Ring]:
+    """Start the hosts and their tunnel, with this Python program as `shop`."""
     packages = {name: build_included(name) for name in ("web-server", NETWORK_SERVICE)}
     with loopback_only(), network(3) as net, ExitStack() as stack:
         ring = Ring(net, tmp_path, stack)
@@ -169,7 +176,7 @@ def ring(tmp_path: Path) -> Iterator[Ring]:
                 InstalledTree(root).install(directory / f"{name}.hart", keys.public)
             KeyCache(root.keys).store(RING_KEY)
             shop = {
-                "service.py": APPLICATION,
+                "service.py": application,
                 "service.toml": "[ready]\ntcp = '127.0.0.1:8000'\n",
                 "config/service.json": "",
             }

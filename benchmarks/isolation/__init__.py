@@ -1,0 +1,1 @@
+"""The benchmark of service isolation and of the private network."""
