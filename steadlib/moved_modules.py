@@ -255,6 +255,7 @@ MOVED: Final[dict[str, str]] = {
     "hart.root_path": "hart.root",
     "hart.runtime.account": "steadlib.linux.account",
     "hart.runtime.child_process": "steadlib.linux.child_process",
+    "hart.runtime.enter_view": "steadlib.linux.enter_view",
     "hart.runtime.git": "steadlib.git",
     "hart.runtime.left_processes": "steadlib.linux.left_processes",
     "hart.runtime.needed_services": "hart.runtime.backing_services",

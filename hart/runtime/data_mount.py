@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from hart.runtime.enter_view import BIND, Step
 from hart.runtime.view import try_steps
+from steadlib.linux.enter_view import BIND, Step
 
 MOUNTABLE_DIRECTORIES: Final = set[Path]()  # Directories for which a test mount has succeeded.
 

@@ -19,14 +19,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from hart.runtime import enter_view
 from hart.runtime.data_mount import DataMount
-from hart.runtime.enter_view import HIDE, NO_NEW_PRIVILEGES, READ, SCRATCH, SEAL, WRITE, Step
 from hart.runtime.host_paths import HostPaths
 from hart.runtime.service_dir import USER_DIRECTORIES
 from hart.runtime.view import try_steps
 from steadlib.files import make_dirs, translate_os_errors
+from steadlib.linux import enter_view
 from steadlib.linux.account import Account
+from steadlib.linux.enter_view import HIDE, NO_NEW_PRIVILEGES, READ, SCRATCH, SEAL, WRITE, Step
 from steadlib.linux.procfs import read_boot_id
 
 HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user")

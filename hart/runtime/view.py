@@ -8,11 +8,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, Protocol
 
-from hart.runtime.enter_view import VARIABLE_PREFIX, Step
+from steadlib.linux import enter_view
 from steadlib.linux.account import Account
+from steadlib.linux.enter_view import VARIABLE_PREFIX, Step
 from steadlib.linux.program import ProgramResult, run_program
 
-WRAPPER_SCRIPT: Final = Path(__file__).with_name("enter_view.py")
+WRAPPER_SCRIPT: Final = Path(enter_view.__file__)
 PROBE_TIMEOUT_S: Final = 20.0
 
 WrappedCommand = tuple[list[str], Account, dict[str, str]]

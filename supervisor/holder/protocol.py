@@ -69,6 +69,7 @@ from typing import Any, Literal, TypedDict
 
 from steadlib.errors import ErrorCode, ServiceError, UnavailableError
 from steadlib.limits import LOG_KEEP, LOG_KEEP_MIN, LOG_RATE, READY_FD_MAX
+from steadlib.linux.enter_view import Step
 
 VERSION = 1
 # In bytes. This is many times the size of a start request with a full environment.
@@ -110,6 +111,9 @@ class StartRequest:
     shared_memory: int | None = None
     no_new_privs: bool = False
     tmp: str | None = None  # The directory to mount as /tmp and /var/tmp, if possible.
+    # The steps of steadlib/linux/enter_view.py to apply before switching the user. An unknown kind
+    # of step fails the start, so a new kind needs the wrapper script on older holders.
+    view: list[Step] | None = None
     # The path of the sd_notify socket, which the holder binds and passes in NOTIFY_SOCKET.
     notify: str | None = None
     # The descriptor to which the process writes a newline when it is ready, as in s6.
@@ -128,6 +132,7 @@ ESSENTIAL_FIELDS = {
     "notify": "reports readiness through notify",
     "notify_fd": "reports readiness through notify_fd",
     "listen": "uses socket activation",
+    "view": "has a private view of the host",
 }
 
 
@@ -407,6 +412,10 @@ def parse_start_request(value: object) -> StartRequest:
     require_valid(is_non_negative_int(request.umask) and request.umask <= 0o777, "umask")
     require_valid(type(request.no_new_privs) is bool, "no_new_privs")
     require_valid(request.tmp is None or is_absolute_path(request.tmp), "tmp")
+    require_valid(
+        request.view is None or (_is_list(request.view) and all(map(_is_step, request.view))),
+        "view",
+    )
     parse_limits(request.limits)
     require_valid(
         request.shared_memory is None or is_non_negative_int(request.shared_memory), "shared_memory"
@@ -459,6 +468,10 @@ def is_absolute_path(value: object) -> bool:
 def _is_env_variable(item: tuple[object, object]) -> bool:
     name, value = item
     return _is_text(name) and name != "" and "=" not in str(name) and _is_text(value)
+
+
+def _is_step(value: object) -> bool:
+    return isinstance(value, list) and len(value) == 3 and all(map(_is_text, value))
 
 
 def _is_list(value: object) -> bool:

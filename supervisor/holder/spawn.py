@@ -6,7 +6,7 @@ and exec, the child blocks on a pipe called the gate:
     1. The holder forks and opens a pidfd.
     2. The child joins its cgroup, applies its limits, closes inherited descriptors and waits.
     3. The holder writes and fsyncs the record, then opens the gate.
-    4. The child sets up its session, log, readiness channel, user and directory, and execs.
+    4. The child sets up its session, log, readiness channel, view, user and directory, and execs.
     5. The holder waits for the exec and then replies to the request.
 
 If the holder dies before opening the gate, the pipe closes and the child exits without running
@@ -37,6 +37,7 @@ from typing import Final
 
 from steadlib.limits import FIRST_LISTEN_FD, SERVICE_PIDS_MAX
 from steadlib.linux import procfs
+from steadlib.linux.enter_view import enter_view
 from steadlib.linux.system_calls import LIBC, pidfd_open
 from supervisor.holder import own_ports
 from supervisor.holder.protocol import StartRequest
@@ -216,6 +217,8 @@ def _run_child(
         for target_fd, fd in enumerate(listen_fds, FIRST_LISTEN_FD):
             _move_fd(target_fd, fd)
         listen_env = _build_listen_env(len(listen_fds))
+        step = "private view"
+        _enter_view(request)
         step = "user"
         _switch_user(request)
         os.umask(request.umask)
@@ -251,6 +254,17 @@ def _redirect_stdio(log_pipe: str | None) -> None:
     if log_pipe is not None:
         _move_fd(1, os.open(log_pipe, os.O_RDWR | os.O_NOFOLLOW))
         os.dup2(1, 2)
+
+
+def _enter_view(request: StartRequest) -> None:
+    """Apply the request's view, if it has one. The text of an OSError names the failed path."""
+    if request.view is None:
+        return
+    try:
+        os.chdir(request.cwd)  # The view may hide the holder's own directory.
+        enter_view(request.view)
+    except OSError as error:
+        raise OSError(error.errno, f"{error.filename}: {error.strerror}") from error
 
 
 def _switch_user(request: StartRequest) -> None:

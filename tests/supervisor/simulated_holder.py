@@ -49,7 +49,7 @@ class SimulatedHolder:
     """
 
     identity = f"{BOOT_ID} 1 1"
-    supports_promotion = supports_shared_ports = True
+    supports_promotion = supports_shared_ports = supports_views = True
 
     def __init__(self, pids: Iterator[int] = PIDS) -> None:
         self._pids = pids

@@ -261,6 +261,11 @@ class HolderClient:
         """Whether the holder lets two instances bind the same port themselves."""
         return self.info is not None and "own_ports" in (self.info.supported_fields or ())
 
+    @property
+    def supports_views(self) -> bool:
+        """Whether the holder can give a process its private view without a wrapper program."""
+        return self.info is not None and "view" in (self.info.supported_fields or ())
+
     async def promote(self, service: str, *, by: str, former: str) -> None:
         """Make the process registered as `by` the current instance of the service.
 

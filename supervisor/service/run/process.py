@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from hart.runtime import service_dir
-from hart.runtime.private_view import find_view_obstacle
+from hart.runtime.private_view import PrivateView, find_view_obstacle
 from hart.runtime.view import wrap_command
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
@@ -71,7 +71,12 @@ def build_start_request(
 
     `log` is the name of the log. Extra keyword arguments become fields of the request.
     """
-    argv, account, env = wrap_command(prepared.view, list(command), prepared.account, env)
+    view, steps = prepared.view, None
+    if isinstance(view, PrivateView) and host.holder.supports_views:
+        # This saves the start of a Python interpreter, which an older holder needs as a wrapper.
+        steps = view.list_steps() or None
+        view = None
+    argv, account, env = wrap_command(view, list(command), prepared.account, env)
     # The reverse proxy must keep serving while an application exhausts the shared memory.
     shared_memory = None
     if not prepared.receives_routes:
@@ -86,6 +91,7 @@ def build_start_request(
         owner=prepared.account.owner,
         log=str(prepared.service_dir / "logs" / f"{log}.log"),
         shared_memory=shared_memory,
+        view=steps,
         **fields,
     )
 

@@ -148,6 +148,8 @@ def test_a_file_name_that_is_not_unicode_survives_the_wire() -> None:
         ("groups", ["0"]),
         ("owner", [0]),
         ("umask", 0o1000),
+        ("view", [["hide", "/home"]]),
+        ("view", [["hide", "", "/home\0"]]),
         ("other", 1),
     ],
 )

@@ -7,6 +7,7 @@ import select
 import signal
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,15 @@ def request(*argv: str) -> StartRequest:
 def possessions() -> tuple[list[int], int]:
     """Our children, dead or alive, and how many descriptors we have."""
     return list_own_children(), sum(1 for _ in Path("/proc/self/fd").iterdir())
+
+
+@pytest.mark.parametrize("step", [("read", "/missing", "/mnt"), ("unknown", "", "")])
+def test_a_program_never_runs_without_its_view(step: tuple[str, str, str], tmp_path: Path) -> None:
+    before = possessions()
+    with pytest.raises(SpawnError):
+        spawn(replace(request("/bin/touch", f"{tmp_path}/begun"), view=[step]), lambda *_: None)
+    assert not (tmp_path / "begun").exists()
+    assert possessions() == before
 
 
 def test_the_record_is_made_before_the_program_begins(tmp_path: Path) -> None:

@@ -7,8 +7,9 @@ this process and its descendants see the result. Mounting requires root, or a us
 which the user stays the same, so this script switches the user after mounting. Pass `-` as UID to
 keep the current user.
 
-This file runs as a standalone script before each process, hook and check of a service. It avoids
-modules that take milliseconds to import, such as json, pathlib and signal.
+The holder calls `enter_view` in the children that it forks for an isolated service. In all other
+cases, such as a check or an older holder, this file runs as a standalone script. It therefore
+avoids modules that take milliseconds to import, such as json, pathlib and signal.
 """
 
 # ruff: noqa: PTH103, PTH109, PTH110, PTH112, PTH120  Importing pathlib takes too long.
