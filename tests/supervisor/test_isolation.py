@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import pwd
+import re
 import signal
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -16,9 +17,12 @@ from hart.root import Root
 from hart.runtime.private_view import find_view_obstacle
 from hart.runtime.processes import get_hook_name
 from steadlib.errors import ConfigError, ServiceError
+from steadlib.linux import procfs
 from steadlib.linux.service_user import derive_user_name, has_service_user, list_service_users
 from supervisor.cli.backup.this_host import build_account_commands, read_users
+from supervisor.service.firewall.table import Table, find_nft
 from tests.supervisor.real_supervisor import STEAD, lay_package, supervised
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.slow,
@@ -34,6 +38,16 @@ echo secret-tmp > /tmp/note-{{pkg.name}}
 exec sleep 600
 """
 SLEEP = "#!/bin/sh\nexec sleep 600\n"
+PRIVATE_SYSTEM = """
+ip link set lo up
+mount -t tmpfs tmpfs /run
+mount -t tmpfs tmpfs /var/backups
+mkdir /run/etc /run/work
+mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/work overlay /etc
+rm -rf /etc/systemd/system/stead*
+echo ready
+exec cat
+"""
 
 
 @pytest.fixture
@@ -46,6 +60,17 @@ def root() -> Iterator[Root]:
         yield root
         for user in list_service_users(root.path / "svc"):
             subprocess.run(["userdel", user], check=True)
+
+
+@pytest.fixture
+def private_system() -> Iterator[Sequence[str]]:
+    """Yield a command prefix that enters namespaces with their own users, units and firewall."""
+    if not find_nft():
+        pytest.skip("nftables is not installed")
+    command = ["unshare", "--mount", "--net", "sh", "-ec", PRIVATE_SYSTEM]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline()
+        yield "nsenter", f"--target={process.pid}", "--mount", "--net"
 
 
 def lay(root: Root, name: str, settings: str = "", files=None, version: int = 1, **metafiles):
@@ -192,6 +217,39 @@ def test_later_releases_and_restored_hosts_keep_the_user(root: Root) -> None:
     for command in build_account_commands(entry_id.name, table, {}, ()):
         subprocess.run(command, check=True)
     assert has_service_user(BANK)
+
+
+def test_uninstalling_removes_the_table_and_purging_removes_the_users(
+    root: Root, private_system: Sequence[str]
+) -> None:
+    def run(*command: str) -> str:
+        return subprocess.check_output([*private_system, *command], text=True, timeout=120)
+
+    def list_accounts() -> list[str]:
+        return re.findall(rf"(?m)^hab-{BANK}:", run("cat", "/etc/passwd", "/etc/group"))
+
+    run("nft", "add table inet other")
+    lay(root, BANK)
+    with supervised(root, "--no-mdns", within=private_system) as host:
+        host.load(f"t/{BANK}", isolate=True)
+        host.ask("stop", name=BANK)
+        # A supervisor that exits normally deletes its table itself.
+        supervisor_pid = host.ask("sup status")["pid"]
+        os.kill(supervisor_pid, signal.SIGSTOP)
+        host.process.kill()
+        host.process.wait()
+        os.kill(supervisor_pid, signal.SIGKILL)
+        until("the supervisor has exited", lambda: not procfs.is_alive(supervisor_pid))
+    assert Table(root).name in run("nft", "list tables")
+
+    run(*STEAD, "sup", "uninstall", "--yes", f"--root={root.path}")
+    assert run("nft", "list tables") == "table inet other\n"
+    assert len(list_accounts()) == 2
+    assert (root.service(BANK) / "data/note").exists()
+
+    run(*STEAD, "sup", "uninstall", "--yes", "--purge", f"--root={root.path}")
+    assert list_accounts() == []
+    assert not root.service(BANK).exists()
 
 
 def test_a_plan_cannot_ask_for_the_files_of_another_service(root: Root) -> None:
