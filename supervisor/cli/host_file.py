@@ -47,7 +47,7 @@ from supervisor.cli.host_plan import (
     refuse_empty,
     render_host_file,
 )
-from supervisor.cli.options import seconds_option, send
+from supervisor.cli.options import require_isolation_support, seconds_option, send
 from supervisor.model.messages.config import ApplyConfig
 from supervisor.model.messages.host_file import CheckSpec, GetHostState
 from supervisor.model.messages.service import LoadSpec, StartService, StopService, UnloadService
@@ -324,9 +324,10 @@ def validate_and_install(
         for step in host_plan.steps
         if step.action is HostAction.CONFIGURE
     }
-    loaded_groups = {
-        str(step.spec.service_group) for step in host_plan.steps if step.spec is not None
-    }
+    specs = [step.spec for step in host_plan.steps if step.spec is not None]
+    if any(spec.isolate for spec in specs):
+        require_isolation_support(root)
+    loaded_groups = {str(spec.service_group) for spec in specs}
     for step in host_plan.steps:
         if step.spec is not None:
             config = configs.get(str(step.spec.service_group))

@@ -14,7 +14,7 @@ from hart.root import Root
 from steadlib.cli import console
 from steadlib.cli.declare import F, Seconds
 from steadlib.cli.invocation import get_remote_host
-from steadlib.errors import UnavailableError
+from steadlib.errors import ConflictError, UnavailableError
 from steadlib.messages import to_plain
 from supervisor.base.control import client
 from supervisor.base.control.messages import Reply, Request
@@ -23,6 +23,7 @@ from supervisor.base.control.not_running import add_diagnosis, find_running_root
 from supervisor.base.control.signed import Sign, send_signed
 from supervisor.cli.rollout_progress import show_progress
 from supervisor.cli.sections import OTHER_SECTION, RequestSeconds, option
+from supervisor.model.messages.supervisor import GetSupervisorStatus
 
 # Characters that are not allowed in a token name. Directory services have user names such as
 # CORP\ann.
@@ -118,6 +119,16 @@ def send(
         return send_with_callbacks(root, request, client.ignore, diagnose=explain, on_part=part)
     with show_progress(console.say) as say:
         return send_with_callbacks(root, request, say, diagnose=explain, on_part=part)
+
+
+def require_isolation_support(root: str | None) -> None:
+    """Raise ConflictError if the supervisor would silently run a service without isolation."""
+    if not send(root, GetSupervisorStatus()).supports_isolation:
+        raise ConflictError(
+            "the supervisor",
+            "is too old to isolate services; nothing was changed",
+            next="run stead sup upgrade on its host, and then run this command again",
+        )
 
 
 def delegate_signing(sign: Sign) -> None:

@@ -68,6 +68,7 @@ def sup_status(root: str | None, wait_s: float | None, as_json: bool) -> None:
         return
     fields = to_plain(status)
     del fields["uses_cgroups"]  # The `containment` field already conveys this.
+    del fields["supports_isolation"]
     fields["aws_calls"] = [
         f"{permission} {count}" for permission, count in status.aws_calls.items()
     ]

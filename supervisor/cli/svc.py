@@ -19,12 +19,18 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_error, show_json, show_outcome, warn
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import ConflictError, SteadError, UnavailableError, UsageError
+from steadlib.errors import SteadError, UnavailableError, UsageError
 from steadlib.limits import COMMAND_WAIT_S
 from supervisor.cli.backing_services.services import load_needs
 from supervisor.cli.backing_services.values import load_with_required_values
 from supervisor.cli.load_options import load_options, read_load_options
-from supervisor.cli.options import choose_root, no_wait_option, seconds_option, send
+from supervisor.cli.options import (
+    choose_root,
+    no_wait_option,
+    require_isolation_support,
+    seconds_option,
+    send,
+)
 from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION, SECONDS, option
 from supervisor.cli.svc_status import FailedName
 from supervisor.model.messages.service import (
@@ -128,15 +134,11 @@ def load(
         force=force,
         wait_s=0 if no_wait else wait_s or 0,
     )
+    if request.options.isolate or request.options.publish or request.options.aws_role:
+        require_isolation_support(root)
     with nullcontext() if get_remote_host() else suggest_local_install(ident, choose_root(root)):
         row = load_service(
             root, request, with_needs=with_needs, share_with=share_with, may_prompt=not as_json
-        )
-    if request.options.isolate and isinstance(row, ServiceRow) and not row.is_isolated:
-        raise ConflictError(
-            f"service {row.service}",
-            "was loaded without isolation, because the supervisor is too old for --isolate",
-            next="upgrade the supervisor with stead sup upgrade, and run the command again",
         )
     show_row(row, as_json=as_json)
     if isinstance(row, ServiceRow) and row.data and not as_json:

@@ -59,6 +59,7 @@ async def sup_status(
         holder_version=info.stead_version or "unknown",
         containment=info.containment or "session only: the holder process runs an older version",
         uses_cgroups=info.cgroups if info.containment else False,
+        supports_isolation=True,
         user="switches users" if host.can_switch_user else "runs everything as its own user",
         services=len(host.services),
         ready=sum(

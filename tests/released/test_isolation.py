@@ -1,0 +1,56 @@
+"""Isolation with the supervisor or the holder of a release that does not have it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from hart.root import Root
+from steadlib.errors import ConflictError
+from tests.paths import PROJECT
+from tests.released.releases import STEAD, code_of, python_for
+from tests.supervisor import real_supervisor
+from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.supervisor.test_isolation import BANK, get_owner, lay, root  # noqa: F401  A fixture.
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+
+@pytest.mark.parametrize("release", ["79fb560", "6e80becf", "ef783e63", "d3c39a4f"])
+def test_an_older_supervisor_is_not_asked_to_isolate(release: str, tmp_path: Path) -> None:
+    """It would ignore the option, so the command must fail before anything runs."""
+    old_root = Root(tmp_path / "root")
+    lay_package(old_root, "t/web/1/20260101000000")
+    (tmp_path / "host.toml").write_text('[service.web]\nident = "t/web"\nisolate = true\n')
+    older = (python_for(code_of(release, tmp_path), tmp_path / "python"), *STEAD)
+    with supervised(old_root, "--own-user", "--no-mdns", stead=older) as host:
+        for line in ("svc load t/web --isolate", f"apply {tmp_path}/host.toml --yes"):
+            command = [*real_supervisor.STEAD, *line.split(), f"--root={old_root.path}"]
+            result = subprocess.run(command, timeout=120, check=False)
+            assert result.returncode == ConflictError.exit_code
+        assert host.ask("status") == []
+        assert host.notes("web") == []
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="creating users requires root")
+@pytest.mark.parametrize("release", ["ef783e63", "d3c39a4f"])
+def test_a_service_gets_its_view_from_an_older_holder(
+    release: str,
+    root: Root,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    """After an upgrade in place, the holder still runs the code with which it was started."""
+    code = tmp_path / "code"
+    code.symlink_to(code_of(release, tmp_path))
+    lay(root, BANK)
+    with supervised(root, stead=(python_for(code, tmp_path / "python"), *STEAD)) as host:
+        code.unlink()
+        code.symlink_to(PROJECT)
+        host.kill_supervisor()
+        process = Path("/proc", str(host.load(f"t/{BANK}", isolate=True)["pid"]))
+        assert get_owner(process) == f"hab-{BANK}"
+        assert Path(f"{process}/root{root.service(BANK)}").exists()
+        assert not Path(f"{process}/root{root.sup}").exists()
