@@ -89,6 +89,16 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(self.headers["If-Match"].encode())
     def do_POST(self):
+        if self.path == "/echo":
+            self.send_response(200)
+            self.send_header("Content-Type", "text/event-stream")
+            self.end_headers()
+            for _ in range(2):
+                self.wfile.write(next(line for line in self.rfile if line.startswith(b"data:")))
+            if self.headers["Transfer-Encoding"]:
+                next(line for line in self.rfile if line == b"0\\r\\n")
+                self.rfile.readline()
+            return
         size = len(self.rfile.read(int(self.headers["Content-Length"] or -1)))
         self.send_response(200)
         self.end_headers()
@@ -378,6 +388,30 @@ def test_streams_and_large_uploads_pass_as_they_come(root: Root) -> None:
                 "POST", "/", body=bytes(UPLOAD), headers={"Host": "shop.example.org"}
             )
             assert connection.getresponse().read() == str(UPLOAD).encode()
+
+
+def test_a_service_can_respond_while_the_upload_is_running(root: Root) -> None:
+    lines = (b"data: first\n", b"data: last\n")
+    chunks = [b"%x\r\n%b\r\n" % (len(line), line) for line in lines]
+    with served(root) as (host, port, _):
+        until_served(host, port)
+        for headers, first, last in (
+            ({"Content-Length": str(sum(map(len, lines)))}, *lines),
+            ({"Transfer-Encoding": "chunked"}, chunks[0], chunks[1] + b"0\r\n\r\n"),
+        ):
+            with closing(http.client.HTTPConnection("shop.example.org")) as connection:
+                connection.sock = socket.create_connection(("127.0.0.1", port), timeout=60)
+                # A complete upload leaves the connection open for the next request.
+                connection.request("POST", "/", b"hello")
+                response = connection.getresponse()
+                assert (response.read(), response.will_close) == (b"5", False)
+
+                connection.request("POST", "/echo", first, headers)
+                with connection.sock.dup() as upload:
+                    response = connection.getresponse()
+                    assert response.readline() == lines[0]
+                    upload.sendall(last)
+                    assert (response.read(), response.will_close) == (lines[1], True)
 
 
 def test_a_certificate_is_used_as_soon_as_it_is_there(root: Root) -> None:

@@ -148,7 +148,7 @@ func (h *Routes) ServeHTTP(w http.ResponseWriter, r *http.Request, next caddyhtt
 	forward := func(w http.ResponseWriter) error {
 		return h.Settings.explainError(r, h.releases.serve(w, r, matched.Group, h.routes, next))
 	}
-	return requestCounts.serve(w, matched.Group, clientAddress(r), forward)
+	return requestCounts.serve(protectUpload(w, r), matched.Group, clientAddress(r), forward)
 }
 
 // startChoice attaches the routing state to a request.
