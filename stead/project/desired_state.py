@@ -36,6 +36,7 @@ LOOPBACK = "127.0.0.1"
 NO_RECORD: Final = Record()
 NEWER_OPTIONS: Final = ("--traffic-check=", "--jobs=", "--run-on=")
 ISOLATE_OPTION: Final = "--isolate=true"
+PUBLISH_PREFIX: Final = "--publish="  # Without a source, the option publishes nothing.
 
 
 def build_load_options(
@@ -69,7 +70,6 @@ def choose_isolation(project: Project, record: Record, rows: Sequence[ServiceRow
     """Return whether to isolate the project, or None if it is new and has no setting.
 
     Only the setting converts a deployed project. `rows` has the application's status on each host.
-    An older version of Stead drops the option from the record, but does not change the services.
     """
     if project.isolate is not None or not (record.options or rows):
         return project.isolate
@@ -79,7 +79,16 @@ def choose_isolation(project: Project, record: Record, rows: Sequence[ServiceRow
 def list_isolation_options(project: Project) -> list[str]:
     """Return the options of an isolated application, whose port is public if it has no domains."""
     sources = project.published_networks or ([""] if project.domains else ["any"])
-    return [ISOLATE_OPTION, *(f"--publish={source}" for source in sources)]
+    return [ISOLATE_OPTION, *(PUBLISH_PREFIX + source for source in sources)]
+
+
+def keep_published(old_options: Sequence[str], new_options: Sequence[str]) -> tuple[str, ...]:
+    """Return the new options, but with the ports still open to the sources in the old ones."""
+    sources = [option for option in old_options if option.startswith(PUBLISH_PREFIX)]
+    if ISOLATE_OPTION not in new_options or set(sources) <= {PUBLISH_PREFIX, *new_options}:
+        return tuple(new_options)
+    options = dict.fromkeys((*new_options, *sources))
+    return tuple(option for option in options if option != PUBLISH_PREFIX)
 
 
 def build_server_options(project: Project, name: str, *, isolate: bool) -> LoadOptions:
@@ -188,7 +197,7 @@ def build_reload_options(old_options: Sequence[str], new_options: Sequence[str])
     # For example, `--limit=memory=1G` is reset by `--limit=memory=`.
     resets = [option.rpartition("=")[0] + "=" for option in old_options if option.count("=") == 2]
     if ISOLATE_OPTION in old_options and ISOLATE_OPTION not in new_options:
-        resets += ["--isolate=false", "--publish="]
+        resets += ["--isolate=false", PUBLISH_PREFIX]
     return [
         *new_options,
         *(reset for reset in resets if not any(option.startswith(reset) for option in new_options)),

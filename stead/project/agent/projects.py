@@ -8,6 +8,7 @@ backing service is a server, such as a database, that the application depends on
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -24,7 +25,8 @@ from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.protocol import PACKAGES_DIR, PROJECTS_DIR
 from stead.project.agent_protocol.replies import Inventory, Package
 from stead.project.data_rules import find_data_paths
-from steadlib.errors import NotFoundError, SteadError
+from stead.project.desired_state import ISOLATE_OPTION
+from steadlib.errors import ConflictError, NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
 from supervisor.cli.backing_services.services import load_needs
@@ -60,21 +62,33 @@ def save_record(request: operations.SaveRecord) -> None:
     """Save the project's record on this host.
 
     A value of None removes the host from the project, which also deletes the backup keys. Older
-    clients drop the fields that they do not know, so those are kept unless they are given.
+    clients save the record before they deploy, so this stops them from undoing the isolation.
     """
     if request.value is None:
         for path in ensure_project_dir(request.service).iterdir():
             # Keep subdirectories, which hold data such as the files that a restore replaced.
             if path.is_file():
                 path.unlink()
-    else:
-        stored = read_raw_record(operations.ReadRecord(request.service))
-        kept = {key: stored[key] for key in NEWER_FIELDS if key in stored}
-        write_atomic(
-            ensure_project_dir(request.service) / "record.json",
-            json.dumps({**kept, **request.value}, indent=2).encode(),
-            mode=0o600,
+        return
+    is_older_client = not request.value.keys() >= set(NEWER_FIELDS)
+    if is_older_client and ISOLATE_OPTION in load_record(request.service).options:
+        raise ConflictError(
+            request.service,
+            "is isolated, which your version of Stead would undo",
+            next="upgrade Stead on this machine",
         )
+    write_record(request.service, request.value)
+
+
+def write_record(service: str, value: Mapping[str, object]) -> None:
+    """Write a record. Older clients drop the fields that they do not know, so keep those."""
+    stored = read_raw_record(operations.ReadRecord(service))
+    kept = {key: stored[key] for key in NEWER_FIELDS if key in stored}
+    write_atomic(
+        ensure_project_dir(service) / "record.json",
+        json.dumps({**kept, **value}, indent=2).encode(),
+        mode=0o600,
+    )
 
 
 def get_inventory(_: operations.GetInventory) -> Inventory:

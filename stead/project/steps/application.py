@@ -125,7 +125,10 @@ def deploy(
                 start_on_host(
                     hosts, host, StartService(name=project.service, wait_s=START_TIMEOUT_S), release
                 )
-        apply_load_options(hosts, options)
+        # A public port closes only after the rollout has added the domain that replaces it.
+        apply_load_options(
+            hosts, desired_state.keep_published(hosts.project_record.options, options)
+        )
         unpinned_releases = unpin_services(hosts)
         needs_rollout = has_other_desired_release(hosts, unpinned_releases)
         if (
@@ -134,6 +137,9 @@ def deploy(
             or any(host.services[project.service].release != release for host in hosts.running)
         ):
             roll_out(hosts, release, config_changes, message)
+        if hosts.project_record.options != options:
+            map_concurrently(hosts.running, Host.refresh_services)
+            apply_load_options(hosts, options)
         # Start the remaining hosts last, once the release has proved healthy on the others.
         start_on_other_hosts(hosts, release, binds)
         unpin_services(hosts)

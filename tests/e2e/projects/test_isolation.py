@@ -129,6 +129,8 @@ def test_a_released_project_is_converted_and_moved(
     for service in ("greeter", "greeter-postgresql", "web-server"):
         assert run_as(hosts, host, service, "id -un") == [f"hab-{service}"]
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
+    ann.commit("stead.toml", "isolate = true\n", "\n")
+    old.stead("up", "--yes", code=6)
 
     # The backup from before the conversion restores, and so does a later one on another host.
     ann.stead("restore", "--yes")
@@ -142,7 +144,6 @@ def test_a_released_project_is_converted_and_moved(
     assert ann.json("status")["problems"] == []
 
     # Without the setting, the project stays isolated, even if it is restored on a new host.
-    ann.commit("stead.toml", "isolate = true\n", "\n")
     ann.stead("up", "--yes")
     ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
     hosts.lose(host, new_host)

@@ -1,8 +1,14 @@
+from contextlib import nullcontext
+
 import pytest
 
 from stead.project import desired_state
+from stead.project.agent import projects
+from stead.project.agent_protocol.operations import SaveRecord
 from stead.project.configuration.project_file import PRODUCTION, parse
 from stead.project.hosts import Hosts
+from steadlib.errors import ConflictError
+from steadlib.messages import to_plain
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.projects.record import Record
 
@@ -70,3 +76,31 @@ def test_reverting_the_options_turns_isolation_off() -> None:
     reverted = desired_state.read_load_options(desired_state.build_reload_options(isolated, shared))
     assert (reverted.isolate, reverted.publish) == (False, [""])
     assert desired_state.read_load_options(shared).isolate is None
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "sources"),
+    [
+        ("", 'domains = ["shop.example.org"]', ["any"]),
+        ('domains = ["shop.example.org"]', "", ["any"]),
+        ('domains = ["shop.example.org"]', 'domains = ["www.example.org"]', [""]),
+        ('publish = ["10.1.0.0/16"]', 'publish = ["10.2.0.0/16"]', ["10.2.0.0/16", "10.1.0.0/16"]),
+    ],
+)
+def test_no_port_closes_before_the_rollout_has_succeeded(old, new, sources) -> None:
+    before, after = (
+        desired_state.build_load_options(read_project(text), isolate=True) for text in (old, new)
+    )
+    options = desired_state.keep_published(before, after)
+    assert desired_state.read_load_options(options).publish == sources
+
+
+@pytest.mark.parametrize("isolate", [False, True])
+def test_an_older_client_cannot_deploy_an_isolated_project(isolate, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(projects, "PROJECTS_DIR", str(tmp_path))
+    record = Record(options=desired_state.build_load_options(read_project(""), isolate=isolate))
+    for _ in range(2):
+        projects.save_record(SaveRecord("shop", to_plain(record)))
+    with pytest.raises(ConflictError) if isolate else nullcontext():
+        projects.save_record(SaveRecord("shop", {"revision": 7, "options": record.options}))
+    assert projects.load_record("shop").revision == (0 if isolate else 7)

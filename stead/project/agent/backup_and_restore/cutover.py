@@ -383,7 +383,7 @@ def roll_back(service: str, journal: Journal, report: Callable[[str], None]) -> 
         "rolled_back_restore": to_plain(journal.restore) if journal.restore else None,
         "revision": projects.load_record(service).revision + 1,
     }
-    projects.save_record(operations.SaveRecord(service, old_record))
+    projects.write_record(service, old_record)
     return journal
 
 
