@@ -35,6 +35,7 @@ from tests.supervisor.real_supervisor import STEAD, Supervised, lay_package, sup
 
 REQUIRED_PROGRAMS = ("go", "ip", "nft", "nginx", "wrk")
 START_GOAL_MS = 20
+FIRST_LOAD = "the first `svc load`"  # This has no goal, because it runs useradd.
 PAUSE_S = 0.25  # The supervisors finish the work of the previous request in this time.
 RUN_HOOK = "#!/bin/bash\necho $EPOCHREALTIME > data/started\nexec sleep 100000\n"
 RESPONSE_SIZES = {"1 KB": 1_000, "1 MB": 1_000_000}
@@ -72,7 +73,7 @@ def time_request_ms(host: Supervised, service: str, command: str, **fields: obje
 
 
 def time_starts_ms(host: Supervised, number: int, *, isolate: bool) -> dict[str, float]:
-    """Time the first start of a new service with one port, and its start after a stop."""
+    """Time the first start of a new service with one port, a restart, and a start after a stop."""
     name = f"bench{os.getpid()}n{number}"
     files = {
         "hooks/run": RUN_HOOK,
@@ -83,12 +84,13 @@ def time_starts_ms(host: Supervised, number: int, *, isolate: bool) -> dict[str,
     }
     ident = str(lay_package(host.root, f"t/{name}/1/20260101000000", files=files))
     load_ms = time_request_ms(host, name, "load", ident=ident, options={"isolate": isolate})
+    restart_ms = time_request_ms(host, name, "restart", name=name)
     host.ask("stop", name=name, wait_s=60)
     start_ms = time_request_ms(host, name, "start", name=name)
     if gaps := host.row(name).get("isolation"):
         sys.exit(f"this machine cannot isolate services completely: {gaps}")
     host.ask("unload", name=name, wait_s=60)
-    return {"`svc start`": start_ms, "the first `svc load`": load_ms}
+    return {"`svc restart`": restart_ms, "`svc start`": start_ms, FIRST_LOAD: load_ms}
 
 
 def measure_starts(directory: Path, count: int) -> None:
@@ -108,7 +110,7 @@ def measure_starts(directory: Path, count: int) -> None:
         baseline = [plain[request] for plain, _ in pairs]
         report(f"Start time for {request} without isolation", baseline, "ms")
         added = [isolated[request] - plain[request] for plain, isolated in pairs]
-        goal = {"at_most": START_GOAL_MS} if request == "`svc start`" else {}
+        goal = {} if request == FIRST_LOAD else {"at_most": START_GOAL_MS}
         report(f"Time that isolation adds to {request}", added, "ms", **goal)
 
 
@@ -151,7 +153,7 @@ def measure_throughput(directory: Path, rounds: int, seconds: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--starts", type=int, default=31, help="pairs of starts; 0 skips them")
+    parser.add_argument("--starts", type=int, default=21, help="pairs of starts; 0 skips them")
     parser.add_argument("--rounds", type=int, default=5, help="pairs of load tests; 0 skips them")
     parser.add_argument("--seconds", type=int, default=3, help="duration of each load test")
     args = parse_arguments(parser, starts=1, rounds=1, seconds=1)
