@@ -38,7 +38,7 @@ START_GOAL_MS = 20
 FIRST_LOAD = "the first `svc load`"  # This has no goal, because it runs useradd.
 PAUSE_S = 0.25  # The supervisors finish the work of the previous request in this time.
 RUN_HOOK = "#!/bin/bash\necho $EPOCHREALTIME > data/started\nexec sleep 100000\n"
-RESPONSE_SIZES = {"1 KB": 1_000, "1 MB": 1_000_000}
+RESPONSE_SIZES = {"1 KB": 1_000, "100 KB": 100_000}
 # The ring's `Client` header shows whether a request has passed through the tunnel.
 NGINX_BLOCK = """sendfile on; server {{ listen 8000; root {home}; add_header Client $remote_addr;
   location = / {{ return 200; }} }}"""
