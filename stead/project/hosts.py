@@ -99,7 +99,8 @@ class Host(Agent):
         )
 
     def list_secrets(self, group: str) -> dict[str, StoredSecret]:
-        return {secret.key: secret for secret in self.send(ChangeSecretReaders(group=group)).rows}
+        request = ChangeSecretReaders(group=group, with_restricted=True)
+        return {secret.key: secret for secret in self.send(request).rows}
 
     def read_specs(self) -> dict[str, ServiceSpec]:
         texts = self.send(GetHostState()).services

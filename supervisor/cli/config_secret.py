@@ -134,6 +134,7 @@ def secret_readers(
             remove=list(remove),
             keys_to_delete=list(forget),
             rules=rules_text,
+            with_restricted=True,
         ),
     )
     if as_json:

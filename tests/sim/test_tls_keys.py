@@ -6,16 +6,17 @@ The steps of `stead up` run against a simulated ring. Unless a test says otherwi
 
 import asyncio
 import json
+import tomllib
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from stead.project.agent_protocol.operations import Forward, ListVersions
+from stead.project.agent_protocol.operations import Forward, ListVersions, ReadConfig
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import authority, removal, settings, tls_keys
+from stead.project.steps import authority, operators, removal, settings, tls_keys
 from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import ConflictError, DeniedError
 from steadlib.messages import from_plain
@@ -26,6 +27,7 @@ from supervisor.cluster.certificates.keeper import CertificateKeeper
 from supervisor.cluster.certificates.pem import new_key
 from supervisor.model.groups import facts
 from supervisor.model.messages.host_file import GetGroupVersions
+from supervisor.model.projects.record import Member, Record
 from supervisor.model.secrets import sealed
 from supervisor.monitoring.incidents.finding_watch import check_certificates
 from tests.sim.fleet import simulated_fleet
@@ -53,6 +55,8 @@ class ProjectHost(Host):
         if isinstance(operation, ListVersions):
             self.host.wait(0.5)
             return self.send(GetGroupVersions())
+        if isinstance(operation, ReadConfig):
+            return tomllib.loads(self.host.stead("config", "show", operation.group).stdout)
         assert isinstance(operation, Forward)
         return self.host.ask(operation.command, **operation.fields)
 
@@ -121,9 +125,9 @@ class Ring:
         return [host for host, name in self.orders if name == domain]
 
 
-def connect(name, configured, *, leaving=(), **options):
+def connect(name, configured, *, leaving=(), yes=True, **options):
     options = {"domains": (f"www.{name}.test",), "isolate": name == "shop", **options}
-    hosts = Hosts(Project(name=name, **options), Path(), assume_yes=True)
+    hosts = Hosts(Project(name=name, **options), Path(), assume_yes=yes)
     hosts.configured += map(ProjectHost, configured)
     hosts.leaving += map(ProjectHost, leaving)
     return hosts
@@ -139,6 +143,17 @@ def up(name, configured, **options):
         if name not in host.inside.services:
             host.load("t/web", name=name, wait_s=0)
     return hosts
+
+
+def upload_wildcard(host, directory):
+    """Upload a certificate for *.shop.test, and return the command."""
+    key = new_key()
+    (directory / "key").write_bytes(key)
+    (directory / "chain").write_bytes(certificate_for("*.shop.test", key=key))
+    files = (f"--chain={directory / 'chain'}", f"--key={directory / 'key'}")
+    command = ("certificate", "add", PROXY_GROUP, "*.shop.test", *files)
+    run(host, *command)
+    return command
 
 
 @pytest.fixture
@@ -246,12 +261,7 @@ def test_another_project_changes_the_authority(ring):
 
 def test_an_uploaded_wildcard_stays_with_the_project(ring, tmp_path):
     a, b, c = ring.fleet.hosts
-    key = new_key()
-    (tmp_path / "key").write_bytes(key)
-    (tmp_path / "chain").write_bytes(certificate_for("*.shop.test", key=key))
-    files = (f"--chain={tmp_path / 'chain'}", f"--key={tmp_path / 'key'}")
-    upload = ("certificate", "add", PROXY_GROUP, "*.shop.test", *files)
-    run(a, *upload)
+    upload = upload_wildcard(a, tmp_path)
     up("shop", [a, b])
     ring.expect("*.shop.test", a, b)
     run(c, *upload)
@@ -345,3 +355,128 @@ def test_the_applications_secrets_reach_only_the_projects_hosts(ring):
     assert list_readers() == [a, b]
     removal.revoke_secret_access(connect("shop", [b], leaving=[a]), a.inside.sys.member_id, [group])
     assert list_readers() == [b]
+
+
+def test_a_change_of_hosts_or_domains_requires_a_key_for_the_proxy(ring, tmp_path, monkeypatch):
+    a, b, c = ring.fleet.hosts
+    up("shop", [a, b])
+    ring.expect(SHOP, a, b)
+    people = People(tmp_path / "people", monkeypatch)
+    groups = "groups=shop.*"
+    run(a, "ring", "lock", people.write_file("ann", "ci", ci=groups))
+    ring.fleet.wait(10)
+    members = {h.name: Member(login=h.name, member_id=h.inside.sys.member_id) for h in (a, b)}
+
+    def is_denied(configured, **options):
+        hosts = connect("shop", configured, private_network=False, **options)
+        hosts.project_record = Record(hosts=members)
+        try:
+            operators.require_key(hosts, is_deployment=True)
+        except DeniedError:
+            return True
+        return False
+
+    assert not is_denied([a], leaving=[b])
+    people.log_in("ci")
+    assert not is_denied([a, b])
+    assert not is_denied([a, b], domains=())
+    assert is_denied([a], leaving=[b])
+    assert is_denied([a, b, c])
+    assert is_denied([a, b], domains=(SHOP, "new.shop.test"))
+
+
+def test_a_denied_change_of_tls_keys_leaves_no_application_secret(ring, monkeypatch):
+    a, b, _ = ring.fleet.hosts
+    hosts = up("shop", [a, b])
+    group, member_id = hosts.project.group, b.inside.sys.member_id
+    settings.store_secret(hosts, hosts.configured[0], group, "password", "secret")
+    ring.expect(SHOP, a, b)
+
+    def deny(*_):
+        raise DeniedError(PROXY_GROUP, "is locked")
+
+    monkeypatch.setattr(tls_keys, "change_hosts", deny)
+    with pytest.raises(DeniedError):
+        removal.revoke_secret_access(connect("shop", [a], leaving=[b]), member_id, [group])
+    assert not ProjectHost(a).list_secrets(group)["password"].is_readable_by(member_id)
+
+
+def test_an_older_client_sees_no_restricted_secret(ring):
+    a, b, c = ring.fleet.hosts
+    up("shop", [a])
+    up("blog", [b, c])
+    ring.expect(SHOP, a)
+    rows = b.ask("config secret-readers", group=PROXY_GROUP)["rows"]
+    assert f"certificate.{BLOG}" in [row["key"] for row in rows]
+    assert all(b.inside.sys.member_id in row["members"] for row in rows)
+    rows = json.loads(run(b, "config", "secret-readers", PROXY_GROUP, "--json"))["rows"]
+    assert {f"certificate.{SHOP}", f"tls-hosts.{SHOP}"} <= {row["key"] for row in rows}
+
+
+@pytest.mark.parametrize("has_user", [True, False])
+def test_an_uploaded_certificate_is_kept_until_its_readers_depart(ring, tmp_path, has_user):
+    a, b, c = ring.fleet.hosts
+    upload_wildcard(a, tmp_path)
+    if has_user:
+        up("shop", [a])
+    else:
+        run(a, "certificate", "hosts", PROXY_GROUP, "*.shop.test", "--for=h1")
+    ring.expect("*.shop.test", a)
+    member_id = a.inside.sys.member_id
+    a.power_off()
+    ring.fleet.wait(60)
+    options = {"domains": ("blog.shop.test",), "isolate": True}
+    up("blog", [b, c], **options)
+    with pytest.raises(ConflictError):
+        up("blog", [b, c], certificate_authority="none", **options)
+    assert "certificate._.shop.test" in ProjectHost(b).list_secrets(PROXY_GROUP)
+    run(b, "ring", "depart", member_id)
+    up("blog", [b, c], certificate_authority="none", **options)
+    assert "certificate._.shop.test" not in ProjectHost(b).list_secrets(PROXY_GROUP)
+
+
+def test_other_hosts_report_a_certificate_that_no_allowed_host_renews(ring):
+    a, b, _ = ring.fleet.hosts
+    ring.lifetime_s = 360
+    run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1")
+    run(a, "certificate", "add", PROXY_GROUP, SHOP)
+    ring.expect(SHOP, a)
+    a.ask("unload", name="web-server")
+    ring.fleet.wait(340)
+    assert b.ask("certificate list")["rows"][0]["warning"]
+    assert [symptom.topic for symptom in check_certificates(b.inside)] == [SHOP]
+
+
+def test_removing_a_certificate_removes_its_restriction(ring, tmp_path, monkeypatch):
+    a, b, c = ring.fleet.hosts
+    run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1")
+    run(a, "certificate", "add", PROXY_GROUP, SHOP)
+    ring.expect(SHOP, a)
+    run(a, "ring", "lock", People(tmp_path / "people", monkeypatch).write_file("ann"))
+    ring.fleet.wait(10)
+    run(b, "certificate", "remove", PROXY_GROUP, SHOP)
+    ring.fleet.wait(5)
+    run(b, "certificate", "add", PROXY_GROUP, SHOP)
+    ring.expect(SHOP, a, b, c)
+
+
+def test_a_service_for_all_domains_keeps_a_wildcard(ring, tmp_path):
+    a, b, c = ring.fleet.hosts
+    upload_wildcard(a, tmp_path)
+    up("blog", [b, c], domains=("*",))
+    ring.fleet.wait(5)
+    up("shop", [a])
+    ring.expect("*.shop.test", a, b, c)
+    ring.expect(SHOP, a)
+
+
+def test_removing_a_host_that_an_operator_added_requires_confirmation(ring):
+    a, b, c = ring.fleet.hosts
+    up("shop", [a, b], yes=False)
+    ring.expect(SHOP, a, b)
+    run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1,h2,h3")
+    with pytest.raises(ConflictError):
+        up("shop", [a, b], yes=False)
+    ring.expect(SHOP, a, b, c)
+    up("shop", [a, b])
+    ring.expect(SHOP, a, b)

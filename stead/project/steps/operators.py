@@ -10,7 +10,8 @@ from stead.project import commit, history
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import private_network
+from stead.project.steps import private_network, tls_keys
+from stead.project.steps.authority import PROXY_GROUP
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, UnavailableError
 from supervisor.base.control.messages import OperatorRole
@@ -37,7 +38,8 @@ def require_key(hosts: Hosts, *, is_deployment: bool = False) -> None:
     """Raise DeniedError if the ring is locked and the user has no key for the project.
 
     Some steps need no signature, so a command could otherwise stop services before it fails.
-    A deployment that changes the private network also needs a key for that group.
+    A deployment that changes the private network or the hosts of a TLS key also needs a key for
+    that group.
     """
     if (lock := read_lock(hosts)) is None:
         return
@@ -48,6 +50,9 @@ def require_key(hosts: Hosts, *, is_deployment: bool = False) -> None:
     if is_deployment and private_network.will_change(hosts, host):
         subject = f"the private network of {hosts.project.service} ({NETWORK_GROUP})"
         require_key_for_group(status, NETWORK_GROUP, subject)
+    if is_deployment and tls_keys.will_change(hosts, host):
+        subject = f"the TLS keys of {hosts.project.service} ({PROXY_GROUP})"
+        require_key_for_group(status, PROXY_GROUP, subject)
 
 
 def require_key_for_group(status: LockStatus, group: str, subject: str) -> None:

@@ -315,7 +315,6 @@ def expel(hosts: Hosts, member_id: str, label: str) -> None:
 
 def revoke_secret_access(hosts: Hosts, member_id: str, groups: Sequence[str]) -> None:
     """Remove a member from the readers of the secrets of these groups and of the TLS keys."""
-    tls_keys.revoke(hosts, member_id)
     for group in groups:
         secrets = hosts.configured[0].list_secrets(group).values()
         if any(secret.is_readable_by(member_id) for secret in secrets):
@@ -323,6 +322,7 @@ def revoke_secret_access(hosts: Hosts, member_id: str, groups: Sequence[str]) ->
             readers = [host for host in hosts.configured if settings.can_read_secrets(host, group)]
             if readers:
                 readers[0].send(ChangeSecretReaders(group=group, remove=[member_id]))
+    tls_keys.revoke(hosts, member_id)
 
 
 def warn_about_exposed_secrets(hosts: Hosts, label: str) -> None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from stead.project import tls_key_rules
+from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import authority, settings
 from stead.project.steps.authority import PROXY_GROUP
 from steadlib.cli.console import warn
+from steadlib.errors import ConflictError
 from supervisor.cluster.certificates.core.documents import (
     iter_certificate_names,
     iter_restricted_names,
@@ -21,6 +23,7 @@ from supervisor.model.messages.certificate import (
     ListCertificates,
 )
 from supervisor.model.messages.config import StoredSecret
+from supervisor.model.messages.ring import ListMembers
 
 
 def apply_restrictions(hosts: Hosts) -> None:
@@ -53,7 +56,8 @@ def apply_restriction(hosts: Hosts, row: CertificateHosts, stored: StoredSecret 
     project = hosts.project
     other_users = list_other_users(hosts, row)
     is_needed = row.name in project.domains or project.certificate_authority == "none"
-    if other_users and not is_needed:
+    host = find_reader(hosts, stored)
+    if (other_users or host is None) and not is_needed:
         return  # The wildcard belongs to another service, and the project has its own certificate.
     allowed = set(row.members) if row.is_restricted else None
     readers = None if stored is None else set(stored.members or ())
@@ -78,40 +82,98 @@ def apply_restriction(hosts: Hosts, row: CertificateHosts, stored: StoredSecret 
         )
     if desired == allowed and (desired is None or readers in (None, desired)):
         return
-    host = find_reader(hosts, stored)
     if host is None:
         assert stored is not None
         option = "--all" if desired is None else f"--for {','.join(sorted(desired))}"
         command = f"sudo stead certificate hosts {PROXY_GROUP} '{row.name}' {option}"
+        require_departed_readers(hosts, row.name, stored, command)
         authority.discard_unreadable(hosts, {stored.key: stored}, share_command=command)
         host = hosts.configured[0]
+    elif allowed is not None and desired is not None:
+        confirm_removed_hosts(hosts, row.name, allowed - desired)
     change_hosts(hosts, host, row.name, desired or set())
     if desired is None:
         settings.share_secrets(hosts, PROXY_GROUP)
 
 
+def require_departed_readers(hosts: Hosts, name: str, stored: StoredSecret, command: str) -> None:
+    """Raise ConflictError if an uploaded certificate, which no host can reissue, may come back."""
+    host = hosts.configured[0]
+    certificates = host.send(ListCertificates(group=PROXY_GROUP)).rows
+    if not any(row.name == name and row.is_uploaded for row in certificates):
+        return
+    for row in host.send(ListMembers()).rows:
+        if row.health != "departed" and stored.is_readable_by(row.member):
+            raise ConflictError(
+                f"the uploaded certificate for {name}",
+                f"can be read by {row.name}, but not by a reachable host of this project",
+                next=(
+                    f"on {row.name}: {command}; or, if that host is permanently lost, on "
+                    f"{host.label}: sudo stead ring depart {row.member}"
+                ),
+            )
+
+
+def confirm_removed_hosts(hosts: Hosts, name: str, member_ids: set[str]) -> None:
+    """Ask before taking a key away from hosts outside the project, which may be serving it."""
+    outside_ids = member_ids - {member.member_id for member in hosts.project_record.hosts.values()}
+    if not outside_ids:
+        return
+    plan = [
+        f"{row.name} is not a host of this project: stop serving {name} over HTTPS there"
+        for row in hosts.configured[0].send(ListMembers()).rows
+        if row.member in outside_ids and row.health != "departed"
+    ]
+    confirm_plan(plan, yes=hosts.assume_yes)
+
+
+def will_change(hosts: Hosts, source: Host) -> bool:
+    """Return whether a change of the project's hosts or domains affects a restriction.
+
+    The ring need not be formed yet. `source` is one of its members.
+    """
+    members, configured_ids = hosts.project_record.hosts, {host.id for host in hosts.configured}
+    for host_id, member in members.items():
+        is_leaving = host_id not in configured_ids and not member.departed
+        if is_leaving and list_revocable(hosts, source, member.member_id):
+            return True
+    names = set(tls_key_rules.list_certificate_names(hosts.project.domains, ()))
+    if not names or not hosts.is_isolated:
+        return False
+    config = settings.read_applied_config(source, hosts.project.group)
+    has_new_domains = not names.issubset(config.get("web", {}).get("domains", ()))
+    return has_new_domains or not configured_ids.issubset(members)
+
+
 def revoke(hosts: Hosts, member_id: str) -> None:
-    """Take the project's restricted certificates away from a former host of the project.
+    """Take the project's restricted certificates away from a former host of the project."""
+    source = hosts.configured[0]
+    for row in list_revocable(hosts, source, member_id):
+        remove_host(hosts, row, member_id, source.list_secrets(PROXY_GROUP))
+
+
+def list_revocable(hosts: Hosts, source: Host, member_id: str) -> list[CertificateHosts]:
+    """Return the restrictions that list a former host, unless another service needs it there.
 
     These include certificates that are no longer in use, such as those of former domains.
     """
-    first_host = hosts.configured[0]
-    secrets = first_host.list_secrets(PROXY_GROUP)
-    if not (restricted_names := set(iter_restricted_names(secrets))):
-        return
+    if not (restricted_names := set(iter_restricted_names(source.list_secrets(PROXY_GROUP)))):
+        return []
     own_names = tls_key_rules.list_certificate_names(hosts.project.domains, restricted_names)
-    certificates = first_host.send(ListCertificates(group=PROXY_GROUP)).rows
+    certificates = source.send(ListCertificates(group=PROXY_GROUP)).rows
     unused_names = {row.name for row in certificates if row.in_use is False}
     names = sorted(restricted_names & {*own_names, *unused_names})
-    if not names or not first_host.supports_isolation:
-        return
-    for row in first_host.send(ChangeCertificateHosts(group=PROXY_GROUP, names=names)).rows:
+    if not names or not source.supports_isolation:
+        return []
+
+    def is_needed(row: CertificateHosts) -> bool:
         # A group without members is stopped, and may have run on the host.
-        is_needed = any(
+        return any(
             member_id in user.members or not user.members for user in list_other_users(hosts, row)
         )
-        if member_id in row.members and not is_needed:
-            remove_host(hosts, row, member_id, secrets)
+
+    rows = source.send(ChangeCertificateHosts(group=PROXY_GROUP, names=names)).rows
+    return [row for row in rows if member_id in row.members and not is_needed(row)]
 
 
 def remove_host(

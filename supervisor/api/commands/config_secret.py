@@ -371,6 +371,8 @@ async def change_readers(
     rows, exposed = await _update_readers(host, group, add, remove, format_author(host, request))
     if request.rules is not None:
         await set_rules(host, group, request.rules, format_author(host, request))
+    if not request.with_restricted:
+        rows = [row for row in rows if get_allowed_readers(host.records, group, row.key) is None]
     return SecretReaders(
         group=group,
         rows=rows,

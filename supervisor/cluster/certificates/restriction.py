@@ -22,6 +22,14 @@ def is_excluded(host: HostPort, group: str, name: str) -> bool:
     return not may_read(host.records, group, secret_name(name), host.ring.identity.key.public_key)
 
 
+def is_served_elsewhere(host: HostPort, group: str, name: str) -> bool:
+    """Return whether a certificate is restricted to other hosts, of which one runs the group."""
+    allowed = get_allowed_hosts(host, group, name) or ()
+    return is_excluded(host, group, name) and any(
+        member.sys.member_id in allowed for member in host.census.reachable_members(group)
+    )
+
+
 def get_allowed_hosts(host: HostPort, group: str, name: str) -> frozenset[str] | None:
     """Return the member IDs to which a certificate is restricted, or None if it is shared."""
     allowed = get_allowed_readers(host.records, group, secret_name(name))

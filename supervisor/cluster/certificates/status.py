@@ -78,9 +78,9 @@ def build_certificate_rows(
             warning = "is also encrypted for hosts outside its restriction"
             state += f"; {warning}"
             next_step = format_restrict_command(group, name)
-        if is_excluded:  # The certificate's own hosts report its problems.
+        if restriction.is_served_elsewhere(host, group, name):
             state += "; restricted to other hosts"
-            warning = ""
+            warning = ""  # The certificate's own hosts report its problems.
         yield CertificateRow(
             group=group,
             name=name,

@@ -187,3 +187,5 @@ class ChangeSecretReaders(GroupRequest[SecretReaders], tag="config secret-reader
     # The keys of the secrets to delete.
     keys_to_delete: list[str] = field(name="forget", default_factory=list)
     rules: str | None = None  # The new text of `SecretReaders.rules`.
+    # Whether to list restricted certificates too. An older `stead up` would try to discard them.
+    with_restricted: bool = False

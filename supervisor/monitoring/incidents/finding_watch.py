@@ -14,7 +14,7 @@ from steadlib.limits import HOST_WATCH_S
 from supervisor.base import clock
 from supervisor.base.part import HostPart
 from supervisor.cluster.certificates.core import documents, schedule
-from supervisor.cluster.certificates.restriction import is_excluded
+from supervisor.cluster.certificates.restriction import is_served_elsewhere
 from supervisor.cluster.certificates.status import (
     build_certificate_rows,
     get_request,
@@ -107,7 +107,7 @@ def check_certificates(host: HostPort) -> Iterator[Symptom]:
             host, group, list(documents.list_requests(host.records, group))
         ):
             is_valid = row.expires and not row.warning  # `expires` is set once it has been issued.
-            if not row.in_use or is_valid or is_excluded(host, group, row.name):
+            if not row.in_use or is_valid or is_served_elsewhere(host, group, row.name):
                 continue
             name = row.name
             problem = get_request(host, group, name).problem

@@ -61,6 +61,7 @@ from supervisor.model.messages.certificate import (
 )
 from supervisor.model.messages.config import StoreSecret
 from supervisor.model.secrets import sealed
+from supervisor.model.secrets.certificate_hosts import get_restriction_name
 from supervisor.ring.write_retry import retry_on_stale_write
 
 UPLOAD_HINT: Final = "stead certificate add {} {} --chain FILE --key FILE"
@@ -412,9 +413,11 @@ async def remove(
     for name in names:
         get_request(host, group, name)  # Reject an unknown name before removing anything.
     for name in names:
+        secret_name = documents.secret_name(name)
         for key in (
-            sealed.record_key(group, documents.secret_name(name)),
+            sealed.record_key(group, secret_name),
             documents.request_key(group, name),
+            sealed.record_key(group, get_restriction_name(secret_name)),
         ):
             if (record := host.records.get(key)) is not None and record.body is not None:
                 await put_document(host, key, body=None)

@@ -148,7 +148,7 @@ def iter_users(host: Host, name: str) -> Iterator[CertificateUser]:
             for member in all_members
             if member.host_health is not MemberHealth.DEPARTED
             and member.web is not None
-            and any(documents.covers([name], domain) for domain in member.web.domains)
+            and is_valid_for_any(name, member.web.domains)
         ]
         if members:
             yield CertificateUser(
@@ -157,8 +157,15 @@ def iter_users(host: Host, name: str) -> Iterator[CertificateUser]:
                 is_isolated=all(member.exposure is not None for member in members),
             )
     for group, table in get_memberless_tables(host.census, host.group_configs).items():
-        if any(documents.covers([name], domain) for domain in table.domains):
+        if is_valid_for_any(name, table.domains):
             yield CertificateUser(group=group, members=[], is_isolated=False)
+
+
+def is_valid_for_any(name: str, domains: Collection[str]) -> bool:
+    """Return whether a certificate covers one of the domains. `*` may use any wildcard."""
+    if "*" in domains and name.startswith("*."):
+        return True
+    return any(documents.covers([name], domain) for domain in domains)
 
 
 def list_older_hosts(host: Host, group: str) -> list[str]:
