@@ -48,7 +48,7 @@ def test_the_authority_changes_only_after_it_has_issued_the_certificates(
     ann.stead("notify", "--format=discord", given=address, code=7)
     assert "reported here" in messages[0]["content"]
     ann.stead("notify", given=address)
-    with entered(hosts._network):
+    with entered(hosts.network):
         hosts.authority.forget(DOMAIN)
     assert hosts.run(both[0], f"stead certificate renew web-server {DOMAIN}").returncode == 7
     until(
