@@ -245,7 +245,11 @@ def test_a_broken_link_is_diagnosed_and_reported_until_it_is_repaired(ring: Ring
     ring.await_link("mtu")
     ring.set_path_mtu(1500)
 
-    for match, state in (("iifname stead0", "filtered"), ("udp dport 9639", "unreachable")):
+    # Like ufw and firewalld, the first rule drops only new connections.
+    for match, state in (
+        ("iifname stead0 ct state new", "filtered"),
+        ("udp dport 9639", "unreachable"),
+    ):
         ring.await_link("up")
         front.until("all is well", lambda: not front.row(NETWORK_SERVICE)["degraded"])
         rules = f"table ip t {{ chain c {{ type filter hook input priority 0; {match} drop; }}; }}"
@@ -266,7 +270,7 @@ def test_nothing_leaves_unencrypted_after_a_reboot_without_the_tunnel(ring: Ring
     ring.ip(FRONT, "link del stead0")
     ring.ip(FRONT, "route del unreachable 10.213.0.0/20")
 
-    with ring.capture() as frames:
+    with capture(f"{ring.net.mark}v{FRONT}") as frames:
         front = ring.hosts[FRONT] = ring.start(FRONT)
         front.until_listed("web-server", "ready")
         with pytest.raises(OSError, match="Errno 113"):

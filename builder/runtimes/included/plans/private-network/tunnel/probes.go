@@ -31,12 +31,14 @@ type prober struct {
 	last   map[netip.Addr]responses
 }
 
+// bindToTunnel makes a socket accept only packets that WireGuard has authenticated.
+func bindToTunnel(_, _ string, raw syscall.RawConn) (err error) {
+	raw.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), interfaceName) })
+	return err
+}
+
 func startProber(own device) (*prober, error) {
-	// Accept only packets that WireGuard has authenticated.
-	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (err error) {
-		raw.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), interfaceName) })
-		return err
-	}}
+	config := net.ListenConfig{Control: bindToTunnel}
 	address := netip.AddrPortFrom(own.address.Addr(), own.port+1)
 	socket, err := config.ListenPacket(context.Background(), "udp4", address.String())
 	if err != nil {
@@ -45,40 +47,57 @@ func startProber(own device) (*prober, error) {
 	p := &prober{socket: socket.(*net.UDPConn), port: address.Port(),
 		large: make([]byte, own.mtu-headerBytes), last: map[netip.Addr]responses{}}
 	p.large[0] = probeRequest
-	go p.receive()
+	go p.respond()
 	return p, nil
 }
 
-func (p *prober) receive() {
+func (p *prober) respond() {
 	packet := make([]byte, 1<<16)
 	for {
 		size, source, err := p.socket.ReadFromUDPAddrPort(packet)
-		switch {
-		case errors.Is(err, net.ErrClosed):
+		if errors.Is(err, net.ErrClosed) {
 			return
-		case err != nil || size == 0:
-		case packet[0] == probeRequest:
+		}
+		if err == nil && size > 0 && packet[0] == probeRequest {
 			packet[0] = probeResponse
 			p.socket.WriteToUDPAddrPort(packet[:size], source)
-		case packet[0] == probeResponse:
-			p.mutex.Lock()
-			last := p.last[source.Addr()]
-			last.small = time.Now()
-			if size == len(p.large) {
-				last.large = last.small
-			}
-			p.last[source.Addr()] = last
-			p.mutex.Unlock()
 		}
 	}
 }
 
-// send ignores errors, because a missing response has the same meaning.
-func (p *prober) send(address netip.Addr) {
-	p.socket.SetWriteDeadline(time.Now().Add(interval))
-	for _, packet := range [][]byte{p.large[:1], p.large} {
-		p.socket.WriteToUDPAddrPort(packet, netip.AddrPortFrom(address, p.port))
+// probe sends a minimal and a full-size request, and records the responses. It ignores errors,
+// because a missing response has the same meaning.
+//
+// Each call uses a new source port. A stateful firewall would accept requests on a known pair of
+// ports as part of an established connection, although it refuses the application's connections.
+func (p *prober) probe(address netip.Addr) {
+	dialer := net.Dialer{Control: bindToTunnel}
+	connection, err := dialer.Dial("udp4", netip.AddrPortFrom(address, p.port).String())
+	if err != nil {
+		return
 	}
+	defer connection.Close()
+	connection.SetDeadline(time.Now().Add(responseLifetime))
+	connection.Write(p.large[:1])
+	connection.Write(p.large)
+	packet := make([]byte, len(p.large))
+	for size := 0; size < len(p.large); {
+		if size, err = connection.Read(packet); err != nil {
+			return
+		}
+		p.record(address, size)
+	}
+}
+
+func (p *prober) record(address netip.Addr, size int) {
+	p.mutex.Lock()
+	defer p.mutex.Unlock()
+	last := p.last[address]
+	last.small = time.Now()
+	if size == len(p.large) {
+		last.large = last.small
+	}
+	p.last[address] = last
 }
 
 func (p *prober) lastResponses(address netip.Addr) responses {

@@ -58,7 +58,7 @@ func (t *tunnel) update(settingsPath string) status {
 			current.state = state
 		}
 		result.Links[id] = linkStatus{current.endpoint.Addr(), current.state}
-		t.prober.send(current.address)
+		go t.prober.probe(current.address)
 	}
 	return result
 }
