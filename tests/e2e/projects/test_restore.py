@@ -105,7 +105,7 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
     old, new = hosts.boot(2)
     create(ann, "postgresql", "mariadb", "redis")
     ann.stead("up", f"--host={old}")
-    hosts.feed(old, "install -d -o hab /hab/svc/greeter-postgresql/var/slow", b"")
+    hosts.feed(old, "stead svc exec --plain greeter-postgresql mkdir var/slow", b"")
     hosts.feed(
         old,
         f"{POSTGRESQL} psql -X -v ON_ERROR_STOP=1 app",
