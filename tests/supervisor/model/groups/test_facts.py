@@ -199,6 +199,7 @@ def test_a_host_tells_of_itself_and_of_each_service() -> None:
             "restores",
             "integrity",
             "lock",
+            "certificate hosts",
         ],
     }
     assert host.publish_errors == {}
