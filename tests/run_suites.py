@@ -16,7 +16,7 @@ from xml.etree import ElementTree as ET
 from tests.paths import PROJECT
 from tests.suites import SUITES
 
-HANG_S = 1500  # Ends hangs that pytest-timeout cannot interrupt. It exceeds the tests' own limits.
+HANG_S = 2900  # Ends hangs that pytest-timeout cannot interrupt. It exceeds the tests' own limits.
 
 
 def build_command(name: str) -> list[str]:

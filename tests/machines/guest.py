@@ -161,10 +161,16 @@ class Guest:
             self._qemu.kill()
             self._qemu.wait()
 
-    def run(self, script: str, *, stdin: bytes = b"", timeout_s: int = DEADLINE_S) -> str:
-        """Run a shell script as root in a new SSH connection, and return its output."""
+    def run(
+        self, script: str, *, stdin: bytes = b"", timeout_s: int = DEADLINE_S, server_port: int = 0
+    ) -> str:
+        """Run a shell script as root in a new SSH connection, and return its output.
+
+        While it runs, `server_port` on the guest's loopback interface leads to the test's server.
+        """
+        forward = [f"-R{server_port}:127.0.0.1:{server_port}"] if server_port else []
         result = subprocess.run(
-            [self._ssh, HOST, f"sh -ec {shlex.quote(script)}"],
+            [self._ssh, *forward, HOST, f"sh -ec {shlex.quote(script)}"],
             input=stdin,
             capture_output=True,
             check=False,

@@ -101,23 +101,29 @@ def test_only_declared_connections_succeed(ann: Laptop, hosts: Lab, release: Pat
     assert scan() == {22, 80, 443, 9638}
 
 
-def test_a_released_project_is_converted_and_moved(
-    ann: Laptop, hosts: Lab, old_release: Path
-) -> None:
-    host, new_host = hosts.boot(2)
-    hosts.point(DOMAIN, host)
-    old = OldLaptop(hosts, old_release, ann.home).create("greeter", QUICK)
+def deploy_released(ann: Laptop, old_release: Path, members: list[str]) -> OldLaptop:
+    """Deploy a project with a secret, a file and a row, and share its directory with `ann`."""
+    ann.lab.point(DOMAIN, *members)
+    old = OldLaptop(ann.lab, old_release, ann.home).create("greeter", QUICK)
     old.commit("habitat/plan.toml", "overlap = true", 'overlap = true\ndata = ["app/uploads/"]')
-    old.stead("up", f"--host={host}", f"--domain={DOMAIN}", "--database=postgresql")
+    old.stead("up", *naming(members), f"--domain={DOMAIN}", "--database=postgresql")
     old.commit()
     old.stead("set", "API_TOKEN", given="hunter2\n")
     old.stead("run", "sh", "-c", "echo picture > uploads/a.png")
     run_sql(
         old,
-        host,
+        members[0],
         "CREATE TABLE orders (id serial, item text); INSERT INTO orders VALUES (1, 'tea')",
     )
     ann.folder = old.folder
+    return old
+
+
+def test_a_released_project_is_converted_and_moved(
+    ann: Laptop, hosts: Lab, old_release: Path
+) -> None:
+    host, new_host = hosts.boot(2)
+    old = deploy_released(ann, old_release, [host])
     ann.stead("up", "--yes")
     assert ann.run("run", "id", "-un").stdout == "hab\n"
     ann.stead("backup")

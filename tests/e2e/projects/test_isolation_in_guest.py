@@ -1,12 +1,19 @@
 """Isolation on the kernel of Debian 12, whose WireGuard talks to wireguard-go on another host."""
 
+import random
+import socket
+import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.projects.test_isolation import CONNECT, DATABASE, SEARCH, run_as
+from tests.e2e.projects.test_isolation import CONNECT, DATABASE, SEARCH, deploy_released, run_as
+from tests.e2e.projects.test_private_network import ip, list_clients, list_tunnel_addresses
 from tests.e2e.projects.test_up import DOMAIN, QUICK, pages
+from tests.e2e.projects.test_upgrade import read_data, read_processes
 from tests.isolation import capture, entered
 from tests.machines.guest import DEADLINE_S, LAB_TAP, Guest, find_obstacle
 from tests.machines.image import Platform, build_image
@@ -15,6 +22,7 @@ from tests.stead.project.laptop import Laptop, naming
 from tests.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2800)]
+ECHO_PORT = 7000
 # This sends 1,000 marked lines to the application, and one to the public address as a control.
 SEND_MARKERS = r"""
 exec 3<>/dev/tcp/$1/8000
@@ -85,3 +93,49 @@ def test_a_guest_isolates_its_services_and_uses_its_kernel_for_the_tunnel(
     for service in ("greeter", "greeter-staging", "web-server"):
         assert hosts.run(second, f"stead svc status {service} --wait {DEADLINE_S}").returncode == 0
     check()
+
+
+def echo(lab: Lab, sender: str, address: str, guest: str, data: bytes) -> bytes:
+    """Send data from an address of a test host to the guest, and return what it sends back."""
+    with entered(lab.get_namespace(sender)):
+        server = socket.create_server((address, ECHO_PORT))
+    server.settimeout(DEADLINE_S)
+    with server, ThreadPoolExecutor() as pool:
+        pool.submit(lab.run, guest, f"bash -c 'cat <>/dev/tcp/{address}/{ECHO_PORT} >&0'")
+        connection, _ = server.accept()
+        connection.settimeout(DEADLINE_S)
+        with connection, connection.makefile("rb") as stream:
+            pool.submit(connection.sendall, data)
+            return stream.read(len(data))
+
+
+def test_a_released_project_with_its_database_on_a_guest_is_converted(
+    ann: Laptop, hosts: Lab, guest: Guest, old_release: Path
+) -> None:
+    (second,) = hosts.boot(1)
+    first = guest.join(hosts)
+    with entered(hosts.network):
+        guest.boot()
+    deploy_released(ann, old_release, [first, second])
+    ann.stead("up", "--yes")
+    processes = [read_processes(hosts, first), list_clients(hosts, first)]
+
+    ann.commit("stead.toml", "healthy-for", "isolate = true\nhealthy-for")
+    with hosts.requests(second, DOMAIN) as responses:
+        ip(hosts, second, "rule add ipproto udp dport 9639 blackhole")
+        ann.stead("up", "--yes", code=7)
+        assert [read_processes(hosts, first), list_clients(hosts, first)] == processes
+        ip(hosts, second, "rule del ipproto udp dport 9639 blackhole")
+        ann.stead("up", "--yes")
+    assert set(responses) == pages(hosts, [first, second]) == {"one fine"}
+    for service in ("greeter", "greeter-postgresql", "web-server"):
+        assert run_as(hosts, first, service, "id -un") == [f"hab-{service}"]
+    assert read_data(ann, first) == ["hunter2", "picture", "tea"]
+
+    # The bridge silently drops larger packets, and neither host knows the limit.
+    (tunnel,) = list_tunnel_addresses(hosts, second)
+    assert tunnel in list_clients(hosts, first)
+    ip(hosts, second, "link set eth0 gso_max_segs 1")
+    subprocess.run([*hosts.inside, "ip", "link", "set", "web1", "mtu", "1280"], check=True)
+    data = random.Random(1).randbytes(100_000_000)
+    assert sha256(echo(hosts, second, tunnel, first, data)).digest() == sha256(data).digest()

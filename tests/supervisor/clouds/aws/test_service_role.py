@@ -63,6 +63,7 @@ print(json.dumps({
     "fallback": attempt(use_fallback),
 }))
 """
+SLEEPER = {"service.toml": "", "hooks/run": "#!/bin/sh\nexec sleep 1000\n"}
 LIBRARIES = ("boto3", "botocore", "dateutil", "jmespath", "s3transfer", "six", "urllib3")
 
 
@@ -129,12 +130,21 @@ def copy_boto3(destination: Path) -> None:
             shutil.copy(path, destination)
 
 
+def assert_has_only_own_role(result: dict[str, Any], service: str) -> None:
+    """Check the output of APPLICATION in a service that has the role `web`."""
+    assert f":assumed-role/web/{service}.default@" in result["caller"]
+    assert result["region"] == "eu-west-1"
+    assert result["buckets"] == ["data of web", "AccessDenied"]
+    assert result["other_role"] == "AccessDenied"
+    assert set(result["other_files"]) <= {"PermissionError", "FileNotFoundError"}
+    assert result["fallback"] is None
+
+
 def test_a_service_gets_only_its_own_role(
     root: Root, aws: Front, imds: MetadataService, host_env: dict[str, str]
 ) -> None:
-    sleeper = {"service.toml": "", "hooks/run": "#!/bin/sh\nexec sleep 1000\n"}
-    lay_package(root, f"t/{OTHER}/1.0/20260101000000", files=sleeper)
-    web = lay_package(root, f"t/{WEB}/1.0/20260101000000", files={**sleeper, "app.py": APPLICATION})
+    lay_package(root, f"t/{OTHER}/1.0/20260101000000", files=SLEEPER)
+    web = lay_package(root, f"t/{WEB}/1.0/20260101000000", files={**SLEEPER, "app.py": APPLICATION})
     copy_boto3(root.package(web))
     other_credentials = root.service(OTHER) / "aws-role" / "credentials.json"
     result_file = root.service(WEB) / "data" / "result"
@@ -152,12 +162,8 @@ def test_a_service_gets_only_its_own_role(
         pid = host.load(f"t/{WEB}", isolate=True, aws_role=get_role_arn("web"))["pid"]
         host.until("the application has finished", result_file.read_text)
         result = json.loads(result_file.read_text())
-        assert f":assumed-role/web/{WEB}.default@" in result["caller"]
-        assert result["region"] == "eu-west-1"
-        assert result["buckets"] == ["data of web", "AccessDenied"]
-        assert result["other_role"] == "AccessDenied"
-        assert set(result["other_files"]) <= {"PermissionError", "FileNotFoundError"}
-        assert (result["fallback"], imds.asked, imds.tokens) == (None, {}, {})
+        assert_has_only_own_role(result, WEB)
+        assert (imds.asked, imds.tokens) == ({}, {})
         # The file permissions also keep out the services that have no private view.
         assert stat.S_IMODE(other_credentials.stat().st_mode) == 0o640
         assert (other_credentials.owner(), other_credentials.group()) == ("root", f"hab-{OTHER}")

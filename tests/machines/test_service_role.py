@@ -1,0 +1,74 @@
+"""A service's own AWS role on a guest, with moto as AWS."""
+
+import json
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hart.root import Root
+from tests.machines.guest import Guest
+from tests.machines.image import Platform
+from tests.machines.test_limits import SET_UP_HOST, STEAD
+from tests.supervisor.clouds.aws.conftest import aws
+from tests.supervisor.clouds.aws.front import Front, moto, serving
+from tests.supervisor.clouds.aws.test_service_role import (
+    APPLICATION,
+    SLEEPER,
+    assert_has_only_own_role,
+    copy_boto3,
+    get_role_arn,
+    host_env,
+)
+from tests.supervisor.real_supervisor import lay_package
+
+__all__ = ["aws", "host_env"]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+RELEASE = "1.0/20260101000000"
+
+
+@pytest.fixture
+def front(guest: Guest) -> Iterator[Front]:
+    """Run moto in the guest's network namespace."""
+    with moto() as port, serving((front := Front(port)).server):
+        yield front
+
+
+def pack_services(root: Root) -> bytes:
+    """Return a tar archive with the installed packages t/web and t/other."""
+    for name in ("web", "other"):
+        files = {**SLEEPER, "app.py": APPLICATION, "BUILD_ROOT": "/hab\n"}
+        lay_package(root, f"t/{name}/{RELEASE}", files=files)
+    copy_boto3(root.path / "pkgs/t/web" / RELEASE)
+    return subprocess.check_output(["tar", "-c", "--exclude=__pycache__", "pkgs/t"], cwd=root.path)
+
+
+@pytest.mark.parametrize("platform", [Platform(12, "x86_64")], ids=str, indirect=True)
+def test_a_service_gets_only_its_own_role(
+    guest: Guest, archive: Path, aws: Front, host_env: dict[str, str], tmp_path: Path
+) -> None:
+    guest.preinstall(archive)
+    guest.boot()
+    guest.run("tar -xC /hab", stdin=pack_services(Root(tmp_path / "root")))
+    variables = host_env | {"AWS_ENDPOINT_URL": aws.url, "AWS_REGION": "eu-west-1"}
+    drop_in = "".join(f"Environment={name}={value}\n" for name, value in variables.items())
+    guest.run(
+        "cd /etc/systemd/system; mkdir stead.service.d; cat > stead.service.d/aws.conf",
+        stdin=f"[Service]\n{drop_in}".encode(),
+    )
+    guest.run(SET_UP_HOST)
+    port = aws.server.server_port
+    for name in ("web", "other"):
+        options = f"--isolate --aws-role {get_role_arn(name)} --wait 300"
+        guest.run(f"{STEAD} svc load t/{name} {options}", server_port=port)
+
+    holder = guest.run("systemctl show --value --property MainPID stead")
+    secrets = f"/hab/svc/other/aws-role/credentials.json /proc/{holder}/environ"
+    assert guest.run(f"grep -li secret {secrets}").split() == secrets.split()
+    command = (
+        f"env AWS_ENDPOINT_URL={aws.url} /hab/pkgs/stead/stead/*/*/python/bin/python3 "
+        f"/hab/pkgs/t/web/{RELEASE}/app.py {get_role_arn('other')} {secrets}"
+    )
+    output = guest.run(f"{STEAD} svc exec --plain web {command}", server_port=port)
+    assert_has_only_own_role(json.loads(output), "web")
