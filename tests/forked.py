@@ -65,6 +65,7 @@ def stead(
         os.lseek(given, 0, os.SEEK_SET)
 
         def command() -> None:
+            faulthandler.register(signal.SIGALRM, chain=True)  # Show where a command hangs.
             signal.alarm(timeout_s)
             os.chdir(cwd or ".")
             before = set(sys.modules)
@@ -85,6 +86,7 @@ def stead(
             (given, out, err, loaded),
         ).wait()
         if code == -signal.SIGALRM:
+            print(_text(err), file=sys.stderr)
             raise subprocess.TimeoutExpired([STEAD, *arguments], timeout_s, _text(out), _text(err))
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")

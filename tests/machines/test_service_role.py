@@ -35,11 +35,12 @@ def front(guest: Guest) -> Iterator[Front]:
         yield front
 
 
-def pack_services(root: Root) -> bytes:
+def pack_services(root: Root, dependency: str) -> bytes:
     """Return a tar archive with the installed packages t/web and t/other."""
+    metafiles = {"BUILD_ROOT": "/hab\n", "DEPS": f"{dependency}\n", "TDEPS": f"{dependency}\n"}
     for name in ("web", "other"):
-        files = {**SLEEPER, "app.py": APPLICATION, "BUILD_ROOT": "/hab\n"}
-        lay_package(root, f"t/{name}/{RELEASE}", files=files)
+        files = {**SLEEPER, "app.py": APPLICATION}
+        lay_package(root, f"t/{name}/{RELEASE}", files=files, metafiles=metafiles)
     copy_boto3(root.path / "pkgs/t/web" / RELEASE)
     return subprocess.check_output(["tar", "-c", "--exclude=__pycache__", "pkgs/t"], cwd=root.path)
 
@@ -50,7 +51,8 @@ def test_a_service_gets_only_its_own_role(
 ) -> None:
     guest.preinstall(archive)
     guest.boot()
-    guest.run("tar -xC /hab", stdin=pack_services(Root(tmp_path / "root")))
+    bundle = guest.run("cat /hab/pkgs/stead/stead/*/*/IDENT")  # It has the guest's only Python.
+    guest.run("tar -xC /hab", stdin=pack_services(Root(tmp_path / "root"), bundle))
     variables = host_env | {"AWS_ENDPOINT_URL": aws.url, "AWS_REGION": "eu-west-1"}
     drop_in = "".join(f"Environment={name}={value}\n" for name, value in variables.items())
     guest.run(
@@ -67,7 +69,7 @@ def test_a_service_gets_only_its_own_role(
     secrets = f"/hab/svc/other/aws-role/credentials.json /proc/{holder}/environ"
     assert guest.run(f"grep -li secret {secrets}").split() == secrets.split()
     command = (
-        f"env AWS_ENDPOINT_URL={aws.url} /hab/pkgs/stead/stead/*/*/python/bin/python3 "
+        f"env AWS_ENDPOINT_URL={aws.url} /hab/pkgs/{bundle}/python/bin/python3 "
         f"/hab/pkgs/t/web/{RELEASE}/app.py {get_role_arn('other')} {secrets}"
     )
     output = guest.run(f"{STEAD} svc exec --plain web {command}", server_port=port)
