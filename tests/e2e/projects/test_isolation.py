@@ -104,7 +104,8 @@ def test_only_declared_connections_succeed(ann: Laptop, hosts: Lab, release: Pat
 def deploy_released(ann: Laptop, old_release: Path, members: list[str]) -> OldLaptop:
     """Deploy a project with a secret, a file and a row, and share its directory with `ann`."""
     ann.lab.point(DOMAIN, *members)
-    old = OldLaptop(ann.lab, old_release, ann.home).create("greeter", QUICK)
+    settings = QUICK + ("separate-data = true\n" if members[1:] else "")
+    old = OldLaptop(ann.lab, old_release, ann.home).create("greeter", settings)
     old.commit("habitat/plan.toml", "overlap = true", 'overlap = true\ndata = ["app/uploads/"]')
     old.stead("up", *naming(members), f"--domain={DOMAIN}", "--database=postgresql")
     old.commit()
