@@ -110,12 +110,12 @@ def test_a_release_that_fails_requests_is_rolled_back(ann, hosts):
 
 def test_status_names_the_cause_of_an_outage(ann, hosts):
     first, second = deploy(ann, 2)
-    break_server(ann, '$request !~ /healthz/ && -e "/tmp/refuse"', status=400)
+    break_server(ann, '$request !~ /healthz/ && -e "/opt/refuse"', status=400)
     ann.stead("up")
-    hosts.run(first, "touch /tmp/refuse")
+    hosts.run(first, "touch /opt/refuse")
     assert "HTTP 400" in await_first_problem(ann)
     ann.stead("up", code=11)
-    hosts.run(first, "rm /tmp/refuse")
+    hosts.run(first, "rm /opt/refuse")
     ann.stead("status")
 
     for _ in range(2):
