@@ -41,6 +41,9 @@ LOG_FILE_MAX: Final = 10 * MIB
 # The number of bytes by which a service may exceed its rate limit, for example to print its
 # configuration at startup or a thread dump.
 LOG_BURST: Final = 64 * MIB
+# The minimum number of bytes that a line counts towards the rate limit, which is the length of its
+# timestamp. Very short lines would otherwise occupy the disk and the holder without reaching it.
+LOG_LINE_COST: Final = len("2026-01-31T23:59:59.123Z ")
 LOG_READ_SIZE: Final = 64 * KIB  # The size of one read, which is the usual capacity of a pipe.
 # The number of bytes read from one service before moving on to the others.
 LOG_DRAIN_MAX: Final = 256 * KIB
@@ -237,7 +240,8 @@ class LogPipe:
                 return self._rate_limit.is_throttled
             bytes_read += len(data)
             was_throttled = self._rate_limit.is_throttled
-            if self._rate_limit.consume(len(data), time.monotonic()):
+            cost = max(len(data), data.count(b"\n") * LOG_LINE_COST)
+            if self._rate_limit.consume(cost, time.monotonic()):
                 self._write(data)
                 continue
             if not was_throttled:

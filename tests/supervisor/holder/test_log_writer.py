@@ -263,6 +263,21 @@ def test_what_is_over_the_rate_is_dropped_counted_and_said(
     assert logged[over + 2 :] == [b"d"]
 
 
+@pytest.mark.parametrize("length", [1, 2, 25, 100])
+def test_timestamps_at_most_double_what_a_flood_writes(
+    service: Service, monkeypatch: pytest.MonkeyPatch, length: int
+) -> None:
+    monkeypatch.setattr(log_writer.time, "monotonic", lambda: 0.0)
+    pipe = LogPipe(str(service.log))
+    pipe._rate_limit = LogRateLimit(100_000, 0.0, burst=0)
+    while not pipe.drain():
+        service.write(b"\n".rjust(length, b"y") * (1000 // length))
+    pipe.close()
+    lines = service.log.read_bytes().splitlines(keepends=True)
+    written = sum(len(line) for line in lines if b" stead: " not in line)
+    assert 100_000 <= written <= 200_000
+
+
 def test_what_was_dropped_last_is_said_when_the_log_is_closed(service: Service) -> None:
     """A service that floods and dies: the end of its log says that it is not the end of what it
     said.
