@@ -387,6 +387,8 @@ class LogRateLimit:
 
     A rate of 0 disables the limit. Once empty, the bucket rejects all output until it has refilled
     for one second. A flood therefore causes one gap per second instead of a gap after every line.
+    The read that ends a gap may overdraw the bucket, which lengthens the next gap at low rates. The
+    debt is limited to one read, so that the output after a flood of short lines is not lost.
     """
 
     def __init__(self, rate: int, now: float, burst: int = LOG_BURST) -> None:
@@ -407,5 +409,5 @@ class LogRateLimit:
         required_tokens = self.rate if self.is_throttled else size
         self.is_throttled = self._tokens < required_tokens
         if not self.is_throttled:
-            self._tokens -= size
+            self._tokens = max(self._tokens - size, -LOG_READ_SIZE)
         return not self.is_throttled

@@ -278,6 +278,25 @@ def test_timestamps_at_most_double_what_a_flood_writes(
     assert 100_000 <= written <= 200_000
 
 
+@pytest.mark.parametrize("length", [1, 2, 100])
+def test_short_lines_do_not_lengthen_the_gap_after_a_flood(
+    service: Service, monkeypatch: pytest.MonkeyPatch, length: int
+) -> None:
+    now = 0.0
+    monkeypatch.setattr(log_writer.time, "monotonic", lambda: now)
+    pipe = LogPipe(str(service.log))
+    pipe._rate_limit = LogRateLimit(16 * KIB, now, burst=0)
+    for _ in range(2):  # The first read starts a gap, and the second ends it.
+        service.write(b"\n".rjust(length, b"y") * (64 * KIB // length))
+        pipe.drain()
+        now += 1
+    now += 4  # The time in which this rate allows 64 KiB.
+    service.write(b"crash report\n")
+    pipe.drain()
+    pipe.close()
+    assert service.logged()[-1] == b"crash report"
+
+
 def test_what_was_dropped_last_is_said_when_the_log_is_closed(service: Service) -> None:
     """A service that floods and dies: the end of its log says that it is not the end of what it
     said.
