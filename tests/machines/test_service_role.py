@@ -68,6 +68,10 @@ def test_a_service_gets_only_its_own_role(
     holder = guest.run("systemctl show --value --property MainPID stead")
     secrets = f"/hab/svc/other/aws-role/credentials.json /proc/{holder}/environ"
     assert guest.run(f"grep -li secret {secrets}").split() == secrets.split()
+    (service,) = json.loads(guest.run(f"{STEAD} svc status web --json"))
+    environment = guest.run(f"tr '\\0' '\\n' < /proc/{service['pid']}/environ")
+    assert "AWS_CONFIG_FILE=" in environment
+    assert host_env["AWS_SECRET_ACCESS_KEY"] not in environment
     command = (
         f"env AWS_ENDPOINT_URL={aws.url} /hab/pkgs/{bundle}/python/bin/python3 "
         f"/hab/pkgs/t/web/{RELEASE}/app.py {get_role_arn('other')} {secrets}"
