@@ -23,6 +23,9 @@ from supervisor.model.template_rendering.secret_values import SecretValues, list
 
 # The refresh interval for secrets stored in the ring. Reading one is local and takes about 0.1 ms.
 RING_REFRESH_S: Final = 1.0
+# Gossip may deliver a configuration before its secret. A secret that is missing from the ring
+# therefore makes a configuration fail only after this time.
+RING_ARRIVAL_S: Final = 10.0
 # The limit on concurrent reads, so that a host with many services does not exhaust the account's
 # API rate limit.
 MAX_CONCURRENT_READS: Final = 8
@@ -39,6 +42,7 @@ class CachedSecret:
 
     `text` is None until the first successful read. `previous_text` is the previous value, which may
     still appear in a service's output. `last_error` is the error from the last read, if it failed.
+    `is_in_transit` is true while gossip may still deliver a missing secret.
     """
 
     references: set[SecretReference] = field(default_factory=set)
@@ -46,6 +50,8 @@ class CachedSecret:
     previous_text: str | None = field(default=None, repr=False)
     last_error: str = ""
     failures: int = 0
+    is_in_transit: bool = False
+    requested_at: float = field(default_factory=clock.now)
     # The time of the next read, or 0 if a command or a starting service is waiting for it.
     next_read_at: float = 0.0
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -183,6 +189,7 @@ class Secrets(HostPart):
             if cached_secret.next_read_at > clock.now():
                 return  # Another task has already refreshed the secret.
             before = cached_secret.text, cached_secret.last_error
+            was_in_transit = cached_secret.is_in_transit
             try:
                 async with self._read_slots:
                     text = await self._sources.read(*location)
@@ -192,15 +199,22 @@ class Secrets(HostPart):
                 cached_secret.last_error = describe_read_error(
                     error, f"secret {':'.join(location)}"
                 )
+                cached_secret.is_in_transit = (
+                    location[0] == RING
+                    and isinstance(error, NotFoundError)
+                    and clock.now() < cached_secret.requested_at + RING_ARRIVAL_S
+                )
             else:
                 cached_secret.failures = 0
+                cached_secret.is_in_transit = False
                 cached_secret.last_error = ""
                 if text != cached_secret.text:
                     cached_secret.previous_text = cached_secret.text
                     cached_secret.text = text
             cached_secret.next_read_at = self._next_due(location, cached_secret.failures)
         self._log_changes(":".join(location), before, cached_secret)
-        if before != (cached_secret.text, cached_secret.last_error):
+        after = cached_secret.text, cached_secret.last_error
+        if before != after or was_in_transit != cached_secret.is_in_transit:
             self._unannounced |= cached_secret.references
         self._wake.set()  # This secret may now be the next one due.
 
@@ -265,7 +279,12 @@ class Secrets(HostPart):
                     previous_values.append(extract_value(cached_secret.previous_text, reference))
             except NotFoundError:
                 continue
-        self.values = SecretValues(values, errors)
+        in_transit = frozenset(
+            reference
+            for reference, cached_secret in self._iter_references()
+            if cached_secret.is_in_transit
+        )
+        self.values = SecretValues(values, errors, in_transit)
         credentials = [text for texts in self._credentials_by_service.values() for text in texts]
         self.texts_to_redact = frozenset(
             list_quoted_forms([*values.values(), *previous_values, *credentials])

@@ -50,10 +50,12 @@ class SecretValues:
     Attributes:
         values: The value of each secret that was read.
         errors: The error message for each secret that could not be read.
+        in_transit: The secrets in `errors` that gossip may still deliver.
     """
 
     values: Mapping[SecretReference, SecretValue] = field(default_factory=dict, repr=False)
     errors: Mapping[SecretReference, str] = field(default_factory=dict)
+    in_transit: frozenset[SecretReference] = frozenset()
 
 
 NO_SECRETS: Final = SecretValues()
@@ -63,17 +65,14 @@ class SecretsUnreadError(NotFedError):
     """Some secrets have not been read yet or are unreadable. The service has not failed."""
 
     def __init__(
-        self,
-        subject: str,
-        missing: Collection[SecretReference],
-        errors: Mapping[SecretReference, str],
+        self, subject: str, missing: Collection[SecretReference], secrets: SecretValues
     ) -> None:
         first = min(missing)
         more = f", and {len(missing) - 1} more" if len(missing) > 1 else ""
-        reason = errors.get(first, "still being read")
+        reason = secrets.errors.get(first, "still being read")
         super().__init__(subject, f"is waiting for secret {first}{more}: {reason}")
         self.missing = frozenset(missing)
-        self.has_read_error = any(reference in errors for reference in missing)
+        self.has_read_error = not (self.missing - secrets.in_transit).isdisjoint(secrets.errors)
 
 
 def substitute_secrets(
@@ -85,7 +84,7 @@ def substitute_secrets(
     """
     referenced = set(references(config).values())
     if missing := referenced - secrets.values.keys():
-        raise SecretsUnreadError(subject, missing, secrets.errors)
+        raise SecretsUnreadError(subject, missing, secrets)
     return with_values(config, secrets.values) if referenced else dict(config)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -96,6 +97,29 @@ def test_a_host_reads_a_secret_from_when_it_is_permitted_until_it_is_removed(
     )
     for host in hosts:
         assert "-value" not in host.log() + host.settings.journal.read_text()
+
+
+@pytest.mark.parametrize(("arrives", "code"), [(True, 0), (False, 11)])
+def test_a_configuration_waits_briefly_for_its_secret(
+    hosts: tuple[Supervised, Supervised], arrives: bool, code: int
+) -> None:
+    """Gossip may deliver a configuration before the secret to which it refers."""
+    one, _ = hosts
+    one.load("t/web")
+    document = 'password = { secret = "ring:web.default/password" }'
+    with ThreadPoolExecutor() as pool:
+        applied = pool.submit(
+            stead, one, "config", "apply", "web.default", "-", given=document, code=code
+        )
+        one.until("the secret is missed", lambda: one.row("web")["degraded"])
+        if arrives:
+            stead(
+                one,
+                *("config", "apply", "--secret", "web.default", "password", "--for", member(one)),
+                given="late-value",
+            )
+        applied.result()
+    assert (password(one.root) == "late-value") == arrives
 
 
 def test_a_password_that_does_not_work_is_answered_with_the_reason(
