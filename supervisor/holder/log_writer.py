@@ -388,7 +388,7 @@ class LogRateLimit:
     A rate of 0 disables the limit. Once empty, the bucket rejects all output until it has refilled
     for one second. A flood therefore causes one gap per second instead of a gap after every line.
     The read that ends a gap may overdraw the bucket, which lengthens the next gap at low rates. The
-    debt is limited to one read, so that the output after a flood of short lines is not lost.
+    debt is limited to one read, so that very short lines do not lengthen the gap any further.
     """
 
     def __init__(self, rate: int, now: float, burst: int = LOG_BURST) -> None:
