@@ -14,6 +14,8 @@ from typing import Final
 from hart.ident import Ident
 from steadlib.errors import UsageError
 
+# The glibc of the oldest supported hosts: Amazon Linux 2023 and RHEL 9.
+OLDEST_GLIBC: Final = "2.34"
 MANIFEST_LINE: Final = "* __C Library__: {}"
 # For example, `* __C Library__: 2.34`.
 MANIFEST_LINE_PATTERN: Final = re.compile(
