@@ -99,7 +99,7 @@ from steadlib.linux.cpus import count_cpus
     "-u",
     "--url",
     metavar="URL",
-    help="Depot to download missing dependencies from [default: STEAD_DEPOT_URL or HAB_BLDR_URL].",
+    help="Depot that provides the dependencies [default: STEAD_DEPOT_URL or HAB_BLDR_URL].",
 )
 @click.option(
     "-c",

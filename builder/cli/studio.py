@@ -44,9 +44,7 @@ def studio_options(command: F) -> F:
             is_flag=True,
             help="Disable the sandbox, so that commands can read and write your files.",
         ),
-        click.option(
-            "-u", "--url", metavar="URL", help="Depot to download missing dependencies from."
-        ),
+        click.option("-u", "--url", metavar="URL", help="Depot that provides the dependencies."),
         click.option(
             "--origin",
             metavar="ORIGIN",

@@ -101,15 +101,19 @@ class BuildDirectory:
                 remove(entry)
 
 
+def get_build_path(root: Root, ident: Ident) -> Path:
+    return root.path / "cache" / "build" / f"{ident.name}-{ident.release}"
+
+
 @contextmanager
 def claimed(root: Root, ident: Ident, *, keep: bool = False) -> Iterator[BuildDirectory]:
     """Lock and yield the build directory, which starts empty unless `keep` is true.
 
     Raise ConflictError if another process is building the same name and release.
     """
-    base = root.path / "cache" / "build"
+    path = get_build_path(root, ident)
+    base = path.parent
     make_dirs(base)
-    path = base / f"{ident.name}-{ident.release}"
     with translate_os_errors(path):
         lock_file = (base / f".{ident.name}.lock").open("w")
     with lock_file:

@@ -2,8 +2,10 @@
 
 Dependencies are identified by idents (`origin/name`, optionally with a version and a release, which
 is the timestamp of one build). A dependency resolves to its release in `Options.built`, if any, and
-otherwise to the newest matching installed release. Missing packages are installed from the depot,
-which is the package server, or from the artifact cache if no depot is configured.
+otherwise to the release in the depot's channel (see channel_releases.py). If no depot is configured
+or reachable, it resolves to the newest installed release. Missing packages are installed from the
+depot, or from the artifact cache if no depot is configured. A fully qualified ident that is
+installed causes no request.
 
 A build dependency that is still missing can be satisfied by a tool on the host. For build
 dependencies in the `host` origin, the depot is queried only if the host lacks the tool.
@@ -15,9 +17,10 @@ revoked.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import nullcontext
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import cache
 
 from builder.execution.host_tools.equivalents import HOST_ORIGIN, HOST_TOOL_ORIGINS, program
 from builder.execution.host_tools.host_packages import HostPackage, find_host_packages
@@ -26,7 +29,14 @@ from hart.artifact import read_header
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.keys.cache import KeyCache
-from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError, TrustError
+from steadlib.errors import (
+    ConflictError,
+    FormatError,
+    NotFoundError,
+    SteadError,
+    TrustError,
+    UnavailableError,
+)
 from steadlib.files import translate_os_errors
 
 
@@ -88,10 +98,22 @@ def resolve(
         for package in known
         if package.declared_ident not in runtime_deps
     }
+    say = cache(say)  # Each connection to the depot would repeat its warnings.
+    wanted = [
+        dependency
+        for dependency in dict.fromkeys((*build_deps, *runtime_deps))
+        if dependency not in host_packages
+        and (dependency.origin != HOST_ORIGIN or dependency in runtime_deps)
+    ]
+    releases = choose_releases(wanted, tree, options, say)
+    build_deps = tuple(releases.get(dependency) or dependency for dependency in build_deps)
+    runtime_deps = tuple(releases.get(dependency) or dependency for dependency in runtime_deps)
+    not_in_channel = {dependency for dependency, release in releases.items() if release is None}
     missing = [
         dependency
         for dependency in dict.fromkeys((*build_deps, *runtime_deps))
-        if dependency not in host_packages and tree.find(dependency) is None
+        if dependency not in host_packages
+        and (dependency in not_in_channel or tree.find(dependency) is None)
     ]
     if missing:
         host_packages |= install_or_find(missing, runtime_deps, tree, options, target, say)
@@ -121,6 +143,37 @@ def resolve(
                 "and install them with: stead pkg install",
             )
     return resolved
+
+
+def choose_releases(
+    dependencies: Sequence[Ident], tree: InstalledTree, options: Options, say: Callable[[str], None]
+) -> Mapping[Ident, Ident | None]:
+    """Map the dependencies that are not fully qualified to their releases.
+
+    None means that the channel has no release. Without a depot, the result omits the dependencies
+    that are not installed.
+    """
+    unpinned = [dependency for dependency in dependencies if not dependency.is_full]
+    reason = "no depot is configured"
+    if unpinned and options.depot_url is not None:
+        # The depot client is slow to import, and many builds do not need it.
+        import asyncio
+
+        from builder.execution.channel_releases import choose_from_channel
+
+        with attribute_errors_to(unpinned):
+            try:
+                return asyncio.run(choose_from_channel(unpinned, options, say))
+            except UnavailableError as error:
+                if not all(map(tree.find, unpinned)):
+                    raise
+                reason = f"channel {options.channel} cannot be checked: {error.cause}"
+    releases = {
+        dependency: package.ident for dependency in unpinned if (package := tree.find(dependency))
+    }
+    if releases:
+        say(f"using the installed {', '.join(map(str, releases.values()))}, because {reason}")
+    return releases
 
 
 def is_revoked(package: InstalledPackage, keys: KeyCache) -> bool:
@@ -187,7 +240,11 @@ def install_or_find(
     ]
     host_packages = find_host_packages(host_tools, path, architecture)
     to_install = [dependency for dependency in missing if dependency not in host_packages]
-    not_found = install(to_install, tree, options, tree.target, say) if to_install else {}
+    not_found = (
+        install(to_install, tree, options, tree.target, say, ignore_local=True)
+        if to_install
+        else {}
+    )
     # Fall back to the host only for packages that the depot doesn't have in any channel.
     unpublished = [
         dependency
@@ -231,13 +288,17 @@ def build_not_found_error(
         error.cause if is_package_missing(error, dependency) else f"{error.thing}: {error.cause}"
         for dependency, error in errors.items()
     )
-    causes = [f"is not installed ({'; '.join(dict.fromkeys(reasons))})"]
+    cause = "; ".join(dict.fromkeys(reasons))
+    causes = [f"is not installed ({cause})"]
     programs = [
         program(dependency.name)
         for dependency in errors
         if dependency.origin in HOST_TOOL_ORIGINS and dependency not in runtime_deps
     ]
     advice = [f"stead pkg install {names}, with the --url and --channel of a depot that has it"]
+    if any(error.data.get("channels") for error in errors.values()):
+        causes = [cause]
+        advice = ["promote a release to the channel", "build with another --channel"]
     if programs:
         causes.append(f"this host has no {' and no '.join(programs)} either")
         advice.append(f"install {' '.join(programs)} on this host")
@@ -259,16 +320,18 @@ def install(
     options: Options,
     target: str,
     say: Callable[[str], None],
+    *,
+    ignore_local: bool = False,
 ) -> dict[Ident, NotFoundError]:
     """Install dependencies from the depot or the artifact cache.
 
-    Return a mapping from each dependency that was not found to its error.
+    Return a mapping from each dependency that was not found to its error. With `ignore_local`, an
+    installed release does not stand in for one that the channel lacks.
     """
     # The depot client is slow to import, and most builds have nothing to install.
     import asyncio
 
-    from depot.address import get_plaintext_token_warning
-    from depot.client.api import Depot
+    from builder.execution.channel_releases import open_depot
     from depot.client.install import Event, Resolved
     from depot.client.install import install as install_package
 
@@ -279,18 +342,9 @@ def install(
             say(f"installing {event.choice.ident} from {options.depot_url} ({options.channel})")
 
     async def run() -> None:
-        url = options.depot_url
         async with (
-            nullcontext()
-            if url is None
-            else Depot(url, token=options.token, proxy=options.proxy) as depot
+            nullcontext() if options.depot_url is None else open_depot(options, say) as depot
         ):
-            if (
-                depot is not None
-                and depot.has_token
-                and (warning := get_plaintext_token_warning(depot.url))
-            ):
-                say(warning)
             for dependency in missing:
                 try:
                     await install_package(
@@ -301,16 +355,23 @@ def install(
                         channel=options.channel,
                         target=target,
                         progress=report_progress,
+                        ignore_local=ignore_local,
                     )
                 except NotFoundError as error:
                     not_found[dependency] = error
 
-    try:
+    with attribute_errors_to(missing):
         asyncio.run(run())
+    return not_found
+
+
+@contextmanager
+def attribute_errors_to(dependencies: Sequence[Ident]) -> Iterator[None]:
+    try:
+        yield
     except SteadError as error:
         raise type(error)(
-            f"dependency {', '.join(map(str, missing))}",
+            f"dependency {', '.join(map(str, dependencies))}",
             f"{error.thing}: {error.cause}",
             next=error.next,
         ) from error
-    return not_found

@@ -134,6 +134,7 @@ class Stored:
     ident: Ident
     needs: tuple[Ident, ...]
     channels: set[str]
+    yanked: str | None = None  # the reason
 
     @property
     def checksum(self) -> str:
@@ -279,6 +280,7 @@ class Simulator:
             "manifest": "",
             "config": "",
             "exposes": [],
+            "yanked": stored.yanked,
         } | ({} if self.faults.size is None else {"size": self.faults.size})
 
     def _bytes(self, stored: Stored) -> bytes:
@@ -291,7 +293,9 @@ class Simulator:
         found = [
             each
             for each in self.packages.values()
-            if each.ident.satisfies(wanted) and parts["channel"] in each.channels
+            if each.ident.satisfies(wanted)
+            and parts["channel"] in each.channels
+            and (wanted.is_full or each.yanked is None)
         ]
         if not found or request.query.get("target") != TARGET:
             return web.Response(status=404, body=b"")

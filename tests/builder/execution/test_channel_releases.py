@@ -1,0 +1,98 @@
+"""A machine that has built before chooses the same dependencies as a fresh one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from builder.execution.builddir import claimed
+from builder.execution.deps import resolve
+from hart.ident import Ident
+from hart.installed.tree import InstalledTree
+from steadlib.errors import NotFoundError
+from tests.builder.workshop import Workshop
+from tests.depot.simulator import TARGET, Simulator, ident, make_package, trusting
+
+OLD, NEW = ident("acme/lib/1"), ident("acme/lib/2")
+
+
+class Machine:
+    def __init__(self, directory: Path, depot: Simulator) -> None:
+        self.depot = depot
+        keys = trusting(directory / "trusted", "acme")
+        self.options = replace(Workshop(directory).options, keys=keys, depot_url=depot.url)
+        self.files = {release: make_package(directory, str(release)) for release in (OLD, NEW)}
+        self.notes: list[str] = []
+
+    def install(self, release: Ident) -> None:
+        InstalledTree(self.options.root).install(self.files[release], self.options.keys.public)
+
+    def resolve(self, **changes: Any) -> Ident:
+        options = replace(self.options, **changes)
+        (release,) = resolve([OLD.family], [OLD.family], options, TARGET, self.notes.append).idents
+        return release
+
+    def has_named(self, release: Ident) -> bool:
+        return any(str(release) in note for note in self.notes)
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Iterator[Machine]:
+    with Simulator() as depot:
+        yield Machine(tmp_path, depot)
+
+
+def test_a_newer_release_in_the_channel_replaces_the_installed_one(machine: Machine) -> None:
+    machine.install(OLD)
+    machine.depot.add(machine.files[NEW])
+    assert machine.resolve() == NEW
+
+
+@pytest.mark.parametrize(("channel", "yanked"), [("stable", "unsafe"), ("unstable", None)])
+def test_a_withdrawn_release_is_not_used(
+    machine: Machine, channel: str, yanked: str | None
+) -> None:
+    machine.install(NEW)
+    machine.depot.add(machine.files[NEW], channel).yanked = yanked
+    with pytest.raises(NotFoundError):
+        machine.resolve()
+    machine.depot.add(machine.files[OLD])
+    assert machine.resolve() == OLD
+
+
+def test_an_unpublished_release_is_used_and_named(machine: Machine) -> None:
+    machine.install(NEW)
+    machine.depot.add(machine.files[OLD])
+    assert machine.resolve() == NEW
+    assert machine.has_named(NEW)
+
+
+def test_a_local_build_fills_an_empty_channel_until_it_is_yanked(machine: Machine) -> None:
+    with claimed(machine.options.root, NEW):
+        machine.install(NEW)
+    stored = machine.depot.add(machine.files[NEW], "unstable")
+    assert machine.resolve() == NEW
+    assert machine.has_named(NEW)
+    stored.yanked = "unsafe"
+    with pytest.raises(NotFoundError):
+        machine.resolve()
+
+
+def test_a_release_from_the_same_run_causes_no_request(machine: Machine) -> None:
+    machine.install(OLD)
+    machine.depot.add(machine.files[NEW])
+    assert machine.resolve(built=(OLD,)) == OLD
+    assert not machine.depot.requests
+
+
+@pytest.mark.parametrize("has_depot", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_an_offline_build_names_the_installed_release(machine: Machine, has_depot: bool) -> None:
+    machine.install(OLD)
+    with Simulator() as stopped:
+        url = stopped.url
+    assert machine.resolve(depot_url=url if has_depot else None) == OLD
+    assert machine.has_named(OLD)
