@@ -133,11 +133,11 @@ fix: $(READY)
 	@$(BIN)/ruff check --fix .
 
 COMPILE = uv pip compile --universal --python-version 3.11 --generate-hashes --no-emit-index-url --no-header --quiet
-# Hosts and containers never build a bundle.
-FOR_HOSTS = --no-emit-package py-rattler
+# The example's container runs only the supervisor.
+FOR_CONTAINERS = --no-emit-package py-rattler
 lock:
-	$(COMPILE) $(FOR_HOSTS) pyproject.toml -o requirements/run.lock
-	$(COMPILE) $(FOR_HOSTS) --extra aws --extra certificates --extra openid --extra postgres --extra s3 -c requirements/run.lock pyproject.toml -o requirements/package.lock
+	$(COMPILE) $(FOR_CONTAINERS) pyproject.toml -o requirements/run.lock
+	$(COMPILE) --extra aws --extra certificates --extra openid --extra postgres --extra s3 -c requirements/run.lock pyproject.toml -o requirements/package.lock
 	$(COMPILE) --extra dev pyproject.toml -o requirements/dev.lock
 	$(COMPILE) --extra dev --extra aws-test pyproject.toml -o requirements/aws-test.lock
 	echo pip | $(COMPILE) - -o requirements/pip.lock

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from builder.build_state import Session
+from builder.conda.lock import get_lock_path
 from builder.execution.builddir import claimed
 from builder.execution.deps import ResolvedDependencies, resolve
 from builder.execution.environment import epoch_to_release, release_to_epoch
@@ -42,6 +43,7 @@ from builder.source import cache, folder
 from builder.source.scheme import FetchContext
 from builder.steps import buildcache, plan_sh_steps, plan_steps
 from builder.steps.assemble import BuiltArtifact, copy_to_results
+from builder.steps.conda_dependencies import add_conda_dependencies
 from builder.steps.isolate import run_isolated
 from hart.ident import ORIGIN, RELEASE, Ident
 from hart.root import Root
@@ -223,7 +225,7 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
     plan, folder, text = _load_validated(place, release, options, target, reporter)
     assert plan.origin is not None
     signing_key = options.keys.latest_secret(plan.origin)
-    resolved = resolve_deps(plan, options, target, reporter)
+    resolved = resolve_deps(plan, options, target, reporter, place=place)
     inputs = BuildInputs(place, plan, resolved, replace(options, target=target))
     for warning in describe_missing_files(inputs.scope):
         reporter.warning(warning)
@@ -305,7 +307,15 @@ def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
     """
 
     def resolve_again(plan: Plan, known: Iterable[HostPackage]) -> ResolvedDependencies:
-        resolved = resolve_deps(plan, session.options, session.target, session.reporter, known)
+        resolved = resolve_deps(
+            plan,
+            session.options,
+            session.target,
+            session.reporter,
+            known,
+            place=session.plan_location,
+            is_running=True,
+        )
         if not set(resolved.idents) <= set(session.dependencies.idents):
             session.inputs.mark_unknown("the plan adds dependencies while it runs")
         return resolved
@@ -405,10 +415,23 @@ def resolve_deps(
     target: Target,
     reporter: Reporter,
     known: Iterable[HostPackage] = (),
+    *,
+    place: PlanPlace | None = None,
+    is_running: bool = False,
 ) -> ResolvedDependencies:
-    """Resolve the plan's dependencies. `known` lists host tools that an earlier call found."""
+    """Resolve the plan's dependencies.
+
+    `known` lists host tools that an earlier call found. `place` locates the plan's conda.lock.
+    `is_running` means that a plan.sh asks again during its build.
+    """
     plan = with_included(plan, options, target, reporter)
-    return resolve(plan.build_deps, plan.deps, options, target, reporter.note, known=known)
+    resolved = resolve(plan.build_deps, plan.deps, options, target, reporter.note, known=known)
+    if not plan.conda_deps and not plan.conda_build_deps:
+        return resolved
+    lock_path = get_lock_path(place) if place else None
+    return add_conda_dependencies(
+        resolved, plan, lock_path, replace(options, target=target), reporter, is_running=is_running
+    )
 
 
 def with_included(plan: Plan, options: Options, target: Target, reporter: Reporter) -> Plan:

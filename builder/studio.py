@@ -53,7 +53,9 @@ def run(plan_dir: Path, command: Sequence[str], options: Options, reporter: Repo
     key = generate_signing_pair(origin, STUDIO_RELEASE)
     with claimed(options.root, ident, keep=True) as directory:
         is_new = not any(directory.support_dir.iterdir())
-        resolved = resolve_deps(plan, options, target, reporter)
+        resolved = resolve_deps(
+            replace(plan, origin=origin), options, target, reporter, place=location
+        )
         session = Session(
             plan=plan,
             plan_text=text,

@@ -159,6 +159,9 @@ class Metadata:
     bundle: str | None = None
     build_root: str | None = None  # None means /hab.
     relocatable: bool = False
+    # Whether installing under another root rewrites files (see installed/relocation.py). Older
+    # versions of Stead treat such a package as not relocatable.
+    has_relocations: bool = False
     strict_templates: bool = False
     # The reasons why Habitat's supervisor cannot run the package, one per template.
     stead_only: tuple[str, ...] = ()
@@ -195,7 +198,8 @@ def parse(files: Mapping[str, bytes]) -> Metadata:
         exposes=tuple(port for port in ports if port),
         shutdown_timeout_s=seconds(_read_text(files, "SHUTDOWN_TIMEOUT")),
         package_type=_read_text(files, "PACKAGE_TYPE") or "standard",
-        relocatable=_read_text(files, "RELOCATABLE") == "yes",
+        relocatable=_read_text(files, "RELOCATABLE") in ("yes", "rewrite"),
+        has_relocations=_read_text(files, "RELOCATABLE") == "rewrite",
         strict_templates=_read_text(files, "TEMPLATES") == "strict",
         stead_only=tuple(line.strip() for line in _read_lines(files, "STEAD_ONLY")),
         is_service=fields["svc_user"] is not None or "hooks/run" in files or "run" in files,
@@ -306,7 +310,8 @@ def render(meta: Metadata) -> dict[str, bytes]:
         [] if meta.shutdown_timeout_s is None else [whole(meta.shutdown_timeout_s)],
     )
     add_file("PACKAGE_TYPE", [] if meta.package_type == "standard" else [meta.package_type])
-    add_file("RELOCATABLE", ["yes"] if meta.relocatable else [])
+    relocation = "rewrite" if meta.has_relocations else "yes"
+    add_file("RELOCATABLE", [relocation] if meta.relocatable else [])
     add_file("TEMPLATES", ["strict"] if meta.strict_templates else [])
     add_file("STEAD_ONLY", meta.stead_only)
     for name, attribute in TEXTS.items():

@@ -206,3 +206,15 @@ def remove(path: Path) -> None:
                 if not entry.is_symlink():
                     entry.chmod(0o700)
         shutil.rmtree(path)
+
+
+@contextmanager
+def lock_shared_package(root: Root, name: str) -> Iterator[None]:
+    """Hold a lock that prevents other processes from building the same package."""
+    lock_path = root.path / "cache" / "build" / f".included-{name}.lock"
+    make_dirs(lock_path.parent)
+    with translate_os_errors(lock_path):
+        lock = lock_path.open("w")
+    with lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield

@@ -19,7 +19,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import cache
 
 from builder.execution.host_tools.equivalents import HOST_ORIGIN, HOST_TOOL_ORIGINS, program
@@ -45,6 +45,7 @@ class ResolvedDependencies:
     """A plan's direct dependencies, in declaration order, and their transitive closures.
 
     `host_tools` holds the build dependencies that are satisfied by the host's own tools.
+    `aliases` maps names in the plan, such as `conda:ffmpeg`, to the packages that provide them.
     """
 
     build: tuple[InstalledPackage, ...]
@@ -52,6 +53,7 @@ class ResolvedDependencies:
     build_closure: tuple[InstalledPackage, ...]
     run_closure: tuple[InstalledPackage, ...]
     host_tools: tuple[HostPackage, ...] = ()
+    aliases: Mapping[str, InstalledPackage] = field(default_factory=dict)
 
     @property
     def idents(self) -> tuple[Ident, ...]:
@@ -206,12 +208,13 @@ def collect_closure(
 def check_single_release(packages: Iterable[InstalledPackage]) -> None:
     """Raise ConflictError if two of the packages are releases of the same package.
 
-    A process must not load two releases of one library.
+    A process must not load two releases of one library. Packages from conda-forge are exempt,
+    because each is self-contained and each plan locks its own.
     """
     seen: dict[Ident, Ident] = {}
     for package in packages:
         other = seen.setdefault(package.ident.family, package.ident)
-        if other != package.ident:
+        if other != package.ident and not package.metadata.has_relocations:
             raise ConflictError(
                 f"dependency {package.ident.family}",
                 f"conflicting releases are required: {other} and {package.ident}",
@@ -363,6 +366,27 @@ def install(
     with attribute_errors_to(missing):
         asyncio.run(run())
     return not_found
+
+
+def try_install(
+    ident: Ident, tree: InstalledTree, options: Options, report: Callable[[str], None]
+) -> bool:
+    """Try to install a package from the depot or the artifact cache. Return True on success."""
+    # `install` returns the packages that it could not find.
+    try:
+        is_missing = bool(install([ident], tree, options, tree.target, report))
+    except UnavailableError as error:
+        if options.depot_url is None:
+            raise
+        report(f"{error.cause}: looking for {ident} on this host")
+        return try_install(ident, tree, replace(options, depot_url=None), report)
+    except TrustError as error:
+        if not options.keys.revoked(ident.origin):
+            raise
+        # Releases from before a revocation remain in caches, and a new build replaces them.
+        report(f"not using the existing {ident}: {error.cause}")
+        return False
+    return not is_missing and not is_revoked(tree.get(ident), options.keys)
 
 
 @contextmanager

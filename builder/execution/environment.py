@@ -24,6 +24,8 @@ from pathlib import Path
 from builder.execution.deps import ResolvedDependencies
 from builder.execution.environment_merge import merge_environments
 from hart.ident import Ident
+from hart.installed.tree import InstalledPackage
+from hart.target import host_target
 
 SERVICE_DIRECTORIES = ("config", "config_install", "data", "files", "static", "var")
 REPRODUCIBILITY_VARIABLES = {
@@ -91,12 +93,20 @@ def epoch_to_release(epoch_s: float) -> str:
     return time.strftime("%Y%m%d%H%M%S", time.gmtime(epoch_s))
 
 
+def select_native(packages: Iterable[InstalledPackage]) -> list[InstalledPackage]:
+    """Return the packages whose programs can run on this machine."""
+    return [package for package in packages if package.metadata.target == host_target()]
+
+
 def build_search_path(own_dirs: Sequence[Path], deps: ResolvedDependencies, host: str) -> str:
     """Build the value of PATH, keeping only the first occurrence of each directory."""
     groups = (deps.build, deps.run, deps.build_closure, deps.run_closure)
     directories = [str(path) for path in own_dirs]
     directories += [
-        directory for group in groups for dep in group for directory in dep.metadata.path
+        directory
+        for group in groups
+        for dep in select_native(group)
+        for directory in dep.metadata.path
     ]
     directories += [part for part in host.split(":") if part.startswith("/")]
     return ":".join(deduplicate(directories))
@@ -116,7 +126,10 @@ def build_environment(
     assert ident.version is not None, ident
     assert ident.release is not None, ident
     inherited = merge_environments(
-        [dep.metadata.runtime_environment for dep in deps.direct], own={}, push={}, settings={}
+        [dep.metadata.runtime_environment for dep in select_native(deps.direct)],
+        own={},
+        push={},
+        settings={},
     )
     run_path = [str(paths.prefix / directory) for directory in lib_dirs] + [
         path for dep in deps.run for path in dep.metadata.ld_run_path
@@ -186,6 +199,10 @@ def render_prelude(deps: ResolvedDependencies, steps: Path) -> str:
             lines.append(
                 f"    {'|'.join(patterns)}) printf '%s\\n' {shlex.quote(str(dep.path))} ;;"
             )
+    lines += [
+        f"    {shlex.quote(f'/{alias}/')}) printf '%s\\n' {shlex.quote(str(package.path))} ;;"
+        for alias, package in deps.aliases.items()
+    ]
     for tool in deps.host_tools:
         patterns = [
             shlex.quote(f"/{spelling}/") for spelling in tool.aliases if spelling not in seen

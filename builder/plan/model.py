@@ -16,6 +16,7 @@ from typing import Any
 
 from builder.plan.accepted_version import INCLUDED_ORIGIN
 from builder.plan.build_settings import BuildSettings
+from builder.plan.conda_dependency import CondaDependency
 from builder.plan.source import FolderSource, LockSource, Source
 from hart.ident import Ident
 from hart.runtime.probes import ProbeKind
@@ -133,6 +134,9 @@ class Plan:
     maintainer: str = ""
     deps: tuple[Ident, ...] = ()
     build_deps: tuple[Ident, ...] = ()
+    # The conda-forge packages in the plan's `deps` and `build_deps`.
+    conda_deps: tuple[CondaDependency, ...] = ()
+    conda_build_deps: tuple[CondaDependency, ...] = ()
     bin_dirs: tuple[str, ...] | None = None
     lib_dirs: tuple[str, ...] | None = None
     include_dirs: tuple[str, ...] | None = None

@@ -12,6 +12,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
+from builder.plan.conda_dependency import CondaDependency, parse_dependencies
 from builder.plan.model import SIGNALS, Plan, Problem, Service, cross_check
 from builder.plan.plan_toml import plan_error, read_service_toml
 from builder.plan.source import SHA256, Source, pin_of_address
@@ -104,9 +105,8 @@ def plan_of(
         version = UNSET_VERSION
     problems = _check_scalars(variables, origin=origin, name=name, version=version)
     problems += unfit(variables)  # Values that the package's metadata files cannot hold.
-    deps = {
-        key: idents(variables.words(key), key, problems) for key in ("pkg_deps", "pkg_build_deps")
-    }
+    deps, conda_deps = _read_dependencies(variables, "pkg_deps", problems)
+    build_deps, conda_build_deps = _read_dependencies(variables, "pkg_build_deps", problems)
     # A scaffolding is a Habitat package that provides default build steps for a language.
     scaffolding = idents(
         [text("pkg_scaffolding")] if text("pkg_scaffolding") else [], "pkg_scaffolding", problems
@@ -120,8 +120,10 @@ def plan_of(
         license=variables.words("pkg_license"),
         upstream_url=text("pkg_upstream_url"),
         maintainer=text("pkg_maintainer"),
-        deps=deps["pkg_deps"],
-        build_deps=tuple(dict.fromkeys((*scaffolding, *deps["pkg_build_deps"]))),
+        deps=deps,
+        build_deps=tuple(dict.fromkeys((*scaffolding, *build_deps))),
+        conda_deps=conda_deps,
+        conda_build_deps=conda_build_deps,
         bin_dirs=variables.words("pkg_bin_dirs"),
         lib_dirs=variables.words("pkg_lib_dirs"),
         include_dirs=variables.words("pkg_include_dirs"),
@@ -229,6 +231,15 @@ def unfit(variables: Variables) -> list[Problem]:
         if NO_ACCOUNT.search(variables.text(name))
     ]
     return problems
+
+
+def _read_dependencies(
+    variables: Variables, key: str, problems: list[Problem]
+) -> tuple[tuple[Ident, ...], tuple[CondaDependency, ...]]:
+    return parse_dependencies(
+        dict.fromkeys(word.strip() for word in variables.words(key)),
+        lambda word, error: problems.append(Problem((key,), f"{word!r} {error.cause}")),
+    )
 
 
 def idents(words: Sequence[str], key: str, problems: list[Problem]) -> tuple[Ident, ...]:

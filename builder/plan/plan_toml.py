@@ -261,6 +261,8 @@ def read_top(top: TableReader) -> Plan:
     bundle = take_bundle(top) if top.has("bundle") else {}
     sources, folders, locks = take_sources(top) if top.has("source") else ((), (), ())
     origin, package_name, version = _take_identity(package)
+    deps, conda_deps = package.take_dependencies("deps")
+    build_deps, conda_build_deps = package.take_dependencies("build_deps")
     plan = Plan(
         origin=origin,
         # The placeholders let parsing continue, so that all problems are reported together.
@@ -270,8 +272,10 @@ def read_top(top: TableReader) -> Plan:
         license=package.take_texts("license", single=True) or (),
         upstream_url=package.take_text("upstream_url") or "",
         maintainer=package.take_text("maintainer") or "",
-        deps=package.take_idents("deps"),
-        build_deps=package.take_idents("build_deps"),
+        deps=deps,
+        build_deps=build_deps,
+        conda_deps=conda_deps,
+        conda_build_deps=conda_build_deps,
         **{
             name: take_dirs(package, name)
             for name in ("bin_dirs", "lib_dirs", "include_dirs", "pconfig_dirs")

@@ -107,6 +107,9 @@ def _build_example_package(plan: Plan, ident: Ident, service: Service) -> Packag
         Ident(dep.origin, dep.name, dep.version or "0", dep.release or EXAMPLE_RELEASE)
         for dep in plan.deps
     )
+    deps += tuple(
+        Ident("conda", dep.name.replace(".", "_"), "0", EXAMPLE_RELEASE) for dep in plan.conda_deps
+    )
     root = Root(DEFAULT_ROOT)
     env = {**plan.environment, **plan.environment_push}
     return PackageView(

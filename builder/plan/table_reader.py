@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, TypeVar, cast
 
+from builder.plan.conda_dependency import CondaDependency, parse_dependencies
 from builder.plan.model import Problem
 from hart.config.toml_lines import KeyPath
 from hart.ident import Ident
@@ -182,6 +183,15 @@ class TableReader:
             except FormatError as error:
                 self.problem(key, f"{text!r} in {key} {error.cause} ({error.next})")
         return tuple(idents)
+
+    def take_dependencies(self, key: str) -> tuple[tuple[Ident, ...], tuple[CondaDependency, ...]]:
+        """Read a list of package idents and conda-forge packages."""
+        return parse_dependencies(
+            self.take_texts(key) or (),
+            lambda text, error: self.problem(
+                key, f"{text!r} in {key} {error.cause} ({error.next})"
+            ),
+        )
 
     def take_map(self, key: str, read: Callable[[TableReader, str], T | None]) -> dict[str, T]:
         """Read a subtable with user-defined keys, calling `read` for each key."""

@@ -62,7 +62,7 @@ def build_or_reuse(location: PlanPlace, options: Options, reporter: Reporter) ->
     # If the plan packages application directories, the tests may be part of the application.
     if not plan.folders:
         plan = replace(plan, origin=choose_origin(requested_origin or plan.origin, location))
-        resolved = resolve_deps(plan, options, target, reporter)
+        resolved = resolve_deps(plan, options, target, reporter, place=location)
         tests = location.directory / "tests"
         inputs = BuildInputs(location, plan, resolved, options, purpose="test", without=[tests])
         key = inputs.description.key

@@ -16,7 +16,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
@@ -45,6 +45,7 @@ from builder.source.file_copy import copy_file
 from builder.steps.secret_removal.private_files import remove_private_files
 from builder.steps.secret_removal.redact_copies import redact_copies
 from builder.steps.step_cache import StepCache
+from builder.steps.template_aliases import resolve_template_aliases
 from hart.archive.compressed_parts import CompressedParts
 from hart.archive.members import DEFAULT as INSTALL_LIMITS
 from hart.archive.members import service_of
@@ -138,12 +139,20 @@ def assemble(session: Session, tree: Path, report: Callable[[str], None]) -> Bui
     """Add the templates and metadata to the installed tree and create the artifact."""
     prepare_tree(session, tree, report)
     record_cached_output(session, tree)
-    initial_metadata = build_metadata(session, tree)
+    return pack_tree(session, tree, report)
+
+
+def pack_tree(
+    session: Session, tree: Path, report: Callable[[str], None], *, has_relocations: bool = False
+) -> BuiltArtifact:
+    """Add the metadata to a finished tree, and create the artifact and its attestations."""
+    initial_metadata = replace(build_metadata(session, tree), has_relocations=has_relocations)
     # Write the configuration files before the scan, because they may contain the root's path.
     write_metafiles(
         tree,
         {name: data for name, data in render(initial_metadata).items() if name not in METAFILES},
     )
+    resolve_template_aliases(tree, session.dependencies)
     scanner = FileScanner(tree, session.ident, list_build_paths(session), MACHINES[session.target])
     # `finalize_metadata` sets these two while the tree is being packed.
     relocatable = False
@@ -155,7 +164,9 @@ def assemble(session: Session, tree: Path, report: Callable[[str], None]) -> Bui
         scan = scanner.finish(
             skip=METAFILES, service=service_of(session.ident, str(session.root.path))
         )
-        relocatable = is_relocatable(session.root.path, scan.files_by_build_path, report)
+        relocatable = has_relocations or is_relocatable(
+            session.root.path, scan.files_by_build_path, report
+        )
         dependencies = session.dependencies.run_closure
         manifests = (package.metadata.manifest for package in dependencies)
         package_dirs = [tree, *(package.path for package in dependencies)]

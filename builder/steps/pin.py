@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from importlib import import_module
 from pathlib import Path, PurePosixPath
 
+from builder.conda.lock import LOCK_NAME, get_lock_path
+from builder.conda.update import upgrade_lock
 from builder.detect.application import Detected
 from builder.detect.kinds import detect
 from builder.detect.monorepo.plan_location import find_plan
@@ -30,7 +32,7 @@ from builder.source.lock_files import maven
 from builder.source.scheme import FetchContext
 from builder.source.tool import extract_error, run_tool
 from hart.ident import Ident
-from hart.target import host_target
+from hart.target import Target, host_target
 from steadlib.errors import NotFoundError, PlanError, UnavailableError, UsageError
 from steadlib.files import translate_os_errors, write_atomic
 from steadlib.limits import LOCK_FILE_MAX
@@ -47,6 +49,7 @@ class PinResult:
     plan: Path | None
     hashes: Mapping[str, str]
     lock: Path | None
+    conda_lock: Path | None = None  # This is set if the file has changed.
 
 
 def pin(
@@ -56,8 +59,16 @@ def pin(
     environ: Mapping[str, str],
     allow_private: bool,
     say: Callable[[str], None],
+    targets: Collection[Target] = (),
 ) -> PinResult:
-    """Add the missing checksums and lock file to the plan or application in `directory`."""
+    """Add the missing checksums and lock file to the plan or application in `directory`.
+
+    Also update its conda-forge packages, for `targets` and the targets that are already locked.
+    """
+
+    def upgrade(path: Path, plan: Plan | None) -> Path | None:
+        return path if upgrade_lock(path, plan, fetch_context, targets) else None
+
     try:
         location = find_plan(directory, host_target())
     except NotFoundError:
@@ -69,10 +80,12 @@ def pin(
             report=say,
         )
         lock = create_lock(directory.absolute(), fetch_context)
-        if lock is None and not contains_lock_file(directory):
+        conda_path = directory / LOCK_NAME
+        if lock is None and not contains_lock_file(directory) and not conda_path.exists():
             raise  # The directory has neither a plan nor an application with dependencies.
-        return PinResult(plan=None, hashes={}, lock=lock)
-    if location.is_shell:
+        return PinResult(plan=None, hashes={}, lock=lock, conda_lock=upgrade(conda_path, None))
+    conda_path = get_lock_path(location)
+    if location.is_shell and not conda_path.exists():
         raise UsageError(
             str(location.file),
             "is a plan.sh, but only a plan.toml can be pinned",
@@ -85,15 +98,22 @@ def pin(
         allow_private=allow_private,
         report=say,
     )
+    if location.is_shell:
+        return PinResult(
+            plan=location.file, hashes={}, lock=None, conda_lock=upgrade(conda_path, None)
+        )
     bom, text = read_for_editing(location.file)
     plan = read_plan(text, thing=str(location.file))
     new_text, hashes = add_missing_hashes(text, plan, fetch_context, thing=str(location.file))
+    # Whether conda-forge stands in for a `core` package depends on the depot of the build.
+    has_core_deps = any(ident.origin == "core" for ident in (*plan.deps, *plan.build_deps))
+    conda_lock = upgrade(conda_path, None if has_core_deps and conda_path.exists() else plan)
     lock, new_text = add_lock(new_text, plan, location.application, fetch_context)
     if new_text != text:
         write_atomic(
             location.file, (bom + new_text).encode(), mode=location.file.stat().st_mode & 0o777
         )
-    return PinResult(plan=location.file, hashes=hashes, lock=lock)
+    return PinResult(plan=location.file, hashes=hashes, lock=lock, conda_lock=conda_lock)
 
 
 def contains_lock_file(directory: Path) -> bool:

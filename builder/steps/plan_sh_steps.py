@@ -39,6 +39,7 @@ from builder.execution.environment import (
     REPRODUCIBILITY_VARIABLES,
     build_search_path,
     release_to_epoch,
+    select_native,
 )
 from builder.execution.environment_merge import merge_environments
 from builder.execution.host_tools.host_packages import (
@@ -521,7 +522,7 @@ class ShellBuild:
         create_prefix_links(resolved.host_tools, session.directory.support_dir)
         lines = format_dependency_arrays(resolved, session.step_support_dir)
         dependency_envs = [
-            package.metadata.runtime_environment for package in (*resolved.build, *resolved.run)
+            package.metadata.runtime_environment for package in select_native(resolved.direct)
         ]
         exported = merge_environments(dependency_envs, {}, {}, session.hab_env_settings)
         bin_dirs = [session.host_paths.prefix / entry for entry in plan.bin_dirs or ()]
@@ -639,11 +640,13 @@ def format_dependency_arrays(resolved: ResolvedDependencies, support_dir: Path) 
         for tool in resolved.host_tools
         for alias in tool.aliases
     }
-    # This defines an associative array in bash: _stead_host=([NAME]=PREFIX ...)
-    host_entries = " ".join(
-        f"[{shlex.quote(name)}]={shlex.quote(str(path))}" for name, path in tool_prefixes.items()
-    )
-    lines.append(f"_stead_host=({host_entries})")
+    alias_paths = {alias: package.path for alias, package in resolved.aliases.items()}
+    # These are associative arrays in bash: _stead_host=([NAME]=PREFIX ...)
+    for array, prefixes in (("_stead_host", tool_prefixes), ("_stead_aliases", alias_paths)):
+        entries = (
+            f"[{shlex.quote(name)}]={shlex.quote(str(path))}" for name, path in prefixes.items()
+        )
+        lines.append(f"{array}=({' '.join(entries)})")
     return lines
 
 

@@ -14,7 +14,7 @@ import asyncio
 import threading
 import time
 from asyncio import CancelledError
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from queue import Empty, SimpleQueue
@@ -22,8 +22,8 @@ from typing import Any
 
 from msgspec import structs
 
-from builder.build import Built, choose_release, load, with_included
-from builder.execution.deps import resolve
+from builder.build import Built, choose_release, load, resolve_deps
+from builder.execution.deps import ResolvedDependencies
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.inputs.describe import PROXY_VARIABLES, BuildInputs
@@ -48,7 +48,14 @@ from hart.keys.cache import (
     generate_signing_pair,
 )
 from steadlib.about import advise_extra
-from steadlib.errors import BuildError, NotFoundError, SteadError, UnavailableError, UsageError
+from steadlib.errors import (
+    BuildError,
+    ConflictError,
+    NotFoundError,
+    SteadError,
+    UnavailableError,
+    UsageError,
+)
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.version import VERSION
 
@@ -109,6 +116,17 @@ def connect(
             next=f"install Stead {VERSION} on these workers",
         )
     return client
+
+
+class CollectingReporter(Reporter):
+    """A reporter that appends its notes to the output of one build."""
+
+    def __init__(self, output: list[str]) -> None:
+        super().__init__()
+        self.output = output
+
+    def note(self, text: str) -> None:
+        self.output.append(text)
 
 
 class ClusterWorkers:
@@ -195,12 +213,12 @@ class ClusterWorkers:
         original_plan, _, _ = load(
             location, origin=origin, release=release, target=target, options=options
         )
-        # Dependencies whose plans ship with Stead are built on this host.
-        plan = with_included(replace(original_plan, origin=origin), options, target, Reporter())
-        if options.depot_url is not None:
-            publish_included(original_plan, plan, options)
+        plan = replace(original_plan, origin=origin)
         key = options.keys.latest_secret(origin)
-        resolved = resolve(plan.build_deps, plan.deps, options, target, output.append)
+        # Included plans and conda-forge packages are built on this host.
+        resolved = resolve_deps(plan, options, target, CollectingReporter(output), place=location)
+        if options.depot_url is not None:
+            publish_provided(plan, resolved, options)
         inputs = BuildInputs(location, plan, resolved, options, purpose="cluster")
         for name in (*plan.build.pass_env, *options.pass_env):
             if name.upper() not in PROXY_VARIABLES:
@@ -321,16 +339,15 @@ def save_failure_log(response: Answer, options: Options) -> Result:
     )
 
 
-def publish_included(original_plan: Plan, plan: Plan, options: Options) -> None:
-    """Upload the packages that this host built from Stead's included plans.
-
-    `original_plan` is the plan as written. In `plan`, its dependencies on included plans have been
-    replaced with the built packages.
-    """
-    for ident in {*plan.build_deps, *plan.deps} - {*original_plan.build_deps, *original_plan.deps}:
-        artifact = options.root.artifacts / ident.archive_name(options.target)
-        if artifact.is_file():
-            publish(artifact, options)
+def publish_provided(plan: Plan, resolved: ResolvedDependencies, options: Options) -> None:
+    """Upload the packages that this host built from included plans and from conda-forge."""
+    declared = {ident.family for ident in (*plan.build_deps, *plan.deps)}
+    for package in resolved.direct:
+        artifact = options.root.artifacts / package.ident.archive_name(package.metadata.target)
+        if package.ident.family not in declared and artifact.is_file():
+            # Another machine may have signed the same conda-forge packages with its own key.
+            with suppress(ConflictError) if package.metadata.has_relocations else nullcontext():
+                publish(artifact, options)
 
 
 def publish(artifact: Path, options: Options) -> None:

@@ -48,10 +48,11 @@ from hart.installed.c_library import (
 from hart.installed.garbage import Kept, dependants
 from hart.installed.payload import unpack
 from hart.installed.pins import restorable_releases, supervisor_pins
+from hart.installed.relocation import relocate, translate_checksums
 from hart.installed.staging import Staging, prune, remove, sweep
 from hart.metafiles import Metadata
 from hart.root import DEFAULT_ROOT, Root
-from hart.target import host_target
+from hart.target import Target, host_target
 from hart.version import ident_key
 from steadlib.errors import (
     ConflictError,
@@ -116,9 +117,9 @@ Paths: TypeAlias = list[Path]
 class InstalledTree:
     """The packages installed under one root. Nothing is cached between calls."""
 
-    def __init__(self, root: Root) -> None:
+    def __init__(self, root: Root, target: Target | None = None) -> None:
         self.root = root
-        self.target = host_target()
+        self.target = target or host_target()  # A cross-build also installs for another target.
 
     # Queries
 
@@ -214,6 +215,7 @@ class InstalledTree:
                 build_root = package.metadata.build_root or str(DEFAULT_ROOT)
                 prefix = f"{build_root.rstrip('/')}/pkgs/{package.ident}"
                 listed = file_list.parse_files_list(stream.read(), prefix, thing=subject)
+                listed = translate_checksums(package.path, package.metadata, listed)
             except (TrustError, InputError) as error:
                 return [Problem("FILES", error.cause)]
             return file_list.compare(package.path, listed, pause)
@@ -293,6 +295,7 @@ class InstalledTree:
                     previous=previous.path if previous else None,
                 )
                 metadata = self._check_extracted(staging, announcement.ident, subject=thing)
+                relocate(staging.path, metadata, self.root.package(metadata.ident))
                 staging.sync()
                 return self._commit_staging(staging, metadata, reinstall=again)
         finally:

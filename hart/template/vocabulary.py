@@ -134,6 +134,9 @@ def length(_: RenderBudget, value: Any) -> int:
 def package_path(budget: RenderBudget, wanted: Any) -> str:
     """Return the path of the dependency matching `wanted`, under the root of `pkg.path`."""
     parts = wanted.split("/") if isinstance(wanted, str) else []
+    if parts and parts[0].startswith("conda:"):
+        # A build replaces this alias. Only the example data of `plan render` has such a dependency.
+        parts = parts[0].replace(".", "_").split(":")
     if not 2 <= len(parts) <= 4 or not all(parts):
         raise HelperError('pkgPathFor needs an ident such as "core/openssl"')
     package = get_item(budget.root, "pkg")

@@ -1,4 +1,4 @@
-"""Download, verify and unpack pinned conda-forge packages."""
+"""Unpack conda-forge packages for the host bundle, which must work at any path."""
 
 from __future__ import annotations
 
@@ -7,53 +7,22 @@ import os
 import re
 import sys
 import zipfile
-from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, Final, cast
 
-from builder.plan.source import Pin, Scheme, Source
-from builder.source.fetch import fetch_source
-from builder.source.scheme import FetchContext
 from hart.archive.entry_reader import read_tar_stream
 from hart.archive.tree_writer import write_entries
-from steadlib.errors import DeniedError, NotFoundError, TrustError, UnavailableError
 
 if sys.version_info >= (3, 14):
     from compression import zstd
 else:
     from backports import zstd
 
-CHANNEL: Final = "conda-forge"
 # Packages contain the path at which they were built. That path is replaced with one that only root
 # can write to on any host, because OpenSSL reads its configuration and its modules from there.
 PREFIX: Final = "/usr"
 CERTIFICATES_FILE: Final = "/etc/ssl/certs/ca-certificates.crt"
 SPECIAL_PATHS: Final = {"/ssl/cert.pem": CERTIFICATES_FILE, "/ssl/certs": "/etc/ssl/certs"}
-
-
-def find_channel_url(environ: Mapping[str, str]) -> str:
-    """Return the URL of conda-forge, without a trailing slash."""
-    if mirror := environ.get("CONDA_CHANNEL_ALIAS"):
-        return f"{mirror.rstrip('/')}/{CHANNEL}"
-    import rattler
-
-    return rattler.Channel(CHANNEL).base_url.rstrip("/")
-
-
-def download_package(name: str, sha256: str, cache_dir: Path, environ: Mapping[str, str]) -> Path:
-    """Return the verified file of a package, such as `noarch/tzdata-2026c-h151e31d_0.conda`."""
-    url = f"{find_channel_url(environ)}/{name}"
-    # The checksum makes it safe to use a private mirror, even without TLS.
-    pin = Pin(scheme=Scheme.URL, locator=url, sha256=sha256, plain_http=True)
-    context = FetchContext(plan_dir=cache_dir, cache=cache_dir, environ=environ, allow_private=True)
-    try:
-        return fetch_source(Source(pins=(pin,)), context, lambda _: None).path
-    except (DeniedError, NotFoundError, TrustError, UnavailableError) as error:
-        error.next = (
-            "check the network and HTTPS_PROXY, or set CONDA_CHANNEL_ALIAS to a server that "
-            "mirrors conda-forge"
-        )
-        raise
 
 
 def unpack_package(package: Path, name: str, destination: Path) -> None:

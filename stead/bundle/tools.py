@@ -10,6 +10,7 @@ import zipfile
 from pathlib import Path
 from typing import Final
 
+from builder.conda.download import download_package
 from builder.runtimes.packaged_python.c_library import iter_binaries
 from builder.runtimes.packaged_python.copy_interpreter import select_excluded, write_sitecustomize
 from hart.target import Target
@@ -33,7 +34,7 @@ def provide_tool(tool: str, target: Target, parent_dir: Path, download_dir: Path
         shutil.rmtree(partial_dir, ignore_errors=True)
         partial_dir.mkdir(parents=True)
         for name, sha256 in read_pins(tool, target).items():
-            package = conda.download_package(name, sha256, download_dir, os.environ)
+            package = download_package(name, sha256, download_dir, os.environ)
             conda.unpack_package(package, name, partial_dir)
         if tool == "python":
             _complete_python(partial_dir)

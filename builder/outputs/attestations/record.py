@@ -15,10 +15,16 @@ from functools import cache
 from pathlib import Path
 
 from builder.build_state import Session
+from builder.conda.lock import read_contents
 from builder.execution.host_tools.owners import read_os_release
 from builder.outputs.attestations import host_files
 from builder.outputs.attestations.core import provenance, sbom, sources
-from builder.outputs.attestations.core.component import Component, merge_components, package_url
+from builder.outputs.attestations.core.component import (
+    Component,
+    make_component,
+    merge_components,
+    package_url,
+)
 from builder.outputs.attestations.core.contents import detect_components
 from builder.outputs.attestations.core.provenance import BuildFacts, Resource
 from builder.outputs.attestations.core.sbom import PackageInfo
@@ -75,6 +81,7 @@ def take_inventory(session: Session, tree: Path) -> TreeInventory:
                     *list_locked_components(session, detected),
                     *detected,
                     *iter_host_components(session),
+                    *iter_conda_components(session, tree),
                 ]
             )
         ),
@@ -115,6 +122,28 @@ def iter_host_components(session: Session) -> Iterator[Component]:
         else:
             yield host_files.build_host_component(
                 tool.owner, os_release, detected_by=FROM_HOST, development=True
+            )
+
+
+def iter_conda_components(session: Session, tree: Path) -> Iterator[Component]:
+    """Yield the conda-forge packages in a tree and in its dependencies."""
+    runtime_dirs = [tree, *(package.path for package in session.dependencies.run_closure)]
+    build_dirs = [package.path for package in session.dependencies.build_closure]
+    for directory in (*runtime_dirs, *build_dirs):
+        for package in read_contents(directory):
+            yield make_component(
+                "conda",
+                package.name,
+                package.version,
+                licenses=[package.license] if package.license else [],
+                hashes={"SHA-256": package.sha256},
+                detected_by="conda.lock",
+                qualifiers={
+                    "build": package.build,
+                    "channel": "conda-forge",
+                    "subdir": package.subdir,
+                },
+                development=directory not in runtime_dirs,
             )
 
 

@@ -23,6 +23,7 @@ from hart.archive.members import moved, service_of
 from hart.file_list import UNLISTED, WRITTEN_AT_INSTALL
 from hart.ident import Ident
 from hart.installed.added_files import get_latest_mtime_ns
+from hart.installed.relocation import list_relocations, replace_prefix
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import DEFAULT_ROOT
@@ -90,6 +91,7 @@ class ExportSet:
         listed = {path.removeprefix(prefix) for path in read_file_list(package.path)}
         # Add the metadata files that the signed file list doesn't cover.
         listed |= UNLISTED | WRITTEN_AT_INSTALL
+        rooms = list_relocations(package.path, package.metadata, package.path)
         with translate_os_errors(package.path):
             # Files that the install hook wrote are exported. Data that a service wrote later is
             # not.
@@ -109,12 +111,21 @@ class ExportSet:
                         yield Entry(name=f"{package_dir}/{name}", mtime=release_time_s)
                 else:
                     status = entry.stat(follow_symlinks=False)
+                    data = None
+                    if name in rooms:
+                        data = replace_prefix(
+                            Path(entry.path).read_bytes(),
+                            str(package.path),
+                            f"/{package_dir}",
+                            is_binary=rooms[name] > 0,
+                        )
                     if name in listed or status.st_mtime_ns <= installed_ns:
                         yield Entry(
                             name=f"{package_dir}/{name}",
                             mode=status.st_mode & 0o777,
                             mtime=int(status.st_mtime),
-                            source=Path(entry.path),
+                            data=data,
+                            source=Path(entry.path) if data is None else None,
                         )
 
 

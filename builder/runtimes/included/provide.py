@@ -9,7 +9,6 @@ one build of a version of that package.
 
 from __future__ import annotations
 
-import fcntl
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
@@ -18,8 +17,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, Protocol
 
+from builder.execution.builddir import lock_shared_package
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
-from builder.execution.deps import install, is_revoked
+from builder.execution.deps import install, is_revoked, try_install
 from builder.execution.options import Options
 from builder.plan.accepted_version import INCLUDED_ORIGIN, satisfies
 from builder.plan.plan_toml import read_plan
@@ -33,8 +33,8 @@ from builder.source.scheme import FetchContext
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
-from steadlib.errors import ConflictError, NotFoundError, TrustError, UnavailableError
-from steadlib.files import make_dirs, translate_os_errors
+from steadlib.errors import ConflictError, NotFoundError, UnavailableError
+from steadlib.files import translate_os_errors
 from steadlib.spelling import find_nearest
 
 PLANS: Final = Path(__file__).parent / "plans"
@@ -93,7 +93,7 @@ def provide_included_package(
     if existing := find_installed(options, family, dependency, needs_pip=needs_pip):
         return existing
     # Other plans in a workspace may need the same package concurrently.
-    with lock_package(options, dependency.name):
+    with lock_shared_package(options.root, dependency.name):
         if existing := find_installed(options, family, dependency, needs_pip=needs_pip):
             return existing
         try:
@@ -158,27 +158,6 @@ def build_and_install(
     ident = build_included_plan(family.name, program, family.origin, options, build)
     install([ident], tree, replace(options, depot_url=None), tree.target, report)
     return ident
-
-
-def try_install(
-    ident: Ident, tree: InstalledTree, options: Options, report: Callable[[str], None]
-) -> bool:
-    """Try to install a package from the depot or the artifact cache. Return True on success."""
-    # `install` returns the packages that it could not find.
-    try:
-        is_missing = bool(install([ident], tree, options, tree.target, report))
-    except UnavailableError as error:
-        if options.depot_url is None:
-            raise
-        report(f"{error.cause}: looking for {ident} on this host")
-        return try_install(ident, tree, replace(options, depot_url=None), report)
-    except TrustError as error:
-        if not options.keys.revoked(ident.origin):
-            raise
-        # Releases from before a revocation remain in caches, and a new build replaces them.
-        report(f"not using the existing {ident}: {error.cause}")
-        return False
-    return not is_missing and not is_revoked(tree.get(ident), options.keys)
 
 
 @contextmanager
@@ -349,15 +328,3 @@ def fill_placeholders(text: str, program: Program, architecture: str) -> str:
     for name, value in placeholders.items():
         text = text.replace(f"%{name}%", value)
     return text
-
-
-@contextmanager
-def lock_package(options: Options, name: str) -> Iterator[None]:
-    """Hold a lock that prevents other processes from building the same package."""
-    lock_path = options.root.path / "cache" / "build" / f".included-{name}.lock"
-    make_dirs(lock_path.parent)
-    with translate_os_errors(lock_path):
-        lock = lock_path.open("w")
-    with lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield

@@ -170,8 +170,9 @@ pkg_path_for() {
       return 0
     fi
   done
-  if [[ -n "${_stead_host[$wanted]:-}" ]]; then
-    printf '%s\n' "${_stead_host[$wanted]}"
+  path=${_stead_aliases[$wanted]:-${_stead_host[$wanted]:-}}
+  if [[ -n "$path" ]]; then
+    printf '%s\n' "$path"
     return 0
   fi
   warn "pkg_path_for: '$wanted' is in neither pkg_build_deps nor pkg_deps"
@@ -394,7 +395,7 @@ done
 
 # --- variables that a plan may rely on
 
-declare -A pkg_exports=() pkg_binds=() pkg_binds_optional=() _stead_runtime=() _stead_pushed=() _stead_hab_env=() _stead_host=()
+declare -A pkg_exports=() pkg_binds=() pkg_binds_optional=() _stead_runtime=() _stead_pushed=() _stead_hab_env=() _stead_host=() _stead_aliases=()
 pkg_description=''
 pkg_upstream_url=''
 pkg_maintainer=''

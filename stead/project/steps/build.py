@@ -44,7 +44,7 @@ from steadlib.git import require_complete_checkout
 
 PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.sh")
 # The paths that `plan init` and the first build create.
-GENERATED_PATHS: Final = ("habitat", "pylock.toml")
+GENERATED_PATHS: Final = ("habitat", "pylock.toml", "conda.lock")
 # Paths that are never sent to a remote builder, such as `.git/config` or `web/.env.local`.
 EXCLUDED_PATH: Final = re.compile(
     r"(?:^|/)(?:\.git|\.venv|node_modules|__pycache__|\.env(?:\.local|\.production)?)(?:/|$)"

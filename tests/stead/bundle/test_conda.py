@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from builder.conda.download import download_package, find_channel_url
 from stead.bundle import conda
 from steadlib.errors import TrustError
 from tests.supervisor.clouds.aws.front import serving
@@ -59,7 +60,7 @@ def test_an_unpacked_package_has_its_license_and_no_build_path(tmp_path: Path) -
 
 
 def test_the_public_channel_is_used_over_tls_unless_a_mirror_is_set() -> None:
-    url = conda.find_channel_url({"CONDA_CHANNEL_ALIAS": ""})
+    url = find_channel_url({"CONDA_CHANNEL_ALIAS": ""})
     assert url.startswith("https://")
     assert url.endswith("/conda-forge")
 
@@ -72,7 +73,7 @@ def test_a_mirror_is_used_but_must_serve_the_pinned_file(tmp_path: Path) -> None
     with serving(server := ThreadingHTTPServer(("127.0.0.1", 0), handler)):
         environ = {"CONDA_CHANNEL_ALIAS": f"http://127.0.0.1:{server.server_port}/"}
         with pytest.raises(TrustError):
-            conda.download_package("a.conda", "0" * 64, tmp_path / "cache", environ)
+            download_package("a.conda", "0" * 64, tmp_path / "cache", environ)
         checksum = hashlib.sha256(b"content").hexdigest()
-        path = conda.download_package("a.conda", checksum, tmp_path / "cache", environ)
+        path = download_package("a.conda", checksum, tmp_path / "cache", environ)
     assert path.read_bytes() == b"content"

@@ -66,8 +66,9 @@ def upload_packages(request: UploadPackages) -> None:
             publisher = Publisher(
                 depot, keys, [tree.root.artifacts], channel=None, force=False, watch=lambda _: None
             )
-            for path in request.paths:
-                await publisher.publish(Path(path))
+            # The release comes last. Its dependencies are uploaded only if the depot lacks them,
+            # because a colleague may have signed the same conda-forge package with another key.
+            await publisher.publish(Path(request.paths[-1]))
 
     asyncio.run(upload())
 

@@ -1,0 +1,1 @@
+"""Solve, lock, download and link the conda-forge packages that a plan depends on."""

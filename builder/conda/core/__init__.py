@@ -1,0 +1,1 @@
+"""Decisions about conda-forge packages. These modules perform no I/O."""

@@ -1,0 +1,76 @@
+"""Add a plan's conda-forge dependencies to its resolved dependencies, and keep its lock current."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from builder.conda.core.environment import Environment, list_requests
+from builder.conda.lock import read_lock, write_lock
+from builder.conda.update import choose_environments, is_same_list
+from builder.execution.deps import ResolvedDependencies
+from builder.execution.options import Options
+from builder.execution.reporter import Reporter
+from builder.plan.conda_dependency import CONDA_PREFIX
+from builder.plan.model import Plan
+from builder.source.scheme import FetchContext
+from builder.steps.conda_package import provide_environment
+from hart.installed.tree import InstalledPackage
+from hart.target import host_target
+
+
+def add_conda_dependencies(
+    resolved: ResolvedDependencies,
+    plan: Plan,
+    lock_path: Path | None,
+    options: Options,
+    reporter: Reporter,
+    *,
+    is_running: bool = False,
+) -> ResolvedDependencies:
+    """Install the plan's environments, and write the lock file once all of them are installed.
+
+    `is_running` means that a plan.sh may have changed its lists since the build started. The lock
+    then keeps the environments for the original lists too.
+    """
+    assert plan.origin is not None
+    requests = list_requests(
+        plan.conda_deps, plan.conda_build_deps, target=options.target, build_target=host_target()
+    )
+    locked = read_lock(lock_path) if lock_path else []
+    context = FetchContext(
+        plan_dir=Path(), cache=options.root.sources, environ=options.environ, report=reporter.note
+    )
+    environments = choose_environments(requests, locked, context)
+    for environment in environments:
+        package = provide_environment(environment, plan.origin, options, reporter)
+        resolved = _add_package(resolved, environment, package)
+    if lock_path and (added := [entry for entry in environments if entry not in locked]):
+        kept = [
+            entry
+            for entry in read_lock(lock_path)  # A build for another target may have changed it.
+            if is_running or not any(is_same_list(entry, new.request) for new in added)
+        ]
+        write_lock(lock_path, [*kept, *added])
+        reporter.note(f"wrote {lock_path}; commit this file")
+    return resolved
+
+
+def _add_package(
+    resolved: ResolvedDependencies, environment: Environment, package: InstalledPackage
+) -> ResolvedDependencies:
+    def extend(packages: tuple[InstalledPackage, ...]) -> tuple[InstalledPackage, ...]:
+        return packages if package in packages else (*packages, package)
+
+    aliases = {
+        alias: package
+        for dependency in environment.request.dependencies
+        for alias in (dependency.name, f"{CONDA_PREFIX}{dependency.name}", str(dependency))
+    }
+    # A name that is in both lists refers to the runtime dependency, which is added first.
+    resolved = replace(resolved, aliases={**aliases, **resolved.aliases})
+    if environment.role == "deps":
+        return replace(resolved, run=extend(resolved.run), run_closure=extend(resolved.run_closure))
+    return replace(
+        resolved, build=extend(resolved.build), build_closure=extend(resolved.build_closure)
+    )
