@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 from builder.build_state import Session
 from builder.conda.lock import get_lock_path
 from builder.execution.builddir import claimed
-from builder.execution.deps import ResolvedDependencies, resolve
+from builder.execution.deps import ResolvedDependencies
 from builder.execution.environment import epoch_to_release, release_to_epoch
 from builder.execution.host_tools.host_packages import HostPackage
 from builder.execution.options import Options
@@ -43,7 +43,7 @@ from builder.source import cache, folder
 from builder.source.scheme import FetchContext
 from builder.steps import buildcache, plan_sh_steps, plan_steps
 from builder.steps.assemble import BuiltArtifact, copy_to_results
-from builder.steps.conda_dependencies import add_conda_dependencies
+from builder.steps.conda_dependencies import resolve_with_conda
 from builder.steps.isolate import run_isolated
 from hart.ident import ORIGIN, RELEASE, Ident
 from hart.root import Root
@@ -425,12 +425,9 @@ def resolve_deps(
     `is_running` means that a plan.sh asks again during its build.
     """
     plan = with_included(plan, options, target, reporter)
-    resolved = resolve(plan.build_deps, plan.deps, options, target, reporter.note, known=known)
-    if not plan.conda_deps and not plan.conda_build_deps:
-        return resolved
     lock_path = get_lock_path(place) if place else None
-    return add_conda_dependencies(
-        resolved, plan, lock_path, replace(options, target=target), reporter, is_running=is_running
+    return resolve_with_conda(
+        plan, known, lock_path, replace(options, target=target), reporter, is_running=is_running
     )
 
 

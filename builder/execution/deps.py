@@ -248,12 +248,7 @@ def install_or_find(
         if to_install
         else {}
     )
-    # Fall back to the host only for packages that the depot doesn't have in any channel.
-    unpublished = [
-        dependency
-        for dependency, error in not_found.items()
-        if is_package_missing(error, dependency) and not error.data.get("channels")
-    ]
+    unpublished = select_unpublished(not_found)
     host_packages |= find_host_packages(
         (dependency for dependency in unpublished if dependency not in all_runtime_deps),
         path,
@@ -270,6 +265,28 @@ def install_or_find(
             unresolved, all_runtime_deps, find_host_packages(runtime_deps, path, architecture)
         )
     return host_packages
+
+
+def list_unpublished(
+    dependencies: Sequence[Ident], tree: InstalledTree, options: Options, say: Callable[[str], None]
+) -> list[Ident]:
+    """Return the dependencies that are neither on this machine nor in the depot."""
+    missing = [
+        dependency
+        for dependency in dependencies
+        if prefer_built_release(dependency, options.built) not in options.built
+        and tree.find(dependency) is None
+    ]
+    return select_unpublished(install(missing, tree, options, tree.target, say)) if missing else []
+
+
+def select_unpublished(errors: Mapping[Ident, NotFoundError]) -> list[Ident]:
+    """Return the packages that the depot has in no channel. Only these may be replaced."""
+    return [
+        dependency
+        for dependency, error in errors.items()
+        if is_package_missing(error, dependency) and not error.data.get("channels")
+    ]
 
 
 def is_package_missing(error: NotFoundError, dependency: Ident) -> bool:
@@ -314,6 +331,7 @@ def build_not_found_error(
         f"dependency {', '.join(map(str, errors))}",
         ", and ".join(causes),
         next="; or ".join(advice),
+        unpublished=[str(dependency) for dependency in select_unpublished(errors)],
     )
 
 

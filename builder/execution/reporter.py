@@ -38,9 +38,16 @@ class Reporter:
         self.live_line: LiveLine | None = None
         self.step = ""
         self.started_s = 0.0
+        self._noted: set[str] = set()
 
     def note(self, text: str) -> None:
         write_stderr_line(text)
+
+    def note_once(self, text: str) -> None:
+        """Print a note unless this method has already printed it."""
+        if text not in self._noted:
+            self._noted.add(text)
+            self.note(text)
 
     def warning(self, text: str) -> None:
         warn(text)

@@ -1,22 +1,59 @@
-"""Add a plan's conda-forge dependencies to its resolved dependencies, and keep its lock current."""
+"""Resolve a plan's dependencies, including those from conda-forge, and keep its lock current."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
+from typing import cast
 
 from builder.conda.core.environment import Environment, list_requests
+from builder.conda.core.habitat_names import suggest_dependencies
 from builder.conda.lock import read_lock, write_lock
+from builder.conda.substitution import add_original_names, apply_substitutions, choose_substitutions
 from builder.conda.update import choose_environments, is_same_list
-from builder.execution.deps import ResolvedDependencies
+from builder.execution.deps import ResolvedDependencies, resolve
+from builder.execution.host_tools.host_packages import HostPackage
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.plan.conda_dependency import CONDA_PREFIX
 from builder.plan.model import Plan
 from builder.source.scheme import FetchContext
 from builder.steps.conda_package import provide_environment
+from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from hart.target import host_target
+from steadlib.errors import NotFoundError
+
+
+def resolve_with_conda(
+    plan: Plan,
+    known: Iterable[HostPackage],
+    lock_path: Path | None,
+    options: Options,
+    reporter: Reporter,
+    *,
+    is_running: bool,
+) -> ResolvedDependencies:
+    """Resolve all dependencies. See `resolve_deps` in builder/build.py for the parameters."""
+    is_locked = lock_path is not None and lock_path.exists()
+    substitutions = choose_substitutions(plan, options, reporter.note_once, is_locked=is_locked)
+    plan = apply_substitutions(plan, substitutions)
+    try:
+        resolved = resolve(
+            plan.build_deps, plan.deps, options, options.target, reporter.note_once, known=known
+        )
+    except NotFoundError as error:
+        unpublished = map(Ident.parse, cast("list[str]", error.data.get("unpublished", [])))
+        if suggestions := [name for ident in unpublished for name in suggest_dependencies(ident)]:
+            error.data["suggestions"] = suggestions
+            error.next = f"try {' or '.join(suggestions)} in the plan; or {error.next}"
+        raise
+    if plan.conda_deps or plan.conda_build_deps:
+        resolved = add_conda_dependencies(
+            resolved, plan, lock_path, options, reporter, is_running=is_running
+        )
+    return add_original_names(resolved, substitutions, reporter.note_once)
 
 
 def add_conda_dependencies(

@@ -71,14 +71,7 @@ class HostPackage:
     @property
     def aliases(self) -> tuple[str, ...]:
         """The names by which steps can look up the dependency's path."""
-        names = [
-            str(self.declared_ident),
-            str(self.declared_ident.family),
-            self.declared_ident.name,
-        ]
-        if self.declared_ident.version:
-            names.append(f"{self.declared_ident.name}/{self.declared_ident.version}")
-        return tuple(dict.fromkeys(names))
+        return list_aliases(self.declared_ident)
 
     @property
     def identity(self) -> str:
@@ -86,6 +79,14 @@ class HostPackage:
 
     def __str__(self) -> str:
         return f"{self.declared_ident} ({self.identity})"
+
+
+def list_aliases(dependency: Ident) -> tuple[str, ...]:
+    """Return the spellings of a dependency that `pkg_path_for` accepts."""
+    names = [str(dependency), str(dependency.family), dependency.name]
+    if dependency.version:
+        names += [f"{name}/{dependency.version}" for name in names[1:]]
+    return tuple(dict.fromkeys(names))
 
 
 def describe_host_packages(packages: Iterable[HostPackage]) -> str:
