@@ -99,6 +99,7 @@ nav:
       - Packages:
           - reference/plan.md
           - reference/building.md
+          - reference/dependencies.md
           - reference/checks.md
           - reference/attestations.md
           - reference/export.md

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -53,6 +53,8 @@ from steadlib.messages import to_plain
 
 if TYPE_CHECKING:
     from builder.detect.plan_text import GeneratedPlan
+
+STARTS_MAX = 3  # A plan.sh can add dependencies before and after it loads its scaffolding.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -300,11 +302,16 @@ def _load_validated(
     return plan, prepare_for_packaging(plan, folder), text
 
 
+class _RemountNeededError(Exception):
+    """A running plan.sh has asked for conda-forge packages that its sandbox cannot see."""
+
+
 def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
     """Run the plan's steps, and return the package's final ident and its artifact.
 
     A plan.sh can change its version and its dependencies while it runs.
     """
+    mounted = {package.ident: package for package in session.dependencies.direct}
 
     def resolve_again(plan: Plan, known: Iterable[HostPackage]) -> ResolvedDependencies:
         resolved = resolve_deps(
@@ -318,6 +325,9 @@ def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
         )
         if not set(resolved.idents) <= set(session.dependencies.idents):
             session.inputs.mark_unknown("the plan adds dependencies while it runs")
+        if any(package.ident not in mounted for package in resolved.aliases.values()):
+            mounted.update((package.ident, package) for package in resolved.direct)
+            raise _RemountNeededError
         return resolved
 
     def run(isolated: Session) -> tuple[Ident, BuiltArtifact]:
@@ -327,7 +337,20 @@ def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
             return plan_sh_steps.run(isolated, resolve_again)
         return session.ident, plan_steps.run(isolated)
 
-    return run_isolated(session, run)
+    for _ in range(STARTS_MAX):
+        with suppress(_RemountNeededError):
+            return run_isolated(session, run)
+        session.reporter.clear()
+        session.reporter.note("restarting the build with the dependencies that the plan has added")
+        session.directory.reset()
+        # The plan resolves its dependencies again, so these only select the sandbox's mounts.
+        dependencies = replace(session.dependencies, build=tuple(mounted.values()))
+        session = replace(session, dependencies=dependencies)
+    raise PlanError(
+        str(session.plan_location.file),
+        "asks for different dependencies each time it runs",
+        next="list them in pkg_deps and pkg_build_deps",
+    )
 
 
 def refuse(plan: Plan, folder: Folder, place: PlanPlace, reporter: Reporter) -> None:

@@ -1,0 +1,58 @@
+import pytest
+
+from builder.conda.core.environment import list_requests, list_specs
+from builder.conda.core.habitat_names import EQUIVALENTS, find_equivalents
+from builder.plan.conda_dependency import CondaDependency
+from hart.ident import Ident
+from hart.target import Target
+from steadlib.errors import FormatError
+
+
+@pytest.mark.parametrize(
+    ("text", "specs"),
+    [
+        ("conda:llama.cpp", ["llama.cpp *"]),
+        ("conda:ImageMagick/7", ["imagemagick 7.*"]),
+        ("conda:tzdata/2026c", ["tzdata 2026c.*"]),
+        ("conda:python/3.12,3.10+", ["python 3.12.*", "python >=3.10"]),
+        ("conda:python/3.10-3.12", ["python >=3.10,<3.13.0a0"]),
+    ],
+)
+def test_versions_become_match_specifications(text, specs):
+    assert list_specs(CondaDependency.parse(text)) == specs
+
+
+@pytest.mark.parametrize("text", ["", "a/", "a=1", "a/>=1", "a/1/2", "other::a", "a/1,", "a/1..2+"])
+def test_other_syntax_is_refused(text):
+    with pytest.raises(FormatError):
+        CondaDependency.parse(f"conda:{text}")
+
+
+def test_a_cxx_compiler_adds_its_library_to_the_runtime_dependencies():
+    arm, x86 = Target.AARCH64_LINUX, Target.X86_64_LINUX
+    requests = list_requests([], [CondaDependency("gxx")], target=arm, build_target=x86)
+    assert [(request.target, request.requires) for request in requests] == [
+        (arm, ("conda:libstdcxx",)),
+        (x86, ("conda:gxx",)),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("ident", "equivalent"),
+    [
+        ("core/python39", "python/3.9"),
+        ("core/ruby3_1", "ruby/3.1"),
+        ("core/jre8", "openjdk/8"),
+        ("core/go22", "go/1.22"),
+        ("core/node/8.9.0/20171108183302", "nodejs/8.9.0,8"),
+        ("core/cacerts/2021.10.26", "ca-certificates"),
+    ],
+)
+def test_a_core_name_keeps_its_version(ident, equivalent):
+    assert find_equivalents(Ident.parse(ident)) == (CondaDependency.parse(equivalent),)
+
+
+def test_only_the_core_origin_is_mapped():
+    for name in EQUIVALENTS:
+        assert find_equivalents(Ident("core", name)) is not None
+        assert find_equivalents(Ident("acme", name)) is None

@@ -1,0 +1,256 @@
+"""Builds of plans that depend on conda-forge packages."""
+
+import base64
+import json
+import subprocess
+
+import pytest
+
+from builder.conda.core.environment import SUBDIRS
+from builder.conda.lock import read_lock
+from builder.outputs.export.packages import select_packages
+from builder.steps.pin import pin
+from hart.evidence.bundle import beside
+from hart.installed.tree import InstalledTree
+from hart.keys.cache import generate_signing_pair
+from hart.package import read_artifact
+from hart.root import Root
+from hart.target import host_target
+from steadlib.errors import (
+    ConflictError,
+    NotFoundError,
+    TrustError,
+    UnavailableError,
+    UsageError,
+)
+from tests.builder.conda.mirror import NATIVE, render_plan
+from tests.depot.simulator import Simulator
+
+pytestmark = pytest.mark.slow
+(OTHER_TARGET,) = SUBDIRS.keys() - {host_target()}
+
+
+def build_environment(workshop, plan, **changes):
+    (ident,) = read_artifact(workshop.build(plan, **changes).path).metadata.deps
+    return InstalledTree(workshop.root, changes.get("target")).get(ident)
+
+
+def get_artifact(workshop, package):
+    return workshop.root.artifacts / package.ident.archive_name(package.metadata.target)
+
+
+def pin_plan(workshop, plan, **options):
+    environ = workshop.options.environ
+    cache = workshop.root.sources
+    return pin(plan, cache=cache, environ=environ, allow_private=False, say=print, **options)
+
+
+@pytest.fixture
+def plan(workshop):
+    return workshop.plan(render_plan(["conda:tool"]))
+
+
+def test_steps_and_templates_find_the_packages(mirror, workshop):
+    mirror.add("compiler", "2.0")
+    install = '"$(pkg_path_for conda:tool)/bin/tool" >"$out/tool"; compiler >"$out/compiler"'
+    text = render_plan(["conda:tool/1"], ["conda:compiler"], install=install)
+    plan = workshop.plan(text, hooks__run='#!/bin/sh\nexec {{pkgPathFor "conda:tool"}}/bin/tool\n')
+    app = workshop.install(workshop.build(plan))
+    (runtime,) = app.metadata.tdeps
+    assert (app.path / "tool").read_text().split() == ["1.0", str(workshop.root.package(runtime))]
+    assert (app.path / "compiler").read_text().startswith("2.0")
+    assert f'pkgPathFor "{runtime}"' in (app.path / "hooks/run").read_text()
+
+
+def test_packages_are_solved_for_the_oldest_glibc(mirror, workshop, plan):
+    mirror.add("tool", "2.0", depends=["__glibc >=2.34"])
+    mirror.add("tool", "3.0", depends=["__glibc >=2.35"])
+    workshop.build(plan)
+    assert read_lock(plan / "conda.lock")[0].versions == {"tool": "2.0"}
+
+
+def test_a_second_build_shares_the_package_and_sends_no_request(mirror, workshop, plan):
+    first = build_environment(workshop, plan)
+    mirror.requests.clear()
+    assert workshop.build(plan, if_changed=True).reused
+    assert build_environment(workshop, plan) == first
+    assert mirror.requests == []
+
+
+def test_another_machine_builds_the_same_bytes_from_the_lock(mirror, workshop, plan, tmp_path):
+    first = build_environment(workshop, plan)
+    assert "127.0.0.1" not in (plan / "conda.lock").read_text()
+    mirror.add("tool", "2.0")
+    mirror.requests.clear()
+    other = mirror.create_workshop(tmp_path / "another-machine")
+    second = build_environment(other, plan, now_s=1.9e9)
+    assert get_artifact(workshop, first).read_bytes() == get_artifact(other, second).read_bytes()
+    assert set(mirror.requests) <= mirror.files.keys()
+
+
+def test_the_package_is_taken_from_the_depot_if_it_is_there(mirror, workshop, plan, tmp_path):
+    first = build_environment(workshop, plan)
+    mirror.files.clear()
+    with Simulator() as depot:
+        depot.add(get_artifact(workshop, first), "unstable")
+        other = mirror.create_workshop(tmp_path / "other")
+        assert build_environment(other, plan, depot_url=depot.url).ident == first.ident
+
+
+def test_a_new_dependency_keeps_the_locked_versions_until_pin_updates_them(mirror, workshop, plan):
+    workshop.build(plan)
+    mirror.add("tool", "2.0")
+    mirror.add("extra", "1.0")
+    workshop.build(workshop.plan(render_plan(["conda:tool", "conda:extra"])))
+    (locked,) = read_lock(plan / "conda.lock")
+    assert locked.versions == {"base": "1.0", "extra": "1.0", "tool": "1.0"}
+    assert pin_plan(workshop, plan).conda_lock == plan / "conda.lock"
+    assert read_lock(plan / "conda.lock")[0].versions == {"extra": "1.0", "tool": "2.0"}
+    assert pin_plan(workshop, plan).conda_lock is None
+
+
+def test_the_package_works_verifies_and_exports_under_any_root(workshop, plan, tmp_path):
+    artifact = get_artifact(workshop, build_environment(workshop, plan))
+    tree = InstalledTree(Root(tmp_path / "host/hab"))
+    package = tree.install(artifact, workshop.keys.public)
+    assert subprocess.check_output(package.path / "bin/tool", text=True) == f"1.0 {package.path}\n"
+    binary = package.path / "lib/base.bin"
+    assert binary.read_bytes() == f"\0{package.path}/share".ljust(263, "\0").encode() + b"end"
+    assert tree.verify(package, workshop.keys.public) == []
+    entries = select_packages([package], None, tree).iter_entries(package)
+    (exported,) = (entry for entry in entries if entry.name.endswith("/bin/tool"))
+    assert exported.data.split()[-1] == f"/hab/pkgs/{package.ident}".encode()
+    binary.write_bytes(binary.read_bytes().replace(b"end", b"bad"))
+    problems = tree.verify(package, workshop.keys.public)
+    assert [problem.path for problem in problems] == ["lib/base.bin"]
+
+
+@pytest.mark.parametrize("root", ["with space", "x" * 200], ids=["space", "long"])
+def test_a_root_that_the_programs_cannot_use_is_refused(workshop, plan, tmp_path, root):
+    artifact = get_artifact(workshop, build_environment(workshop, plan))
+    tree = InstalledTree(Root(tmp_path / root))
+    with pytest.raises(UsageError):
+        tree.install(artifact, workshop.keys.public)
+    assert tree.list() == []
+
+
+def test_no_script_of_a_package_runs(mirror, workshop, plan, tmp_path):
+    script = f"#!/bin/sh\ntouch {tmp_path}/ran\n"
+    files = dict.fromkeys(
+        ("bin/.tool-post-link.sh", "bin/.tool-pre-link.sh", "hooks/install"), script
+    )
+    files["etc/conda/activate.d/tool.sh"] = script + 'export TOOL_HOME="${CONDA_PREFIX}/bin"\n'
+    mirror.add("tool", "2.0", files=files)
+    package = build_environment(workshop, plan)
+    assert not (tmp_path / "ran").exists()
+    assert not (package.path / "hooks").exists()
+    assert package.metadata.runtime_environment["TOOL_HOME"] == f"{package.path}/bin"
+
+
+def test_the_sbom_lists_each_component_with_its_license(workshop, plan):
+    envelope = json.loads(beside(workshop.build(plan).path).read_text().splitlines()[0])
+    components = json.loads(base64.b64decode(envelope["payload"]))["predicate"]["components"]
+    licenses = {
+        entry["name"]: entry["licenses"]
+        for entry in components
+        if entry["purl"].startswith("pkg:conda/")
+    }
+    assert licenses == {name: [{"license": {"id": "MIT"}}] for name in ("base", "tool")}
+    assert (build_environment(workshop, plan).path / "licenses/base/LICENSE").is_file()
+
+
+def test_a_cross_build_links_the_packages_of_its_target(mirror, workshop):
+    mirror.add("tool", "1.5", subdir=SUBDIRS[OTHER_TARGET])
+    plan = workshop.plan(render_plan(["conda:tool"], install="! command -v tool"))
+    pin_plan(workshop, plan)
+    assert build_environment(workshop, plan, target=OTHER_TARGET).metadata.target == OTHER_TARGET
+    versions = {entry.target: entry.versions["tool"] for entry in read_lock(plan / "conda.lock")}
+    assert versions == {host_target(): "1.0", OTHER_TARGET: "1.5"}
+
+
+def test_a_library_and_its_application_may_lock_different_versions(mirror, workshop):
+    workshop.install(
+        workshop.build(workshop.plan(render_plan(["conda:tool"], name="lib"), name="lib"))
+    )
+    mirror.add("tool", "2.0")
+    plan = workshop.plan(render_plan(["acme/lib", "conda:tool"]))
+    app = workshop.install(workshop.build(plan))
+    environ = InstalledTree(workshop.root).environment(app, {})
+    assert subprocess.check_output("tool", env=environ).startswith(b"2.0")
+    workshop.build(workshop.plan(render_plan(["acme/app"], name="top"), name="top"))
+
+
+def test_a_revoked_key_causes_one_new_release(workshop, plan):
+    first = build_environment(workshop, plan)
+    workshop.keys.revoke(workshop.keys.latest_secret("acme").key)
+    workshop.keys.store_pair(generate_signing_pair("acme", "20990101000000"))
+    second = build_environment(workshop, plan)
+    assert second.ident != first.ident
+    assert InstalledTree(workshop.root).verify(second, workshop.keys.public) == []
+    assert build_environment(workshop, plan) == second
+
+
+def test_an_origin_named_conda_keeps_its_meaning(mirror, workshop):
+    plan = workshop.plan(render_plan(["conda/tool"]))
+    with pytest.raises(NotFoundError) as caught:
+        workshop.build(plan)
+    assert caught.value.data["suggestions"] == ["conda:tool"]
+    workshop.keys.store_pair(generate_signing_pair("conda", "20260101000000"))
+    own = workshop.build(workshop.plan(render_plan([], name="tool"), name="own"), origin="conda")
+    assert build_environment(workshop, plan).ident == own.ident
+    assert mirror.requests == []
+
+
+def assert_nothing_is_left(workshop, plan):
+    assert workshop.leftovers() == []
+    assert not (plan / "conda.lock").exists()
+    assert {path.name for path in workshop.root.sources.iterdir()} <= {"conda-index"}
+
+
+@pytest.mark.parametrize(
+    ("deps", "error", "data"),
+    [
+        (["conda:toool"], NotFoundError, {"suggestions": ["conda:tool"]}),
+        (["conda:tool/9"], NotFoundError, {"versions": ["1.0"]}),
+        (["conda:foreign"], NotFoundError, {"targets": [OTHER_TARGET]}),
+        (["conda:tool/1", "conda:demanding"], ConflictError, {}),
+    ],
+)
+def test_a_request_without_a_solution_leaves_nothing(mirror, workshop, deps, error, data):
+    mirror.add("foreign", "1.0", subdir=SUBDIRS[OTHER_TARGET])
+    mirror.add("demanding", "1.0", depends=["tool >=2"])
+    plan = workshop.plan(render_plan(deps))
+    with pytest.raises(error) as caught:
+        workshop.build(plan)
+    assert caught.value.data == data
+    assert_nothing_is_left(workshop, plan)
+
+
+def test_a_wrong_hash_leaves_nothing(mirror, workshop, plan):
+    mirror.files = dict.fromkeys(mirror.files, b"other content")
+    with pytest.raises(TrustError):
+        workshop.build(plan)
+    assert_nothing_is_left(workshop, plan)
+
+
+def test_an_interrupted_download_leaves_nothing_and_can_be_repeated(mirror, workshop, plan):
+    mirror.is_truncating = True
+    with pytest.raises(UnavailableError):
+        workshop.build(plan)
+    assert_nothing_is_left(workshop, plan)
+    mirror.is_truncating = False
+    workshop.build(plan)
+
+
+def test_a_mirror_without_the_channel_is_unavailable(mirror, workshop, plan):
+    mirror.records.clear()
+    with pytest.raises(UnavailableError):
+        workshop.build(plan)
+
+
+def test_a_cached_file_does_not_pass_for_another_version(workshop, plan):
+    workshop.build(plan)
+    lock = plan / "conda.lock"
+    lock.write_text(lock.read_text().replace(f"{NATIVE}/tool-1.0", f"{NATIVE}/tool-1.1"))
+    with pytest.raises(TrustError):
+        workshop.build(plan)

@@ -1,0 +1,34 @@
+import pytest
+
+from builder.conda.core.environment import Environment, LockedPackage
+from builder.conda.lock import read_lock, render_lock
+from hart.target import Target
+from steadlib.errors import PlanError
+
+PACKAGE = LockedPackage("linux-64/x264-1!164.3-h1_2.tar.bz2", "a" * 64, 'GPL "2"')
+LOCKED = [Environment(Target.X86_64_LINUX, "deps", ("conda:x264",), "20260101000000", (PACKAGE,))]
+
+
+@pytest.mark.parametrize(("start", "line_end"), [("", "\n"), ("\ufeff", "\r\n")])
+def test_a_lock_is_read_as_it_was_written(tmp_path, start, line_end):
+    (tmp_path / "lock").write_text(start + render_lock(LOCKED), newline=line_end)
+    assert read_lock(tmp_path / "lock") == LOCKED
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("format = 1", "format = 2"),
+        ("packages = [", "<<<<<<< HEAD\npackages = ["),
+        ("linux-64/", "linux-64/../../other/"),
+        ("linux-64/", "linux-aarch64/"),
+        ("x86_64-linux", "x86_64-darwin"),
+        ("conda:x264", "conda:other"),
+        ("20260101", "20261301"),
+        ("aaaa", ""),
+    ],
+)
+def test_a_damaged_lock_is_refused(tmp_path, old, new):
+    (tmp_path / "lock").write_text(render_lock(LOCKED).replace(old, new))
+    with pytest.raises(PlanError):
+        read_lock(tmp_path / "lock")

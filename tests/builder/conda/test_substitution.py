@@ -1,0 +1,90 @@
+"""Habitat's core packages are replaced with conda-forge's if no depot has them."""
+
+import pytest
+
+from builder.conda.lock import read_lock
+from steadlib.errors import NotFoundError
+from tests.builder.conda.mirror import render_plan
+from tests.depot.simulator import Simulator, key_of
+
+pytestmark = pytest.mark.slow
+PLAN_SH = """\
+pkg_name=app
+pkg_version=1
+pkg_deps=(core/node18 core/glibc)
+pkg_build_deps=(core/sed)
+do_build() { :; }
+do_install() {
+  test -d "$(pkg_path_for glibc)/lib"
+  { pkg_path_for core/node18; pkg_interpreter_for node18 bin/node
+    pkg_path_for sed; } >"$pkg_prefix/paths"
+}
+"""
+
+
+def test_a_habitat_plan_finds_the_replacements_by_their_core_names(mirror, workshop, capsys):
+    for version in ("18.1", "22.1"):
+        mirror.add("nodejs", version, files={"bin/node": "#!/bin/sh\n"})
+    mirror.add("sed", "4.9", files={"share/sed": ""})
+    hook = '#!/bin/sh\nexec {{pkgPathFor "core/node18"}}/bin/node\n'
+    app = workshop.install(workshop.build(workshop.plan(PLAN_SH, file="plan.sh", hooks__run=hook)))
+    (node,), (sed,) = app.metadata.deps, app.metadata.build_deps
+    assert node.version.startswith("18.1")
+    paths = [
+        workshop.root.package(node),
+        workshop.root.package(node) / "bin/node",
+        workshop.root.package(sed),
+    ]
+    assert (app.path / "paths").read_text().split() == list(map(str, paths))
+    assert str(node) in (app.path / "hooks/run").read_text()
+    output = capsys.readouterr().err
+    assert [output.count(f"core/{name} →") for name in ("node18", "glibc", "sed")] == [1, 1, 1]
+
+
+def test_a_plan_that_adds_dependencies_while_it_runs_is_solved_once(mirror, workshop):
+    mirror.add("jq", "1.7")
+    text = (
+        "pkg_name=app\npkg_version=1\npkg_deps=(conda:tool)\n"
+        "do_begin() { pkg_deps+=(core/jq); }\ndo_build() { jq; tool; }\ndo_install() { :; }\n"
+    )
+    plan = workshop.plan(text, file="plan.sh")
+    workshop.build(plan)
+    mirror.requests.clear()
+    workshop.build(plan)
+    assert mirror.requests == []
+
+
+def test_a_depot_that_has_the_package_wins(mirror, workshop, tmp_path):
+    mirror.add("jq", "1.7")
+    publisher = mirror.create_workshop(tmp_path / "publisher")
+    pair = key_of("core")
+    for machine in (publisher, workshop):
+        machine.keys.store_pair(pair)
+    published = publisher.build(publisher.plan(render_plan([], name="jq")), origin="core")
+    plan = workshop.plan(render_plan(["core/jq"]))
+    with Simulator() as depot:
+        workshop.build(plan, depot_url=depot.url)
+        assert read_lock(plan / "conda.lock")[0].versions == {"jq": "1.7"}
+        depot.add(published.path)
+        app = workshop.install(workshop.build(plan, depot_url=depot.url))
+    assert app.metadata.deps == (published.ident,)
+
+
+def test_a_plan_that_needs_only_host_tools_still_builds_offline(mirror, workshop):
+    workshop.build(workshop.plan(render_plan([], ["core/sed"])))
+    assert mirror.requests == []
+
+
+def test_a_version_that_the_host_lacks_comes_from_the_same_series(mirror, workshop):
+    for version in ("1.19.13", "1.22.0"):
+        mirror.add("go", version)
+    plan = workshop.plan(render_plan([], ["core/go/1.19.3"], install='go >"$out/version"'))
+    assert (
+        (workshop.install(workshop.build(plan)).path / "version").read_text().startswith("1.19.13")
+    )
+
+
+def test_an_unknown_name_gets_suggestions(workshop):
+    with pytest.raises(NotFoundError) as caught:
+        workshop.build(workshop.plan(render_plan(["core/imagemagic"])))
+    assert caught.value.data["suggestions"] == ["core/imagemagick", "conda:imagemagic"]
