@@ -5,9 +5,12 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from hart.installed.c_library import OLDEST_GLIBC, is_older, parse_version
+from stead.project.agent_protocol.replies import Artifact
 from stead.project.configuration.project_file import Login
 from steadlib.errors import ConflictError, StorageError, UsageError
 from steadlib.limits import GIB, MIB
@@ -22,6 +25,7 @@ tell() { echo "stead-survey $1 $2"; }
 unit=$(systemctl cat stead.service 2>/dev/null)
 tell system "$(uname -s)"
 tell machine "$(uname -m)"
+tell glibc "$(getconf GNU_LIBC_VERSION 2>/dev/null | sed -n 's/^glibc //p')"
 tell systemd "$(ls -d /run/systemd/system 2>/dev/null)"
 tell release "$(cat /hab/projects/.release 2>/dev/null)"
 tell version "$(readlink /hab/bin/stead | sed -n 's|^/hab/pkgs/stead/stead/\([^/]*\)/.*|\1|p')"
@@ -48,6 +52,7 @@ class Survey:
     system: str
     cpu_architecture: str
     has_systemd: bool
+    glibc: str = ""  # The version is empty if it is unknown.
     stead_release: str = ""
     stead_version: str = ""
     program: str = ""
@@ -73,6 +78,7 @@ class Survey:
             system=facts.get("system", ""),
             cpu_architecture=facts.get("machine", ""),
             has_systemd=bool(facts.get("systemd")),
+            glibc=facts.get("glibc", ""),
             stead_release=facts.get("release", ""),
             stead_version=facts.get("version", ""),
             program=facts.get("program", ""),
@@ -97,6 +103,14 @@ def check_host_requirements(
             login.label,
             "is not a Linux host with systemd",
             next="see docs/reference/installation.md for other ways to run a supervisor",
+        )
+    if survey.glibc and is_older(survey.glibc, OLDEST_GLIBC) and not survey.stead_release:
+        raise UsageError(
+            login.label,
+            f"has glibc {survey.glibc}, but Stead requires {OLDEST_GLIBC}",
+            next="use a system that docs/reference/platforms.md lists",
+            needed=OLDEST_GLIBC,
+            here=survey.glibc,
         )
     if survey.root not in ("", "/hab"):
         raise ConflictError(
@@ -127,6 +141,25 @@ def check_host_requirements(
                 f"stop that program; to find it: ssh {' '.join(login.ssh_arguments)} sudo ss -ltnp"
             ),
         )
+
+
+def check_glibc(
+    artifacts: Iterable[Artifact], glibc_by_host: Mapping[Login, str], up_command: str
+) -> None:
+    """Raise UsageError if the host with the oldest glibc would refuse one of the packages."""
+    login, version = min(glibc_by_host.items(), key=lambda item: parse_version(item[1]))
+    for artifact in artifacts:
+        if is_older(version, artifact.glibc):
+            raise UsageError(
+                f"package {artifact.ident}",
+                f"requires glibc {artifact.glibc}, but {login.label} has {version}",
+                next=(
+                    "use conda: dependencies in the plan; or install the application's build "
+                    f"tools on that host, and run: {up_command} --builder {login}"
+                ),
+                needed=artifact.glibc,
+                here=version,
+            )
 
 
 def describe_changes(survey: Survey, release: str) -> list[str]:

@@ -70,7 +70,7 @@ def make_package(
         deps=needs,
         tdeps=needs,
         relocatable=True,
-        manifest=f"# {who}\n",
+        manifest=said.pop("manifest", f"# {who}\n"),
         **said,
     )
     contents = render(meta) | ({"bin/run": b"#!/bin/sh\n"} if files is None else files)

@@ -20,6 +20,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, KeyKind, PublicSigningKey, parse_key
 from hart.root import Root
 from hart.toml import dumps
+from stead.aws.image_glibc import check_image_glibc
 from stead.aws.stack_update import TEMPLATE_MAX, preview_changes
 from stead.aws.template.changes import read_changes
 from stead.aws.template.elements import Template
@@ -525,6 +526,7 @@ def build_fleet(
     fleet = add_service_roles(fleet, role_options, desired.services)
     packages = [spec.ident for spec in desired.services.values()]
     _check_depot(fleet, [spec.ident for spec in desired.services.values() if not spec.url])
+    check_image_glibc(fleet, packages, Root.choose(option=None, environ=os.environ))
     _warn_about_missing_settings(fleet, has_file=bool(file_text))
     origin_keys = tuple(map(read_public_key, key_files))
     if not origin_keys:

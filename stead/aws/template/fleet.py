@@ -68,6 +68,7 @@ class Image:
     packages: tuple[str, ...]  # The system packages to install.
     python: str  # The command that runs Python.
     root_device: str  # The device name of the root volume.
+    glibc: str
 
 
 IMAGES: Final = {
@@ -78,6 +79,7 @@ IMAGES: Final = {
         packages=("python3.11", "nftables"),
         python="python3.11",
         root_device="/dev/xvda",
+        glibc="2.34",
     ),
     "ubuntu": Image(
         parameter="/aws/service/canonical/ubuntu/server/24.04/stable/current/{}/hvm/ebs-gp3/ami-id",
@@ -86,6 +88,7 @@ IMAGES: Final = {
         packages=("python3-venv", "nftables"),
         python="python3",
         root_device="/dev/sda1",
+        glibc="2.39",
     ),
 }
 DEFAULT_INSTANCE_TYPES: Final = {"x86-64": "t3.small", "arm64": "t4g.small"}

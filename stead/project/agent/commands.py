@@ -20,6 +20,7 @@ from typing import IO, Final
 
 from hart.archive.tar_sink import open_tar_sink
 from hart.ident import Ident
+from hart.installed.c_library import parse_required_glibc
 from hart.package import read_beginning
 from hart.target import host_target
 from stead.project.agent.channel import Channel
@@ -217,7 +218,11 @@ def list_artifacts(request: operations.ListArtifacts) -> list[Artifact]:
         for dependency in metadata.deps:
             add_with_dependencies(dependency)
         by_ident[ident] = Artifact(
-            ident=str(ident), path=str(path), key=str(header.key), size=path.stat().st_size
+            ident=str(ident),
+            path=str(path),
+            key=str(header.key),
+            size=path.stat().st_size,
+            glibc=parse_required_glibc(metadata.manifest) or "",
         )
 
     add_with_dependencies(Ident.parse_full(request.ident))

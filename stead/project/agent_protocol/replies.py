@@ -83,6 +83,7 @@ class Artifact(Struct, kw_only=True):
     path: str
     key: str
     size: int
+    glibc: str = ""  # The version that the package needs. Older agents do not report it.
 
 
 class BackupStatus(Struct, kw_only=True):

@@ -25,6 +25,7 @@ from stead.project.agent_protocol.operations import (
     BuildPackage,
     CheckPackages,
     InitPlan,
+    ListArtifacts,
     Lock,
     OpenWorkplace,
     Pack,
@@ -35,6 +36,7 @@ from stead.project.agent_protocol.operations import (
 from stead.project.agent_protocol.replies import IncludedPackage, PackageUpdate
 from stead.project.configuration.project_file import Login, Project
 from stead.project.hosts import Hosts
+from stead.project.preflight import check_glibc
 from stead.project.ssh_transport.connection import Agent
 from stead.project.ssh_transport.ssh import Ssh
 from steadlib.cli.console import say
@@ -65,7 +67,11 @@ class Builder:
     The user's private signing key is stored on this machine and never leaves it.
     """
 
-    def __init__(self, hosts: Hosts, ssh: Ssh | None) -> None:
+    def __init__(
+        self, hosts: Hosts, ssh: Ssh | None, glibc_by_host: Mapping[Login, str] | None = None
+    ) -> None:
+        self._glibc_by_host = glibc_by_host
+        self._is_locked = False
         self._project = hosts.project
         self._project_dir = hosts.project_dir
         self._is_remote = ssh is not None
@@ -92,10 +98,9 @@ class Builder:
         """Build the application and return its release.
 
         If nothing has changed, return the previous release unless `force` is true. Generate a plan
-        if the project has none.
+        if the project has none. Raise UsageError if a host's glibc is too old for the release.
         """
-        # A forced rebuild follows a normal build, which has already acquired the lock.
-        if not force:
+        if not self._is_locked:
             self.agent.call(
                 Lock(
                     holder="another build of this project",
@@ -103,6 +108,7 @@ class Builder:
                 ),
                 told=say,
             )
+            self._is_locked = True
         say(f"building on {self.agent.label}")
         original_files = read_plan_files(self._project_dir)
         if self._is_remote:
@@ -122,6 +128,9 @@ class Builder:
             if self._is_remote:
                 self._fetch_plan(original_files)
         self.agent.call(TidyBuilds(home=self._build_dir, ident=release))
+        if self._glibc_by_host:
+            artifacts = self.agent.call(ListArtifacts(ident=release, folder=self.artifacts_dir))
+            check_glibc(artifacts, self._glibc_by_host, self._project.format_command("up"))
         return release
 
     def build_package(self, plan: str, *, anew: bool = False) -> str:

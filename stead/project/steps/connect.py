@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
+from hart.installed.c_library import get_host_glibc, is_older
 from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.configuration.project_file import PROJECT_FILE, Login
 from stead.project.hosts import Hosts
@@ -41,6 +42,12 @@ def connect(
     builder_ssh = connect_builder(hosts, surveys) if needs_builder else None
     reject_mixed_architectures(surveys)
     archives = install.plan_installs(surveys, yes=hosts.assume_yes)
+    glibc_by_host = {ssh.login: surveys[ssh].glibc for ssh in connections if surveys[ssh].glibc}
+    builder = None
+    if needs_builder and builder_ssh is None and archives and has_newer_glibc(glibc_by_host):
+        # The hosts may refuse the package, so find that out before anything is installed there.
+        builder = Builder(hosts, None, glibc_by_host)
+        builder.build_application()
     existing_connections = [ssh for ssh in connections if surveys[ssh].stead_release]
     new_connections = [ssh for ssh in connections if ssh not in existing_connections]
     install.install(
@@ -55,7 +62,14 @@ def connect(
     start_agents_or_raise(hosts, new_connections)
     # Restore the order of stead.toml, in which the first host is the default data host.
     hosts.configured.sort(key=lambda host: connections.index(host.ssh))
-    return (Builder(hosts, builder_ssh) if needs_builder else None), ports
+    if needs_builder and builder is None:
+        builder = Builder(hosts, builder_ssh, glibc_by_host)
+    return builder, ports
+
+
+def has_newer_glibc(glibc_by_host: Mapping[Login, str]) -> bool:
+    """Return whether this machine has a newer glibc than one of the hosts."""
+    return any(is_older(version, get_host_glibc() or "") for version in glibc_by_host.values())
 
 
 def require_all_reachable(

@@ -1,0 +1,43 @@
+"""The comparison of a fleet's packages with its image."""
+
+import pytest
+from click.testing import CliRunner
+
+from hart.installed.c_library import MANIFEST_LINE
+from hart.root import Root
+from hart.target import Target, host_target
+from stead.aws import image_glibc
+from stead.aws.cli.template import template
+from tests.depot.simulator import ident, make_package
+
+
+@pytest.mark.parametrize(
+    ("needed", "service", "image", "outcome"),
+    [
+        ("2.36", "acme/web", "amazon-linux", "warning"),
+        ("2.36", str(ident("acme/web")), "amazon-linux", "error"),
+        ("2.34", "acme/web", "amazon-linux", "ok"),
+        ("2.36", "acme/web", "ubuntu", "ok"),
+        ("2.41", "acme/web", "ubuntu", "warning"),
+        ("2.36", "acme/web/9", "amazon-linux", "ok"),
+        ("2.41", "acme/web", "/stead/prod/image", "ok"),
+    ],
+)
+def test_the_last_build_is_compared_with_the_image(
+    tmp_path, monkeypatch, needed, service, image, outcome
+) -> None:
+    warnings = []
+    monkeypatch.setenv("STEAD_ROOT", str(tmp_path))
+    monkeypatch.setattr(image_glibc, "warn", warnings.append)
+    make_package(Root(tmp_path).artifacts, "acme/web", manifest=MANIFEST_LINE.format(needed))
+    arch = "arm64" if host_target() == Target.AARCH64_LINUX else "x86-64"
+    arguments = f"--json --service {service} --image {image} --arch {arch} --url https://depot.test"
+    if not image.startswith("/"):
+        arguments += f" --archive s3://acme/stead.tar.gz --sha256 {'0' * 64}"
+    result = CliRunner().invoke(template, arguments)
+    if outcome == "error":
+        assert result.exception.data["needed"] == needed
+        assert not result.stdout
+    else:
+        assert result.exception is None
+    assert bool(warnings) == (outcome == "warning")
