@@ -4,14 +4,15 @@ apt-get runs without privileges. It uses the host's apt configuration and keys, 
 lists (see debian.py). apt resolves the dependencies, and only those that are shared libraries are
 downloaded.
 
-The packages are merged into one reproducible archive with a top-level `usr` directory. Their
-maintainer scripts are never run.
+The packages are merged into one reproducible archive with a top-level `usr` directory, which
+also holds their other top-level directories, such as `etc`. Their maintainer scripts never run.
 
 A pin is one location of a source in a plan, together with its expected checksum.
 """
 
 from __future__ import annotations
 
+import posixpath
 import re
 import tarfile
 import tempfile
@@ -23,13 +24,14 @@ from urllib.parse import unquote
 
 from builder.plan.source import Pin
 from builder.source import debian
+from builder.source.cache import sha256_of
 from builder.source.scheme import FetchContext, FetchedFile
 from builder.source.tool import extract_error, run_tool
 from hart.archive.entry_reader import read_archive
 from hart.archive.tree_writer import write_entries
 from hart.target import host_target
 from steadlib.errors import NotFoundError, UnavailableError
-from steadlib.files import translate_os_errors
+from steadlib.files import translate_os_errors, walk
 from steadlib.linux.program import run_program
 
 INSTALL_HINT: Final = "this source requires apt-get and dpkg-deb: build on Debian or Ubuntu"
@@ -48,8 +50,8 @@ EXCLUDED_LIBRARIES: Final = re.compile(
     r"|lib(?:pam|sem|sepol|audit|selinux|cap-ng|perl|gdbm|db5|llvm|z3).*"
     r"|.*-(?:perl|common)"
 )
-# Matches programs, libraries, the support files of the databases, and copyright notices.
-RUNTIME_PATHS: Final = re.compile(
+# Matches the only files that Stead 0.2 put into the archive. Plans have pinned such archives.
+FORMER_PATHS: Final = re.compile(
     r"usr/(?:s?bin|lib|share/(?:postgresql|mysql|mariadb))/.+|usr/share/doc/[^/]+/copyright"
 )
 
@@ -118,7 +120,7 @@ def fetch(pin: Pin, work_dir: Path, context: FetchContext) -> FetchedFile:
     )
     path = work_dir / "packages.tar"
     with translate_os_errors(path):
-        write_archive(tree, path)
+        write_pinned_archive(tree, path, pin.sha256)
     return FetchedFile(path, f"{main_package.name}_{main_package.version.replace(':', '.')}.tar")
 
 
@@ -206,11 +208,22 @@ def select_packages(uris: str, names: list[str]) -> list[BinaryPackage]:
     ]
 
 
-def write_archive(tree: Path, destination: Path) -> None:
-    """Write the runtime files in `tree` to a sorted archive without timestamps or owners."""
+def write_pinned_archive(tree: Path, destination: Path, sha256: str | None) -> None:
+    """Write the complete archive, unless `sha256` pins the selection of Stead 0.2."""
+    if sha256 is not None:
+        write_archive(tree, destination, is_complete=False)
+        if sha256_of(destination) == sha256:
+            return
+    write_archive(tree, destination)
+
+
+def write_archive(tree: Path, destination: Path, *, is_complete: bool = True) -> None:
+    """Write the files in `tree` to a sorted archive without timestamps or owners."""
+    files = iter_files(tree) if is_complete else iter_former_files(tree)
     with tarfile.open(destination, "w", format=tarfile.PAX_FORMAT) as archive:
-        for name, path in sorted(iter_runtime_files(tree)):
+        for name, path, link_target in sorted(files):
             entry = archive.gettarinfo(path, arcname=name)
+            entry.linkname = link_target or entry.linkname
             entry.mtime = 0
             entry.uid = entry.gid = 0
             entry.uname = entry.gname = ""
@@ -222,18 +235,34 @@ def write_archive(tree: Path, destination: Path) -> None:
                 archive.addfile(entry)
 
 
-def iter_runtime_files(tree: Path) -> Iterator[tuple[str, Path]]:
-    """Yield the archive name and the path of each file and relative symlink to keep.
+def get_archive_name(path: str) -> str:
+    """Return the name in the archive for a path relative to the root directory."""
+    return path if path.partition("/")[0] == "usr" else f"usr/{path}"
 
-    Some packages still install to `lib`, `bin` or `sbin`. Their files are placed under `usr` too.
+
+def iter_files(tree: Path) -> Iterator[tuple[str, Path, str]]:
+    """Yield the archive name, the path and any link target of each file and symlink.
+
+    Symlinks become relative. Those that point to nothing in the packages are omitted.
     """
-    for path in tree.rglob("*"):
-        name = path.relative_to(tree).as_posix()
-        if name.startswith(("lib/", "bin/", "sbin/")):
-            name = f"usr/{name}"
-        is_link = path.is_symlink()
-        if not RUNTIME_PATHS.fullmatch(name) or not (path.is_file() or is_link):
-            continue
-        if is_link and path.readlink().is_absolute():
-            continue
-        yield name, path
+    entries = list(walk(tree))
+    names = {get_archive_name(path) for path, _ in entries}
+    for path, entry in entries:
+        name, file = get_archive_name(path), tree / path
+        if entry.is_symlink():
+            target = posixpath.normpath(Path("/", path).parent / file.readlink())
+            target_name = get_archive_name(target.lstrip("/"))
+            # A link from /bin/NAME to /usr/bin/NAME would replace its own target.
+            if target_name in names and target_name != name:
+                yield name, file, posixpath.relpath(target_name, posixpath.dirname(name))
+        elif entry.is_file():
+            yield name, file, ""
+
+
+def iter_former_files(tree: Path) -> Iterator[tuple[str, Path, str]]:
+    """Yield the files and unchanged relative symlinks that Stead 0.2 selected."""
+    for path, entry in walk(tree):
+        name, file = get_archive_name(path), tree / path
+        is_kept = not file.readlink().is_absolute() if entry.is_symlink() else entry.is_file()
+        if is_kept and FORMER_PATHS.fullmatch(name):
+            yield name, file, ""

@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from builder.source.deb import extract_package, write_archive
+from builder.source.cache import sha256_of
+from builder.source.deb import extract_package, write_archive, write_pinned_archive
+from builder.source.unpack import unpack
 from steadlib.errors import FormatError
 from tests.builder.source.test_unpack import member, tar
 
@@ -56,3 +58,41 @@ def test_a_package_is_not_written_through_the_link_of_another(tmp_path: Path) ->
     with pytest.raises(FormatError, match="usr/stray"):
         extract_package(second, tree, os.environ)
     assert not (tmp_path / "stray").exists()
+
+
+def write_tree(base: Path) -> Path:
+    members = [
+        (member("./usr/bin/a", mode=0o755), b"program"),
+        (member("./usr/share/a/font", mode=0o644), b"font"),
+        (member("./etc/a.conf", mode=0o644), b"settings"),
+        (member("./usr/lib/a.conf", kind=tarfile.SYMTYPE, link="/etc/a.conf"), b""),
+        (member("./usr/lib/dangling", kind=tarfile.SYMTYPE, link="absent"), b""),
+        (member("./usr/share/a/conf", kind=tarfile.SYMTYPE, link="../../../etc/a.conf"), b""),
+        (member("./bin/a", kind=tarfile.SYMTYPE, link="/usr/bin/a"), b""),
+    ]
+    (tree := base / "tree").mkdir()
+    extract_package(write_package(base / "a.deb", members), tree, os.environ)
+    return tree
+
+
+def test_data_and_configuration_files_are_kept(tmp_path: Path) -> None:
+    write_pinned_archive(write_tree(tmp_path), tmp_path / "a.tar", None)
+    unpack(tmp_path / "a.tar", src := tmp_path / "src", name="a.tar")
+    files = (path for path in src.rglob("*") if not path.is_dir())
+    assert {str(path.relative_to(src)): path.read_text() for path in files} == {
+        "bin/a": "program",
+        "share/a/font": "font",
+        **dict.fromkeys(("etc/a.conf", "lib/a.conf", "share/a/conf"), "settings"),
+    }
+
+
+def test_checksums_of_both_selections_are_reproduced(tmp_path: Path) -> None:
+    """The literal checksum was computed by Stead 0.2."""
+    tree, archive = write_tree(tmp_path), tmp_path / "a.tar"
+    write_pinned_archive(tree, archive, None)
+    for sha256 in (
+        sha256_of(archive),
+        "0ee185dfeecda068016b4ddd1ff3917345278adb720a8a3e1bef5c80e444cea3",
+    ):
+        write_pinned_archive(tree, archive, sha256)
+        assert sha256_of(archive) == sha256
