@@ -75,6 +75,7 @@ class Built:
     logs: Path | None
     reason: str = ""
     is_cacheable: bool = True
+    host_files: tuple[tuple[str, str], ...] = ()  # The path and digest of each copied host file.
 
     def as_json(self) -> dict[str, Any]:
         """Return the data that `stead pkg build --json` prints."""
@@ -278,6 +279,7 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
         logs=directory.logs,
         reason=reason,
         is_cacheable=is_cacheable,
+        host_files=tuple(inputs.host_files.items()),
     )
 
 

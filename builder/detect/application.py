@@ -231,6 +231,7 @@ class TrialResult:
     - `needs`: the environment variables without which the program exits.
     - `refused`: the bind name of the service that the program couldn't connect to.
     - `problem`: the reason why the program didn't run. `advice` suggests a fix.
+    - `base_problem`: the reason why the program ran only with the build machine's software.
     - `depends_on_code`: whether a change to the code might make the program run.
     - `was_slow`: whether the program was so slow that another run might reveal more.
     - `unwell`: the HTTP error status that the health check path returned.
@@ -256,6 +257,7 @@ class TrialResult:
     arguments: str = ""
     beside: str | None = None
     shares: bool = False
+    base_problem: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

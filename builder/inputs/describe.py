@@ -17,6 +17,7 @@ from builder.execution.host_tools.tool_versions import read_tool_versions
 from builder.execution.options import Options
 from builder.execution.sandbox.host import find_bubblewrap
 from builder.execution.sandbox.passed_variables import select_passed_variables
+from builder.inputs import host_files
 from builder.inputs.core.description import Description, FileState, hash_value, list_changes
 from builder.inputs.files import list_files, read_git_state, read_state
 from builder.inputs.scope import find_scope, read_steps, resolve
@@ -64,12 +65,25 @@ class BuildInputs:
         search_path = options.environ.get("PATH") or HOST_PATH
         steps = read_steps(place, plan)
         settings |= _stamp_programs(steps, search_path)
+        patterns = host_files.find_copied_patterns(steps)
+        for lock in plan.locks:
+            if lock.interpreter:  # The build copies this machine's Python and its libraries.
+                patterns.add(host_files.LINKER_CACHE)
+                settings |= _stamp_programs(f"python3 python{lock.python or ''}", search_path)
+        settings |= {f"host file {path}": host_files.stamp_files(path) for path in patterns}
+        # The digests of the inputs that become known only during the build, by path.
+        self.host_files: dict[str, str] = {}
         tools = read_tool_versions(steps, search_path, options.root)
         tools |= {str(tool.declared_ident): tool.identity for tool in resolved.host_tools}
         self.description = self._refresh(
             Description(files={}, settings=settings, tools=tools, unknown=self.scope.unknown)
         )
         self._expected = self.description  # This includes the build's own corrections.
+
+    def add_host_file(self, path: str) -> None:
+        """Record a file that the build copies from this machine, or would copy if it existed."""
+        if path not in self.host_files:
+            self.host_files[path] = host_files.hash_host_file(path)
 
     def mark_unknown(self, reason: str) -> None:
         """Keep this build out of the cache."""

@@ -18,6 +18,11 @@ MARKER: Final = re.compile(
 )
 
 
+def uses_host_runtime(plan_text: str) -> bool:
+    """Return whether a plan was generated with `--host-runtime`, before or after its trial run."""
+    return re.match(r"# By stead plan init.* --host-runtime", plan_text) is not None
+
+
 def render_marker(
     kind: str | None, process: str | None, member: str, *, started: bool, own_runtime: bool = True
 ) -> str:

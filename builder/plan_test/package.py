@@ -72,5 +72,6 @@ def build_or_reuse(location: PlanPlace, options: Options, reporter: Reporter) ->
     with interruptible():
         result = build_place(location, replace(options, if_changed=True), target, reporter)
     if inputs is not None and result.is_cacheable:
+        inputs.host_files.update(result.host_files)
         buildcache.store(options.root, inputs, result.ident, result.artifact)
     return result.path, result.artifact.relocatable

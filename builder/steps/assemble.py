@@ -35,6 +35,7 @@ from builder.outputs.examined_files import FileScanner
 from builder.outputs.metadata import build_metadata, with_manifest
 from builder.plan.data_links import link_data
 from builder.plan.folder import Folder
+from builder.runtimes.shared_libraries.check import check_can_run
 from builder.runtimes.shared_libraries.intermediate import remove_intermediate
 from builder.runtimes.shared_libraries.needed_c_library import (
     find_minimum_glibc,
@@ -138,6 +139,7 @@ def record_cached_output(session: Session, tree: Path) -> None:
 def assemble(session: Session, tree: Path, report: Callable[[str], None]) -> BuiltArtifact:
     """Add the templates and metadata to the installed tree and create the artifact."""
     prepare_tree(session, tree, report)
+    check_can_run(session, tree, build_metadata(session, tree), report)
     record_cached_output(session, tree)
     return pack_tree(session, tree, report)
 

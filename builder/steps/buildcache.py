@@ -1,7 +1,8 @@
 """Find the artifact of an earlier build with the same inputs, for `pkg build --if-changed`.
 
 Each entry is named by a hash of the build's inputs (see builder/inputs). An entry is valid only as
-long as its artifact is unchanged in the artifact cache.
+long as its artifact is unchanged in the artifact cache, and so are the files that the build copied
+from this machine.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from pathlib import Path
 
 from builder.inputs.core.description import list_changes
 from builder.inputs.describe import BuildInputs
+from builder.inputs.host_files import list_changed_files
 from builder.source.folder import abbreviate_names
 from builder.steps.assemble import BuiltArtifact
 from hart.archive.package_format import PackageFormat, other_format
@@ -37,6 +39,7 @@ def explain_miss(root: Root, inputs: BuildInputs) -> str:
     try:
         last = json.loads(get_last_inputs_path(root, inputs).read_bytes())
         changes = list_changes(dict(last["entries"]), inputs.description.entries)
+        changes += list_changed_files(dict(last.get("host_files", {})))
         unknown = str(last["unknown"])
     except (OSError, ValueError, KeyError, TypeError):
         return ""
@@ -52,7 +55,11 @@ def store(root: Root, inputs: BuildInputs, ident: Ident, artifact: BuiltArtifact
     description = inputs.description
     last_path = get_last_inputs_path(root, inputs)
     make_dirs(last_path.parent)
-    last = {"entries": description.entries, "unknown": description.unknown}
+    last = {
+        "entries": description.entries,
+        "unknown": description.unknown,
+        "host_files": inputs.host_files,
+    }
     write_atomic(last_path, json.dumps(last).encode(), mode=0o600, durable=False)
     if (cache_key := description.key) is None:
         return False
@@ -63,6 +70,7 @@ def store(root: Root, inputs: BuildInputs, ident: Ident, artifact: BuiltArtifact
         "artifact": artifact.path.name,
         "blake2b": artifact.blake2b,
         "relocatable": artifact.relocatable,
+        "host_files": inputs.host_files,
         "others": {other.format: other.blake2b for other in artifact.extra_artifacts},
     }
     write_atomic(path, dumps(entry).encode())
@@ -78,6 +86,8 @@ def find(root: Root, cache_key: str) -> tuple[Ident, Path, bool] | None:
         entry = loads(path.read_text("utf-8", "replace"), thing=str(path))
         ident = Ident.parse_full(str(entry["ident"]))
         file_name = str(entry["artifact"])
+        if list_changed_files(dict(entry["host_files"])):
+            return None
         # The entry's "others" table holds the checksums of the artifact's additional formats.
         other_format_checksums = {
             PackageFormat(format_name): digest

@@ -34,6 +34,7 @@ from builder.execution.sandbox.refusals import (
     tried_local_service,
 )
 from builder.execution.sandbox.usage import ExceededError
+from builder.outputs.metadata import build_metadata
 from builder.plan.marker import MARKER
 from builder.runtimes.shared_libraries.bundle import add_host_libraries
 from builder.steps.assemble import BuiltArtifact, assemble, remove_secrets
@@ -67,7 +68,7 @@ def run(session: Session) -> BuiltArtifact:
             run_shell(session, step.name, getattr(session.plan.steps, step.name))
         if session.plan.build.host_libraries:
             with session.step("libraries") as log:
-                add_host_libraries(session, log)
+                add_host_libraries(session, build_metadata(session, session.host_paths.out), log)
         if MARKER.match(session.plan_text):  # The plan was generated and has had no trial run yet.
             from builder.detect.trial_run.first_build import correct_plan_from_trial
 

@@ -25,9 +25,9 @@ MACHINE_END: Final = 20  # The offset at which the `e_machine` field ends.
 SHT_DYNSYM = 11
 SHT_GNU_VERNEED = 0x6FFFFFFE
 SHT_GNU_VERSYM = 0x6FFFFFFF
-PT_LOAD, PT_DYNAMIC = 1, 2  # Segment types.
+PT_LOAD, PT_DYNAMIC, PT_INTERP = 1, 2, 3  # Segment types.
 # Tags in the dynamic section.
-DT_NEEDED, DT_STRTAB, DT_RPATH, DT_RUNPATH = 1, 5, 15, 29
+DT_NEEDED, DT_STRTAB, DT_SONAME, DT_RPATH, DT_RUNPATH = 1, 5, 14, 15, 29
 DYNAMIC_ENTRY_SIZE: Final = 16  # The size of an Elf64_Dyn.
 SYMBOL_SIZE: Final = 24  # The size of an Elf64_Sym.
 VERSION_INDEX_MASK: Final = 0x7FFF  # The remaining bit marks a symbol as hidden.
@@ -39,12 +39,16 @@ class Binary:
 
     `machine` is the architecture number, and `needed` lists the required libraries. `search_dirs`
     lists the directories that are searched first, in which `$ORIGIN` stands for the file's own
-    directory.
+    directory. They come from the RUNPATH if the file has one, and otherwise from the RPATH.
+    `interpreter` is the path of a program's dynamic loader.
     """
 
     machine: int
     needed: tuple[str, ...]
     search_dirs: tuple[str, ...]
+    has_runpath: bool = False
+    soname: str = ""
+    interpreter: str = ""
 
 
 def read_machine(data: bytes) -> int:
@@ -53,17 +57,17 @@ def read_machine(data: bytes) -> int:
     return int.from_bytes(data[18:MACHINE_END], byte_order)
 
 
-def parse_binary(data: bytes) -> Binary | None:
+def parse_binary(data: bytes | mmap) -> Binary | None:
     """Parse an ELF file, or return None if it is corrupt or not dynamically linked."""
-    if not data.startswith(ELF64_PREFIX):
+    if data[: len(ELF64_PREFIX)] != ELF64_PREFIX:
         return None
     try:
         return read_dynamic(data)
-    except (struct.error, ValueError):
+    except (struct.error, ValueError, OverflowError):
         return None
 
 
-def read_dynamic(data: bytes) -> Binary | None:
+def read_dynamic(data: bytes | mmap) -> Binary | None:
     """Parse the dynamic segment, or return None if the file has none."""
     (table_offset,) = unpack_from("<Q", data, 32)  # e_phoff
     entry_size, entry_count = unpack_from("<HH", data, 54)  # e_phentsize, e_phnum
@@ -87,22 +91,30 @@ def read_dynamic(data: bytes) -> Binary | None:
             string_table = offset + address - segment_address
             break
 
-    def read_strings(*tags: int) -> tuple[str, ...]:
-        positions = (string_table + value for tag, value in entries if tag in tags)
-        return tuple(
-            data[position : data.index(b"\0", position)].decode("utf-8", "replace")
-            for position in positions
-        )
+    def read_text(position: int) -> str:
+        if (end := data.find(b"\0", position)) < 0:
+            raise ValueError("the string has no end")
+        return data[position:end].decode("utf-8", "replace")
 
-    search = [
-        path for text in read_strings(DT_RPATH, DT_RUNPATH) for path in text.split(":") if path
-    ]
+    def read_strings(wanted_tag: int) -> tuple[str, ...]:
+        return tuple(read_text(string_table + value) for tag, value in entries if tag == wanted_tag)
+
+    runpath = read_strings(DT_RUNPATH)
+    search_path = ":".join(runpath or read_strings(DT_RPATH))
+    interpreters = (
+        read_text(offset) for kind, _, offset, _, _, size in segments if kind == PT_INTERP and size
+    )
     return Binary(
-        machine=read_machine(data), needed=read_strings(DT_NEEDED), search_dirs=tuple(search)
+        machine=read_machine(data[:MACHINE_END]),
+        needed=read_strings(DT_NEEDED),
+        search_dirs=tuple(filter(None, search_path.split(":"))),
+        has_runpath=bool(runpath),
+        soname="".join(read_strings(DT_SONAME)),
+        interpreter=next(interpreters, ""),
     )
 
 
-def read_dynamic_entries(data: bytes, offset: int, length: int) -> Iterator[tuple[int, int]]:
+def read_dynamic_entries(data: Content, offset: int, length: int) -> Iterator[tuple[int, int]]:
     """Yield the tag and value of each entry in the dynamic section."""
     for position in range(offset, offset + length, DYNAMIC_ENTRY_SIZE):
         tag, value = unpack_from("<QQ", data, position)

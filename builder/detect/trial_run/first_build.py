@@ -32,20 +32,23 @@ from builder.detect.trial_run.core.conclusions import (
     Facts,
     choose_health_path,
     choose_main_port,
+    compare_with_host,
     diagnose_failure,
     diagnose_missing_port,
     filter_data_paths,
     find_concurrency_problem,
     find_missing_variable,
     is_error,
+    may_need_host_software,
     should_try_other_port_settings,
 )
 from builder.detect.trial_run.core.port_trials import SECOND_INSTANCE_PORT, TRIAL_PORT
 from builder.detect.trial_run.start import SecondInstanceSettings, run_trial
+from builder.execution.reporter import Tee
 from builder.plan.data_links import link_data
 from builder.plan.folder import read_folder, read_text
 from builder.plan.hooks import prepare_for_packaging
-from builder.plan.marker import MARKER
+from builder.plan.marker import MARKER, uses_host_runtime
 from builder.plan.plan_toml import read_plan
 from builder.source.folder import compute_digest
 from hart.target import host_target
@@ -55,7 +58,7 @@ from steadlib.files import translate_os_errors, write_atomic
 
 LISTEN_TIMEOUT_S: Final = 45.0  # Long enough for a server to start listening on a busy machine.
 # The cache format version. Increase it when trial runs start to collect more information.
-CACHE_FORMAT: Final = 5
+CACHE_FORMAT: Final = 6
 DEFAULTS_FILE: Final = "default.toml"
 # A dummy value for required variables that is long enough to serve as a key.
 DUMMY_VALUE: Final = "0123456789abcdef" * 4
@@ -125,15 +128,23 @@ def get_trial_result(session: Session, application: Path) -> TrialResult:
     result = cache.result
     if result is None:
         with session.step("start") as log:
-            trial = Trial(session, application)
-            result = replace(trial.observe(), needs=tuple(trial.required_variables))
-            log.line(f"{trial.output}\n{result}")
+            is_on_host = uses_host_runtime(session.plan_text)
+            result = Trial(session, application, uses_host_software=is_on_host).run(log)
+            if not is_on_host and may_need_host_software(result):
+                host_result = Trial(session, application, uses_host_software=True).run(log)
+                result = compare_with_host(result, host_result)
         cache.store(result)
     return result
 
 
 def warn_about_failure(session: Session, result: TrialResult) -> None:
     """Print a warning if the program didn't run, with advice on how to fix it."""
+    if result.base_problem:
+        session.reporter.warning(
+            f"{session.plan.name} needs software of this machine that other hosts may lack: with "
+            f"only the base system, it {result.base_problem}; next: {advise_plan_init(session)}"
+            "add the missing software to deps, or install it on every host"
+        )
     if missing_variables := result.needs:
         session.reporter.warning(
             f"{session.plan.name} exits without {', '.join(missing_variables)}; next: "
@@ -219,8 +230,9 @@ def apply_corrections(
 class Trial:
     """A series of trial runs that determines how to set a program's port."""
 
-    def __init__(self, session: Session, application: Path) -> None:
+    def __init__(self, session: Session, application: Path, *, uses_host_software: bool) -> None:
         self.session = session
+        self.uses_host_software = uses_host_software
         # Create the symlinks into the data directory, as the finished package will have them.
         if session.plan.service is not None:
             link_data(
@@ -246,6 +258,11 @@ class Trial:
         if ready is not None and ready.kind == "http":
             # In the URL template, the path follows {{cfg.port}}.
             self.guessed_health_path = str(ready.target).rpartition("}}")[2]
+
+    def run(self, log: Tee) -> TrialResult:
+        result = replace(self.observe(), needs=tuple(self.required_variables))
+        log.line(f"{self.output}\n{result}")
+        return result
 
     def start(
         self,
@@ -275,6 +292,7 @@ class Trial:
                 asked=extra_paths,
                 environ=variables,
                 option=option,
+                uses_host_software=self.uses_host_software,
                 second=second,
             )
             self.output = observations.output

@@ -2,6 +2,7 @@
 
 A trial run starts the service once to observe its ports, its responses and the files it writes.
 The service runs in the build sandbox, without network access and with its own data directory.
+Unless the caller asks for the build machine's software, the sandbox has only the base system.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from typing import Final
 import msgspec
 
 from builder.build_state import Session
+from builder.detect.trial_run import base_root
 from builder.detect.trial_run.core.conclusions import (
     CACHE_PATH,
     COMMON_HEALTH_PATHS,
@@ -44,6 +46,7 @@ from builder.execution.sandbox.view import (
 )
 from builder.outputs.metadata import build_metadata
 from builder.plan.render import build_example_context
+from builder.runtimes.shared_libraries.installed_view import InstalledView
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.package_view import PackageView, build_pkg_context
 from hart.template.engine import compile_template
@@ -54,6 +57,7 @@ VISITOR_SCRIPT: Final = Path(__file__).with_name("visitor.py")
 TASK_DIR: Final = "/observe"  # The sandbox directory that holds the task and result files.
 # The sandbox directory that shows only the files written to the package.
 CHANGES_DIR: Final = "/changes"
+ENV: Final = "/usr/bin/env"
 TMP: Final = "/tmp"  # noqa: S108  a path inside the sandbox
 # This is only reached on a heavily loaded machine. Normally, inside.py exits sooner.
 DEADLINE_S: Final = 600.0
@@ -83,6 +87,7 @@ def run_trial(
     asked: Sequence[str],
     environ: Mapping[str, str],
     option: str,
+    uses_host_software: bool,
     second: SecondInstanceSettings | None = None,
 ) -> Facts:
     """Run the `init` and `run` hooks with the given configuration and report their behavior.
@@ -114,11 +119,19 @@ def run_trial(
         settles_s=SETTLE_DELAY_S,
         visits_s=CRAWL_DURATION_S,
     )
+    metadata = build_metadata(session, package_dir_on_host)
+    base_view = (
+        None if uses_host_software else InstalledView(session, package_dir_on_host, metadata)
+    )
+    host_path = session.options.environ.get("PATH") if uses_host_software else None
+    environ = build_service_environment(session, package_dir_on_host, host_path) | dict(environ)
+    if base_view is not None:
+        restore_library_path(task, environ)
     with translate_os_errors(work_dir):
         (work_dir / "task/task.json").write_text(json.dumps(task), "utf-8")
         for script in (INSIDE_SCRIPT, VISITOR_SCRIPT):
             (work_dir / "task" / script.name).write_bytes(script.read_bytes())
-    observations = run_inside_script(session, package_dir_on_host, work_dir, layer, environ)
+    observations = run_inside_script(session, base_view, work_dir, layer, environ)
     observations = msgspec.structs.replace(observations, written=tuple(layer.list_changes()))
     remove(work_dir)
     return observations
@@ -133,9 +146,28 @@ def create_work_dir(work_dir: Path) -> None:
         make_dirs(work_dir / name)
 
 
+def restore_library_path(task: Task, environ: Mapping[str, str]) -> None:
+    """Make the task's commands use the service's LD_LIBRARY_PATH instead of the observer's."""
+    value = environ.get("LD_LIBRARY_PATH")
+    arguments = [f"LD_LIBRARY_PATH={value}"] if value else ["-u", "LD_LIBRARY_PATH"]
+    second_commands = [task["second"]["command"]] if task["second"] else []
+    for command in (*task["commands"], *second_commands):
+        command[:0] = [ENV, *arguments]
+
+
+def build_observer_command(base_view: InstalledView | None) -> list[str]:
+    """Return the command that starts Stead's own Python in the sandbox."""
+    python, prefix = os.path.realpath(sys.executable), os.path.realpath(sys.base_prefix)
+    if base_view is None:
+        return [python]
+    root = base_root.OBSERVER_ROOT if is_under(prefix, SYSTEM_DIRS) else ""
+    library_path = base_root.build_observer_library_path(base_view, f"{root}{prefix}")
+    return [ENV, f"LD_LIBRARY_PATH={library_path}", f"{root}{python}"]
+
+
 def run_inside_script(
     session: Session,
-    package_dir_on_host: Path,
+    base_view: InstalledView | None,
     work_dir: Path,
     layer: Layer,
     environ: Mapping[str, str],
@@ -147,19 +179,19 @@ def run_inside_script(
     try:
         process.run(
             [
-                os.path.realpath(sys.executable),
+                *build_observer_command(base_view),
                 "-I",
                 f"{TASK_DIR}/{INSIDE_SCRIPT.name}",
                 f"{TASK_DIR}/task.json",
                 f"{TASK_DIR}/result.json",
             ],
             cwd=session.root.service(session.plan.name),
-            environ=build_service_environment(session, package_dir_on_host) | dict(environ),
+            environ=environ,
             log=meter,
             meter=meter,
             deadline_s=DEADLINE_S,
             holding=(session.directory.lock_fd,),
-            sandbox=layer.wrap_sandbox(build_trial_sandbox(session, work_dir, layer)),
+            sandbox=layer.wrap_sandbox(build_trial_sandbox(session, work_dir, layer, base_view)),
         )
     except ExceededError as error:
         limit_error = f"Error: the program {error.cause}"
@@ -242,10 +274,12 @@ def build_package_view(session: Session, package_dir_on_host: Path) -> PackageVi
     )
 
 
-def build_service_environment(session: Session, package_dir_on_host: Path) -> dict[str, str]:
+def build_service_environment(
+    session: Session, package_dir_on_host: Path, host_path: str | None
+) -> dict[str, str]:
     """Return the environment that a supervisor would pass to the service."""
     package = build_metadata(session, package_dir_on_host)
-    path = ":".join([*package.runtime_path, session.options.environ.get("PATH") or HOST_PATH])
+    path = ":".join([*package.runtime_path, host_path or HOST_PATH])
     return {
         **package.runtime_environment,
         "PATH": path,
@@ -257,11 +291,13 @@ def build_service_environment(session: Session, package_dir_on_host: Path) -> di
     }
 
 
-def build_trial_sandbox(session: Session, work_dir: Path, layer: Layer) -> Sandbox:
+def build_trial_sandbox(
+    session: Session, work_dir: Path, layer: Layer, base_view: InstalledView | None
+) -> Sandbox:
     """Build the sandbox for a trial run.
 
-    It contains the host's programs, the runtime dependencies, the package and its service
-    directory.
+    It contains the runtime dependencies, the package and its service directory. With `base_view`,
+    it also has the base system, and otherwise all of the host's programs.
     """
     assert session.sandbox is not None
     root = session.root
@@ -284,6 +320,10 @@ def build_trial_sandbox(session: Session, work_dir: Path, layer: Layer) -> Sandb
     python = os.path.realpath(sys.base_prefix)
     if not is_under(python, SYSTEM_DIRS):
         readonly_paths.setdefault(python, Path(python))
+    if base_view is not None:
+        base_mounts = base_root.list_base_mounts(host, base_view)
+        readonly_paths |= {path: Path(source) for path, source in base_mounts.items()}
+        host = base_root.reduce_host(host)
     request = MountRequest(
         writable={mount_point: str(path) for mount_point, path in writable_paths.items()},
         read={mount_point: str(path) for mount_point, path in readonly_paths.items()},

@@ -9,7 +9,7 @@ from hashlib import blake2b
 from typing import Final, NamedTuple
 
 # Raise this number when keys start to cover a new input, so that older entries are not found.
-KEY_FORMAT: Final = 3
+KEY_FORMAT: Final = 4
 
 
 class FileState(NamedTuple):

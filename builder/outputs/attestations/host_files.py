@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -30,10 +30,13 @@ HOST_DIRECTORIES: Final = (
 PROGRAM_OR_LIBRARY: Final = re.compile(r"(?:.*/)?(?:s?bin/[^/]+|[^/]+\.so(?:\.[\d.]+)?)")
 
 
-def find_copied_components(tree: Path, files: Mapping[str, str]) -> Iterator[Component]:
+def find_copied_components(
+    tree: Path, files: Mapping[str, str], on_copy: Callable[[str], None] = lambda _path: None
+) -> Iterator[Component]:
     """Yield the host packages whose files were copied into a tree.
 
-    `files` maps each path in the tree to its BLAKE2b-256 checksum.
+    `files` maps each path in the tree to its BLAKE2b-256 checksum. `on_copy` receives the host
+    path of each copied file.
     """
     host_paths = {
         path: digest
@@ -41,6 +44,8 @@ def find_copied_components(tree: Path, files: Mapping[str, str]) -> Iterator[Com
         if PROGRAM_OR_LIBRARY.fullmatch(name)
         for path in find_identical_host_file(tree / name, digest)
     }
+    for path in host_paths:
+        on_copy(path)
     if host_paths:
         yield from iter_owner_components(sorted(host_paths), read_os_release())
 

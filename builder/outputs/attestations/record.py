@@ -66,7 +66,7 @@ def take_inventory(session: Session, tree: Path) -> TreeInventory:
     files = parse_checksums(file_list, str(session.ident))
     detected = [
         *detect_components(tree, files, list_java_repositories(session)),
-        *host_files.find_copied_components(tree, files),
+        *host_files.find_copied_components(tree, files, session.inputs.add_host_file),
     ]
     digests = {"sha256": hashlib.sha256(file_list).hexdigest()}
     return TreeInventory(

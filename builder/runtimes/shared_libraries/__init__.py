@@ -1,1 +1,1 @@
-"""Bundle the shared libraries that a package's programs need and a minimal host lacks."""
+"""Find, bundle and check the shared libraries and interpreters that a package needs."""

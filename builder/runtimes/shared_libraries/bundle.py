@@ -8,11 +8,10 @@ relocatable. patchelf runs in the sandbox because it modifies files that build s
 from __future__ import annotations
 
 import os
-import re
 import shlex
 import shutil
 import struct
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from stat import S_IMODE, S_IWUSR
@@ -22,48 +21,42 @@ from builder.build_state import Session
 from builder.execution import process
 from builder.execution.environment import HOST_PATH
 from builder.execution.reporter import Tee
+from builder.inputs.host_files import LINKER_CACHE
 from builder.runtimes.packaged_python.c_library import lower_symbol_versions
 from builder.runtimes.packaged_python.patchelf import PATCHELF, extract_patchelf
+from builder.runtimes.shared_libraries.installed_view import InstalledView
+from builder.runtimes.shared_libraries.loader import expand_search_dirs
 from builder.runtimes.shared_libraries.missing import (
     MissingLibraries,
     build_relative_rpath,
     collect_missing_libraries,
 )
-from builder.runtimes.shared_libraries.programs import MACHINES, iter_elf_files, read_elf_file
+from builder.runtimes.shared_libraries.programs import iter_elf_files
 from builder.source.fetch import fetch_source
+from hart.metafiles import Metadata
 from steadlib.errors import BuildError, UnavailableError
-from steadlib.files import is_visible_path, make_dirs, translate_os_errors, walk
-from steadlib.linux.elf import Binary, parse_binary
-from steadlib.linux.program import run_program
+from steadlib.files import make_dirs, translate_os_errors, write_atomic
+from steadlib.linux.elf import Binary
 
 LIBRARY_DIR: Final = "host-libraries"  # Relative to the package directory.
-# Matches a line of `ldconfig -p`, such as "libz.so.1 (libc6,x86-64) => /lib/libz.so.1".
-LDCONFIG_LINE: Final = re.compile(
-    r"^\s+(?P<name>\S+) \((?:libc6,(?:x86-64|AArch64))[^)]*\) => (?P<path>/\S+)$"
-)
-STANDARD_LIBRARY_DIRS: Final = ("/usr/lib64", "/usr/lib", "/lib64", "/lib", "/usr/local/lib")
 
 
-def add_host_libraries(session: Session, log: Tee) -> None:
-    """Copy the host libraries that the package's binaries need into the package.
+def add_host_libraries(session: Session, metadata: Metadata, log: Tee) -> None:
+    """Make the package's binaries find their libraries, and copy those that no package has.
 
-    A library that cannot be found is only logged, because many packages contain binaries that are
-    never used.
+    check.py reports the libraries that cannot be found.
     """
     tree = session.host_paths.out
-    libraries = find_missing_libraries(
-        tree,
-        str(session.root.pkgs),
-        MACHINES[session.target],
-        list_host_libraries() | list_source_libraries(session.host_paths.src),
-    )
-    for name, dependent in libraries.not_found.items():
-        log.line(f"{dependent} requires {name}, which was not found in the package or on this host")
+    view = InstalledView(session, tree, metadata)
+    libraries = find_missing_libraries(session, view)
+    if libraries.not_found:  # Installing such a library changes the next build.
+        session.inputs.add_host_file(LINKER_CACHE)
     if libraries.to_copy:
         copy_libraries(libraries, tree)
-        with make_writable(tree / path for path in libraries.dependent_files):
-            patch_rpaths(session, libraries, log)
         log.line(f"libraries copied from this host: {', '.join(sorted(libraries.to_copy))}")
+    if libraries.search_dirs:
+        with make_writable(tree / view.shorten(path) for path in libraries.search_dirs):
+            patch_rpaths(session, list_patches(libraries, view, session.step_paths.out), log)
     # Let the package run on older hosts by requiring older glibc symbols where they are equivalent.
     for path, data in iter_elf_files(tree):
         # These errors mean that the file is corrupt or only starts like an ELF file.
@@ -89,58 +82,34 @@ def make_writable(files: Iterable[Path]) -> Iterator[None]:
             file.chmod(mode)
 
 
-def find_missing_libraries(
-    tree: Path, packages_dir: str, machine: int, library_paths: Mapping[str, str]
-) -> MissingLibraries:
-    """Find the shared libraries that the binaries in a tree need but do not have.
+def find_missing_libraries(session: Session, view: InstalledView) -> MissingLibraries:
+    """Find the libraries that the package lacks, and record the host's files as build inputs."""
+    work_dir = session.directory.work.resolve()
+    source_libraries = list_source_libraries(session.host_paths.src.resolve())
 
-    `packages_dir` is the directory of installed packages. `library_paths` maps the names of other
-    available libraries to their paths.
-    """
-    files = {
-        path: binary
-        for path, data in iter_elf_files(tree)
-        if (binary := parse_binary(data)) is not None
-    }
-    # `os.path` is faster than pathlib.
-    packaged_names = {os.path.basename(path) for path in iter_library_paths(tree)}  # noqa: PTH119
-
-    def is_provided(name: str, dependent: Binary) -> bool:
-        return name in packaged_names or any(
-            is_visible_path(f"{directory}/{name}")
-            for directory in dependent.search_dirs
-            if directory.startswith(f"{packages_dir}/")
-        )
-
-    def locate(name: str, dependent: Binary) -> tuple[str, Binary] | None:
+    def locate(name: str, dependent: str) -> tuple[str, Binary] | None:
+        binary = view.read_binary(dependent)
+        directories = expand_search_dirs(dependent, binary) if binary else []
         candidates = [
-            f"{directory}/{name}"
-            for directory in dependent.search_dirs
-            if directory.startswith("/")
+            f"{view.resolve(path)}/{name}" for path in directories if path.startswith("/")
         ]
-        if name in library_paths:
-            candidates.append(library_paths[name])
-        candidates.extend(f"{directory}/{name}" for directory in STANDARD_LIBRARY_DIRS)
-        for path in candidates:
-            if (library := read_file(Path(path))) is not None and library.machine == machine:
-                return path, library
+        if name in source_libraries:
+            candidates.append(source_libraries[name])
+        for path in (*candidates, *view.list_system_paths(name)):
+            if not view.is_own(path) and not Path(path).is_relative_to(work_dir):
+                session.inputs.add_host_file(path)
+            if library := view.read_binary(path):
+                return view.locate(path), library
         return None
 
-    return collect_missing_libraries(files, is_provided, machine, locate)
-
-
-def iter_library_paths(tree: Path) -> Iterator[str]:
-    """Yield the paths of the shared libraries in a tree."""
-    with translate_os_errors(tree):
-        yield from (path for path, _ in walk(tree) if ".so" in path)
-
-
-def read_file(path: Path) -> Binary | None:
-    """Parse a host library. Return None if the file is unreadable or is not an ELF file."""
-    try:
-        return parse_binary(read_elf_file(str(path)))
-    except OSError:
-        return None
+    links = [
+        link
+        for file_links in view.find_unpackaged().values()
+        for link in file_links
+        if view.is_own(link.dependent)
+    ]
+    copies_dir = f"{view.prefix}/{LIBRARY_DIR}"
+    return collect_missing_libraries(links, copies_dir, view.find_packaged_dir, locate)
 
 
 def list_source_libraries(sources: Path) -> dict[str, str]:
@@ -148,15 +117,11 @@ def list_source_libraries(sources: Path) -> dict[str, str]:
 
     These libraries take precedence over the host's own.
     """
-    return {path.name: str(path) for path in sources.glob("usr/lib/*-linux-gnu/*.so*")}
-
-
-def list_host_libraries() -> dict[str, str]:
-    """Map the names of the libraries in the dynamic loader's cache to their paths."""
-    result = run_program(["/sbin/ldconfig", "-p"], timeout_s=10.0)
-    # The lines are reversed so that the first entry for each name wins.
-    matches = (LDCONFIG_LINE.fullmatch(line) for line in reversed(result.text.splitlines()))
-    return {match["name"]: match["path"] for match in matches if match}
+    return {
+        path.name: str(path)
+        for directory in ("lib", "usr/lib")
+        for path in sources.glob(f"{directory}/*-linux-gnu/*.so*")
+    }
 
 
 def copy_libraries(libraries: MissingLibraries, tree: Path) -> None:
@@ -185,20 +150,30 @@ def obtain_patchelf(session: Session, log: Tee) -> str:
     return str(session.step_support_dir / "patchelf")
 
 
-def patch_rpaths(session: Session, libraries: MissingLibraries, log: Tee) -> None:
-    """Set the RPATH of the package's binaries so that they find the copied libraries."""
-    program = shlex.quote(obtain_patchelf(session, log))
-    out = session.step_paths.out
-    lines: list[str] = []
-    for name in libraries.to_copy:
-        library = shlex.quote(f"{out}/{LIBRARY_DIR}/{name}")
-        lines.append(f"{program} --set-rpath '$ORIGIN' {library}")
-    for path in libraries.dependent_files:
-        rpath = shlex.quote(build_relative_rpath(path, LIBRARY_DIR))
-        binary = shlex.quote(f"{out}/{path}")
-        lines.append(f"{program} --add-rpath {rpath} {binary}")
+def list_patches(
+    libraries: MissingLibraries, view: InstalledView, step_tree: Path
+) -> Iterator[list[str]]:
+    """Yield the arguments of patchelf for each file whose search path must change."""
+    for path, directories in libraries.search_dirs.items():
+        rpath = ":".join(sorted(build_relative_rpath(path, entry) for entry in directories))
+        binary = view.own_binaries.get(path)
+        if binary is None:  # This is a copy, whose search path refers to the build machine.
+            options = ["--set-rpath"]
+        elif binary.has_runpath or (binary.interpreter and not binary.search_dirs):
+            options = ["--add-rpath"]
+        else:  # A RUNPATH would disable the RPATH that this file inherits or passes on.
+            options = ["--force-rpath", "--add-rpath"]
+        yield [*options, rpath, str(step_tree / view.shorten(path))]
+
+
+def patch_rpaths(session: Session, patches: Iterable[list[str]], log: Tee) -> None:
+    """Run patchelf in the sandbox, once for each list of arguments."""
+    program = obtain_patchelf(session, log)
+    # The commands can exceed the kernel's limit for one argument, so they are passed in a file.
+    script = "".join(f"{shlex.join([program, *arguments])}\n" for arguments in patches)
+    write_atomic(session.directory.support_dir / "rpaths.sh", os.fsencode(script), durable=False)
     result = process.run(
-        ["/bin/sh", "-e", "-c", "\n".join(lines)],
+        ["/bin/sh", "-e", str(session.step_support_dir / "rpaths.sh")],
         cwd=session.step_paths.src,
         environ=session.step_environment(),
         log=log,

@@ -33,9 +33,12 @@ def find_minimum_glibcxx(symbol_versions: Iterable[str], package_dirs: Iterable[
     """Return the highest GLIBCXX version that the host's libstdc++ must have, or "".
 
     `package_dirs` holds the package's tree and its dependencies, which may bring their own library.
+    Dependencies can be huge, so only their top-level library directories are searched.
     """
     version = max(_select_versions(symbol_versions, "GLIBCXX_"), key=parse_version, default="")
-    if version and any(next(path.rglob(f"{CXX_LIBRARY}*"), None) for path in package_dirs):
+    tree, *dependencies = package_dirs
+    searches = [path.glob(f"lib*/{CXX_LIBRARY}*") for path in dependencies]
+    if version and any(map(any, [*searches, tree.rglob(f"{CXX_LIBRARY}*")])):
         return ""
     return version
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from mmap import ACCESS_READ, mmap
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +35,18 @@ def may_be_elf_file(path: str, entry: os.DirEntry[str] | Path) -> bool:
     Most files are neither, and this check is faster than opening them.
     """
     return ".so" in path or path.endswith(".node") or entry.stat().st_mode & 0o111 != 0
+
+
+@contextmanager
+def map_elf_file(path: str) -> Iterator[bytes | mmap]:
+    """Map an ELF file into memory. Yield empty bytes for any other or unreadable path."""
+    data: bytes | mmap = b""
+    with ExitStack() as stack:
+        if os.path.isfile(path):  # noqa: PTH113  pathlib raises if access is denied
+            with suppress(OSError), open(path, "rb", buffering=0) as stream:
+                if stream.read(len(ELF64_PREFIX)) == ELF64_PREFIX:
+                    data = stack.enter_context(mmap(stream.fileno(), 0, access=ACCESS_READ))
+        yield data
 
 
 def read_elf_file(path: str) -> bytes:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from msgspec import Struct, field
@@ -299,6 +300,18 @@ def diagnose_failure(observations: Facts) -> TrialResult:
         depends_on_code=True,
         was_slow=observations.init_timed_out,
     )
+
+
+def may_need_host_software(result: TrialResult) -> bool:
+    """Return whether a trial on the base system is worth repeating with the machine's software."""
+    return bool(result.problem) and result.depends_on_code and not result.was_slow
+
+
+def compare_with_host(base_result: TrialResult, host_result: TrialResult) -> TrialResult:
+    """Return the result with the machine's software, and note whether that software helped."""
+    if host_result.problem and host_result.depends_on_code:
+        return host_result
+    return replace(host_result, base_problem=base_result.problem)
 
 
 def diagnose_missing_port(observations: Facts, waited_s: float) -> TrialResult:

@@ -12,6 +12,7 @@ import pytest
 from builder.detect.folder_plan import generate_plan
 from builder.detect.trial_run import first_build, start
 from builder.execution.sandbox.host import find_bubblewrap
+from builder.plan.marker import render_marker
 from hart.toml import loads
 from tests.builder.workshop import Workshop
 
@@ -176,3 +177,29 @@ def test_a_hook_that_does_not_end_says_why(
     (plan / "hooks/init").write_text(f"#!/bin/sh\n{says}\nexec sleep 1000\n")
     workshop.build(plan.parent, environ=os.environ)
     assert why in "".join(capsys.readouterr())
+
+
+@pytest.mark.parametrize("needs_perl", [False, True])
+def test_the_trial_has_only_the_base_system(
+    workshop: Workshop, monkeypatch: pytest.MonkeyPatch, needs_perl: bool
+) -> None:
+    """A program that needs more is reported, and is then observed with the machine's software."""
+    results = []
+    monkeypatch.setattr(first_build, "warn_about_failure", lambda _, result: results.append(result))
+    plan = f"""{render_marker(None, None, "", started=False)}
+[package]
+name = "worker"
+version = "1"
+[build]
+network = false
+[service]
+run = '''
+set -e
+test -z "$LD_LIBRARY_PATH"
+bash -c 'ls / | grep usr | sed s/u/v/ | awk 1'
+{"/usr/bin/perl -e 1" if needs_perl else "test ! -e /usr/bin/perl"}
+exec sleep 600
+'''
+"""
+    workshop.build(workshop.plan(plan, server_dot_py=SERVER), environ=os.environ)
+    assert [(result.problem, bool(result.base_problem)) for result in results] == [("", needs_perl)]

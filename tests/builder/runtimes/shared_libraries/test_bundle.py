@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from builder.runtimes.shared_libraries.loader import Link
 from builder.runtimes.shared_libraries.missing import collect_missing_libraries
 from steadlib.linux.elf import Binary, parse_binary
 from tests.builder.workshop import Workshop
@@ -32,34 +33,37 @@ PLAN = """
 CODE = "#include <stdio.h>\n#include <zlib.h>\nint main(void) { puts(zlibVersion()); return 0; }\n"
 
 
-def test_only_what_neither_the_package_nor_a_host_has_is_missing() -> None:
-    """With all that such a library needs itself; nothing for other machines and C libraries."""
+def test_only_what_neither_a_package_nor_a_host_has_is_copied() -> None:
+    """The rule also applies to the libraries that a copy needs."""
 
-    def needing(*names: str, machine: int = 62) -> Binary:
-        return Binary(machine=machine, needed=names, search_dirs=())
+    def needing(*names: str) -> Binary:
+        return Binary(machine=62, needed=names, search_dirs=())
 
     host = {
-        "libvips.so.42": needing("libglib-2.0.so.0", "libc.so.6"),
+        "libvips.so.42": needing("libglib-2.0.so.0", "libc.so.6", "libz.so.1"),
         "libglib-2.0.so.0": needing("libpcre2-8.so.0"),
+        "libz.so.1": needing(),
     }
-    files = {
-        "app/image.node": needing("libvips.so.42", "libstdc++.so.6", "libown.so"),
-        "app/arm.node": needing("libvips.so.42", machine=183),
-        "app/alpine.node": needing("libvips.so.42", "libc.musl-x86_64.so.1"),
-        "app/plain": needing("libc.so.6"),
-    }
+    packaged = {"libown.so": "/p/lib", "libz.so.1": "/dependency/lib"}
     found = collect_missing_libraries(
-        files,
-        lambda name, _user: name == "libown.so",
-        62,
+        [
+            Link("/p/image.node", name, "")
+            for name in ("libvips.so.42", "libstdc++.so.6", "libown.so")
+        ],
+        "/p/copies",
+        lambda name, _user: packaged.get(name, ""),
         lambda name, _user: (f"/lib/{name}", host[name]) if name in host else None,
     )
     assert found.to_copy == {
         "libvips.so.42": "/lib/libvips.so.42",
         "libglib-2.0.so.0": "/lib/libglib-2.0.so.0",
     }
-    assert found.dependent_files == ["app/image.node"]
-    assert found.not_found == {"libpcre2-8.so.0": "libglib-2.0.so.0"}
+    assert found.search_dirs == {
+        "/p/image.node": {"/p/copies", "/p/lib"},
+        "/p/copies/libvips.so.42": {"/p/copies", "/dependency/lib"},
+        "/p/copies/libglib-2.0.so.0": {"/p/copies"},
+    }
+    assert found.not_found == {"libpcre2-8.so.0": "/p/copies/libglib-2.0.so.0"}
 
 
 def test_a_damaged_program_counts_as_none() -> None:

@@ -1,0 +1,23 @@
+"""The files that steps copy from the build machine."""
+
+from builder.inputs.host_files import find_copied_patterns, stamp_files
+
+
+def test_only_copied_system_paths_are_inputs() -> None:
+    steps = """
+    ./configure --prefix /usr && make install
+    cp -R "/usr/share/fonts" /usr/lib/libz.so* "$out"/lib
+    install -D \\
+        /opt/tool/$name "$out/usr/bin/tool"
+    cat /proc/cpuinfo
+    """
+    assert find_copied_patterns(steps) == {"/usr/share/fonts", "/usr/lib/libz.so*", "/opt/tool/*"}
+
+
+def test_a_stamp_covers_the_files_below_a_pattern(tmp_path) -> None:
+    (tmp_path / "fonts").mkdir()
+    (tmp_path / "fonts/a").write_text("old")
+    stamp = stamp_files(f"{tmp_path}/f*")
+    assert stamp_files(f"{tmp_path}/f*") == stamp
+    (tmp_path / "fonts/a").write_text("fixed")
+    assert stamp_files(f"{tmp_path}/f*") != stamp
