@@ -4,8 +4,8 @@ An application's plan lists one in `deps` as `included/NAME` or `included/NAME/V
 build that needs the package builds it and signs it with the application's origin key. Later builds
 and other applications reuse it. `stead pkg build NAME` builds an included plan on its own.
 
-To add a plan, create `plans/NAME/plan.toml` along with the usual plan files. If the version depends
-on a program on the build host or on a package index, write %version% as a placeholder and add an
-entry to `PROGRAMS` in `versions.py`. Checksums may be omitted. They are then computed from the
-files that the index lists for that version.
+To add a plan, create `plans/NAME/plan.toml` along with the usual plan files. To take its program
+from conda-forge, write `version = "%version%"` and `deps = ["conda:NAME/%version%"]`. If the
+version depends on the build host or on Debian's index, add an entry to `PROGRAMS` in `versions.py`
+instead of the dependency. Omitted checksums are computed from the files that the index lists.
 """

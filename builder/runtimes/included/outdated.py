@@ -1,8 +1,8 @@
 """Find out whether an included package lacks updates that a new build would contain.
 
 A host's security updates do not reach the programs and libraries that are bundled in packages. A
-package is outdated if its version series has a newer version, if the Debian packages that it was
-made from have changed, or if the files that it copied from the build host have been replaced.
+package is outdated if its version series has a newer version, if the conda-forge or Debian packages
+that it was made from have changed, or if the files that it copied from the build host are newer.
 """
 
 from __future__ import annotations
@@ -15,9 +15,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from builder.conda.core.environment import Environment, LockedPackage
 from builder.execution.options import Options
 from builder.plan.accepted_version import INCLUDED_ORIGIN, parse_version, satisfies
 from builder.runtimes.included import provide
+from builder.runtimes.included.conda_program import solve_program
 from builder.runtimes.included.versions import (
     PROGRAMS,
     Program,
@@ -44,6 +46,7 @@ class BundledRelease:
     requirement: str | None  # The versions that the application's plan accepts.
     manifest: str
     libraries: Sequence[str]  # The shared libraries that were copied from the build host.
+    conda_files: Sequence[str] = ()  # The conda-forge files in its dependencies.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +70,9 @@ def find_update(release: BundledRelease, options: Options) -> Update | None:
         return None
     if new_version > version:
         return Update(program=program, reason=f"version {program.version} is available")
+    if program.environment:
+        reason = describe_changed_conda_files(release.conda_files, program.environment)
+        return Update(program=program, reason=reason) if reason else None
     new_plan = provide.render_plan(ident.name, program, options)
     reason = describe_changed_debs(release.manifest, new_plan)
     if not reason and PROGRAMS[ident.name].is_copied:
@@ -90,9 +96,27 @@ def choose_newest_program(ident: Ident, requirement: str | None, context: FetchC
 
 
 def _choose_program(name: str, version: str, context: FetchContext) -> Program:
+    template = (context.plan_dir / "plan.toml").read_text("utf-8")
+    if program := solve_program(template, version, context):
+        return program
     # A first build prefers the Node.js on PATH, but a package need not wait for its update.
     program = find_node_in_npm(version, context) if name == "node" else None
     return program or choose_program_version(Ident(INCLUDED_ORIGIN, name, version), context)
+
+
+def describe_changed_conda_files(files: Sequence[str], newest: Environment) -> str:
+    """Name the packages of which a new solve has a later version or build, or return ""."""
+    if not files:
+        return "it was not built from conda-forge's packages"
+    from rattler import Version  # py-rattler is slow to import.
+
+    def rank(package: LockedPackage) -> tuple[Version, tuple[int, ...]]:
+        numbers = [part for part in package.build.split("_") if part.isdecimal()]
+        return Version(package.version), tuple(map(int, numbers))
+
+    current = {entry.name: entry for entry in (LockedPackage(file, "") for file in files)}
+    names = [new.name for new in newest.packages if rank(new) > rank(current.get(new.name, new))]
+    return f"there are updates for {', '.join(names)}" if names else ""
 
 
 def describe_changed_debs(manifest: str, new_plan: str) -> str:

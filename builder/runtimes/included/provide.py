@@ -17,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, Protocol
 
+from builder.conda.lock import LOCK_NAME, write_lock
 from builder.execution.builddir import lock_shared_package
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
 from builder.execution.deps import install, is_revoked, try_install
@@ -25,6 +26,7 @@ from builder.plan.accepted_version import INCLUDED_ORIGIN, satisfies
 from builder.plan.plan_toml import read_plan
 from builder.plan.source import Scheme
 from builder.runtimes.included import pip
+from builder.runtimes.included.conda_program import solve_program
 from builder.runtimes.included.versions import PROGRAMS, Program, choose_program_version
 from builder.runtimes.packaged_python import copy_interpreter
 from builder.source import deb
@@ -221,18 +223,18 @@ def find_installed(
 def choose_version(dependency: Ident, options: Options, report: Callable[[str], None]) -> Program:
     """Choose the version in which to build an included plan.
 
-    Plans in PROGRAMS take their version from this host or a package index. Other plans have a fixed
-    version.
+    A plan takes its version from conda-forge, or, if it is in PROGRAMS, from this host or a package
+    index. Other plans have a fixed version.
     """
+    context = build_fetch_context(options, PLANS / dependency.name)
+    template = (context.plan_dir / "plan.toml").read_text("utf-8")
+    if program := solve_program(template, dependency.version, replace(context, report=report)):
+        return program
     if dependency.name in PROGRAMS:
         # This can take up to a minute with apt.
         report(f"{dependency}: looking for a matching version on this host and in package indexes")
-        return choose_program_version(
-            dependency, build_fetch_context(options, PLANS / dependency.name)
-        )
-    plan = read_plan(
-        (PLANS / dependency.name / "plan.toml").read_text("utf-8"), thing=f"{dependency}"
-    )
+        return choose_program_version(dependency, context)
+    plan = read_plan(template, thing=f"{dependency}")
     if not satisfies(plan.version, dependency.version):
         raise NotFoundError(
             f"dependency {dependency}",
@@ -296,6 +298,8 @@ def write_temporary_plan(name: str, program: Program, options: Options) -> Itera
         )
         with translate_os_errors(plan_dir):
             file.write_text(text, "utf-8")
+        if program.environment:
+            write_lock(plan_dir / LOCK_NAME, [program.environment])
         yield plan_dir
 
 

@@ -18,6 +18,7 @@ from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from builder.conda.core.environment import Environment
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
 from builder.execution.environment import HOST_PATH
 from builder.plan.accepted_version import (
@@ -51,6 +52,7 @@ class Program:
     version: str
     executable: str = ""
     extra_debs: str = ""
+    environment: Environment | None = None  # The solved `deps`, if it is from conda-forge.
 
 
 ExtraDebsLookup = Callable[[Program, FetchContext], str]

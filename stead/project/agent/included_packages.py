@@ -27,18 +27,22 @@ def find_included_packages(tree: InstalledTree, releases: list[str]) -> list[Inc
     for release in releases:
         package = tree.get(Ident.parse(release))
         if package.ident.name in BACKING_SERVICES:
-            included.append(describe(package, None))
+            included.append(describe(tree, package, None))
             continue
         requirements = dict(DEPENDENCY_PATTERN.findall(package.metadata.manifest))
         included += [
-            describe(tree.get(ident), requirements[ident.name] or None)
+            describe(tree, tree.get(ident), requirements[ident.name] or None)
             for ident in package.metadata.deps
             if ident.name in requirements and ident.origin == package.ident.origin
         ]
     return included
 
 
-def describe(package: InstalledPackage, requirement: str | None) -> IncludedPackage:
+def describe(
+    tree: InstalledTree, package: InstalledPackage, requirement: str | None
+) -> IncludedPackage:
+    from builder.conda.lock import read_contents  # Most operations do not need the builder.
+
     built_at = datetime.strptime(str(package.ident.release), "%Y%m%d%H%M%S").replace(tzinfo=UTC)
     return IncludedPackage(
         ident=str(package.ident),
@@ -46,6 +50,9 @@ def describe(package: InstalledPackage, requirement: str | None) -> IncludedPack
         requirement=requirement,
         manifest=package.metadata.manifest,
         libraries=sorted(path.name for path in package.path.glob("host-libraries/*")),
+        conda_files=[
+            entry.file for member in tree.closure(package) for entry in read_contents(member.path)
+        ],
     )
 
 

@@ -44,6 +44,7 @@ class IncludedPackage(Struct, kw_only=True):
     requirement: str | None  # The versions that the application's plan accepts.
     manifest: str
     libraries: list[str]  # The shared libraries that were copied from the build machine.
+    conda_files: list[str] = []  # The conda-forge files in the package and its dependencies.
 
 
 class PackageUpdate(Struct, kw_only=True):

@@ -1,0 +1,40 @@
+"""Choose the version of an included plan that takes its program from conda-forge.
+
+Such a plan has `conda:NAME/%version%` in its `deps`. The whole list is solved together.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from msgspec.structs import replace
+
+from builder.conda.core.environment import Request
+from builder.conda.update import choose_environments
+from builder.plan.conda_dependency import CONDA_PREFIX, CondaDependency
+from builder.runtimes.included.versions import Program
+from builder.source.scheme import FetchContext
+from hart.toml import loads
+
+PROGRAM_DEPENDENCY: Final = re.compile(rf'"{CONDA_PREFIX}([\w.-]+)/%version%"')
+
+
+def solve_program(template: str, requirement: str | None, context: FetchContext) -> Program | None:
+    """Return the newest matching program of a plan, or None if it is not from conda-forge."""
+    match = PROGRAM_DEPENDENCY.search(template)
+    if match is None:
+        return None
+    name = match[1]
+
+    def list_requires(version: str | None) -> tuple[str, ...]:
+        text = template.replace(match[0], f'"{CondaDependency(name, version)}"')
+        deps = loads(text, thing=name)["package"]["deps"]
+        return tuple(sorted(entry for entry in deps if entry.startswith(CONDA_PREFIX)))
+
+    request = Request(context.target, "deps", list_requires(requirement))
+    [environment] = choose_environments([request], [], context)
+    version = environment.versions[name]
+    return Program(
+        version=version, environment=replace(environment, requires=list_requires(version))
+    )
