@@ -14,6 +14,7 @@ from depot.cli.options import option_or_env
 from depot.client.binlink import DEFAULT_DIR, LinkState
 from depot.client.binlink import binlink as create_links
 from hart.ident import Ident
+from hart.installed.ownership import open_downloads
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.root import Root
 from steadlib.cli import declare
@@ -49,7 +50,9 @@ def binlink(
 
     If BINARY is given, only that program is linked.
     """
-    package = InstalledTree(Root.choose(root, os.environ)).get(Ident.parse(ident))
+    tree = InstalledTree(Root.choose(root, os.environ))
+    package = tree.get(Ident.parse(ident))
+    open_downloads(tree).disown(package.ident)
     links = link_programs(
         package, choose_link_directory(dest), force=force, program=binary, option="--dest"
     )

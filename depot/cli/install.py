@@ -25,6 +25,7 @@ from depot.cli.options import (
 from depot.client.local_install import InstallReport, install_local
 from hart.archive.workers import keep_freed_memory
 from hart.ident import Ident
+from hart.installed.ownership import open_downloads
 from hart.installed.tree import InstalledPackage, InstalledTree, install_hooks_due
 from hart.keys.cache import KeyCache
 from hart.root import Root
@@ -144,6 +145,7 @@ def install(
                 )
             )
             trusted_keys = reporter.newly_trusted_keys
+        open_downloads(tree).disown(report.package.ident)
         hooks = _run_install_hooks(report.package, tree, options)
         _print_report(report, hooks)
         if options["evidence"] and not options["offline"]:

@@ -1,4 +1,4 @@
-"""Decide by mark and sweep which packages `stead pkg uninstall` removes.
+"""Decide by mark and sweep which packages `stead pkg uninstall` and the cleanup remove.
 
 Only the requested packages and their dependencies are candidates for removal. A candidate is kept
 if it is pinned (in use by the supervisor) or excluded, if it contains files added after
@@ -98,6 +98,34 @@ def requested(installed: Sequence[Ident], wanted: Ident, keep_latest: int | None
     """
     matching = [ident for ident in installed if ident.satisfies(wanted)]
     return matching[-1:] if keep_latest is None else outdated(matching, keep_latest)
+
+
+def choose_cleanup_candidates(
+    installed: Collection[Ident],
+    *,
+    owned: Iterable[Ident],
+    services: Iterable[Ident],
+    standalone: Iterable[Ident],
+    keep_latest: int,
+    includes_unowned: bool,
+) -> set[Ident]:
+    """Return the releases that the supervisor removes unless they are in use.
+
+    These are the `owned` releases and, with `includes_unowned`, all that match a loaded service.
+    Each service keeps its newest `keep_latest` releases. A `standalone` package is more than a
+    dependency and keeps its newest release, so that it can be loaded again without a depot.
+    """
+    candidates = set(owned)
+    kept = set({ident.family: ident for ident in sorted(standalone, key=ident_key)}.values())
+    for service in services:
+        # A service that is pinned to one release or version may go back to another.
+        family = {ident for ident in installed if ident.family == service.family}
+        matching = {ident for ident in family if ident.satisfies(service)}
+        for releases in (family, matching):
+            kept |= releases.difference(outdated(releases, keep_latest))
+        if includes_unowned:
+            candidates |= matching
+    return candidates - kept
 
 
 def last_of_their_name(installed: Iterable[Ident], remove: Collection[Ident]) -> set[Ident]:

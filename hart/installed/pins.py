@@ -11,7 +11,10 @@ other versions of Stead.
 
 from __future__ import annotations
 
+import os
 import stat
+from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +26,7 @@ from hart.version import ident_key
 from steadlib.errors import SteadError, StorageError
 from steadlib.files import get_mode, is_absent, read_optional, translate_os_errors
 from steadlib.limits import SPEC_MAX, TOML_MAX
+from steadlib.linux import procfs
 
 
 def supervisor_pins(root: Root, installed: list[Ident]) -> set[Ident]:
@@ -44,6 +48,23 @@ def supervisor_pins(root: Root, installed: list[Ident]) -> set[Ident]:
         else:
             pins.add(spec_ident)  # The running release is unknown, so pin all that match.
     return pins
+
+
+def find_running_releases(root: Root, releases: Iterable[Ident]) -> set[Ident]:
+    """Return the releases that hold the program, working directory or an argument of a process.
+
+    This finds processes that no service record names, such as those of `stead pkg exec`.
+    """
+    paths: list[str] = []
+    with suppress(FileNotFoundError):  # /proc may not be mounted.
+        for pid in procfs.iter_pids():
+            paths.append(os.fsdecode(procfs.read_proc_file(f"/proc/{pid}/cmdline")))
+            for link in ("exe", "cwd"):
+                with suppress(OSError):
+                    paths.append(str(Path(f"/proc/{pid}/{link}").readlink()))
+    text = "\0".join(paths)
+    prefixes = {root.pkgs, root.pkgs.resolve()}
+    return {ident for ident in releases if any(f"{prefix}/{ident}" in text for prefix in prefixes)}
 
 
 def _list_spec_files(root: Root) -> list[Path]:

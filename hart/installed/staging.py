@@ -237,6 +237,9 @@ def sweep_one(path: Path) -> bool:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         if not is_at(path, fd):
             return False
+        # A power failure must not undo the rename of a release whose files are partly deleted.
+        with translate_os_errors(path.parent):
+            fsync_dir(path.parent)
         remove_tree(path)
     except (BlockingIOError, StorageError):
         return False

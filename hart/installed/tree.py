@@ -24,7 +24,7 @@ import fcntl
 import io
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -47,9 +47,10 @@ from hart.installed.c_library import (
 )
 from hart.installed.garbage import Kept, dependants
 from hart.installed.payload import unpack
-from hart.installed.pins import restorable_releases, supervisor_pins
+from hart.installed.pins import find_running_releases, restorable_releases, supervisor_pins
 from hart.installed.relocation import relocate, translate_checksums
-from hart.installed.staging import Staging, prune, remove, sweep
+from hart.installed.rename import rename_directory
+from hart.installed.staging import Staging, new_name, prune, remove, sweep
 from hart.metafiles import Metadata
 from hart.root import DEFAULT_ROOT, Root
 from hart.target import Target, host_target
@@ -127,6 +128,10 @@ class InstalledTree:
         """Return the packages that match `wanted`, oldest first, skipping damaged releases."""
         loaded = (self._load(ident) for ident in sorted(self._iter_idents(wanted), key=ident_key))
         return [package for package in loaded if package is not None]
+
+    def list_directories(self) -> set[Ident]:
+        """Return the idents of all release directories, including damaged releases."""
+        return set(self._iter_idents(None))
 
     def find(self, wanted: Ident) -> InstalledPackage | None:
         """Return the newest installed package that matches `wanted`, or None."""
@@ -369,23 +374,55 @@ class InstalledTree:
     def remove_unused(self, idents: Collection[Ident]) -> tuple[Ident, ...]:
         """Remove the given releases, but not their dependencies, without running hooks.
 
-        A release is skipped if another package or the supervisor needs it, or if it contains files
-        added after installation.
+        See `plan_unused` for the releases that are skipped.
         """
         with self._locked(exclusive=True):
-            dependencies_by_ident = _map_dependencies(self.list())
-            make_plan = partial(
-                garbage.plan,
-                dependencies_by_ident,
-                [ident for ident in idents if ident in dependencies_by_ident],
-                pinned=supervisor_pins(self.root, list(dependencies_by_ident)),
-                no_deps=True,
-            )
-            added_files = self._find_added_files(make_plan().remove)
-            removed = make_plan(added=added_files).remove
+            removed = self.plan_unused(idents).remove
             for ident in removed:
                 self._remove(ident)
         return removed
+
+    def plan_unused(
+        self, idents: Collection[Ident], *, pinned: Collection[Ident] = ()
+    ) -> garbage.RemovalPlan:
+        """Plan an automatic removal of the given releases.
+
+        A release is skipped if another package, the supervisor or a running process needs it, or if
+        it contains files added after installation. While a pinned release is damaged, its
+        dependencies are unknown, so only other releases of the same package can be removed.
+        """
+        if not idents:
+            return garbage.RemovalPlan((), ())
+        dependencies = _map_dependencies(self.list())
+        pins = {*pinned, *supervisor_pins(self.root, list(dependencies))}
+        damaged = (pins & self.list_directories()) - dependencies.keys()
+        targets = [
+            ident
+            for ident in idents
+            if ident in dependencies and all(ident.family == other.family for other in damaged)
+        ]
+        make_plan = partial(garbage.plan, dependencies, targets, no_deps=True)
+        if not (plan := make_plan(pinned=pins)).remove:
+            return plan
+        pins |= find_running_releases(self.root, plan.remove)
+        return make_plan(pinned=pins, added=self._find_added_files(make_plan(pinned=pins).remove))
+
+    def retire(self, idents: Iterable[Ident], *, only_if: Callable[[], bool]) -> bool:
+        """Uninstall releases without waiting, and leave their files to `sweep_temporary`.
+
+        Return False and change nothing if another process holds the lock, or if `only_if`, which
+        is called under the lock, returns False.
+        """
+        with suppress(BlockingIOError), self._locked(exclusive=True, wait=False):
+            if only_if():
+                for path in map(self.root.package, idents):
+                    with translate_os_errors(path):
+                        rename_directory(path, new_name(path))
+                return True
+        return False
+
+    def pause_removals(self) -> AbstractContextManager[None]:
+        return self._locked(exclusive=False)
 
     def sweep_temporary(self) -> Paths:
         """Remove the staging directories left by killed processes, and return their paths."""
@@ -512,14 +549,15 @@ class InstalledTree:
         remove(self.root.package(ident), self.root.pkgs)
 
     @contextmanager
-    def _locked(self, *, exclusive: bool) -> Iterator[None]:
+    def _locked(self, *, exclusive: bool, wait: bool = True) -> Iterator[None]:
         make_dirs(self.root.pkgs, mode=0o755)
         path = self.root.pkgs / LOCK
         with translate_os_errors(path):
             # The file is private because any user who can read it can lock it.
             fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH)
+            mode = fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH
+            fcntl.flock(fd, mode if wait else mode | fcntl.LOCK_NB)
             yield
         finally:
             os.close(fd)

@@ -110,7 +110,6 @@ OPTIONS = {
         ("--ctl-server-certificate", "--ctl-server-key", "--ctl-client-ca-certificate"),
         USE_REMOTE_SUP,
     ),
-    "--keep-latest-packages": "use `stead pkg uninstall --keep-latest N IDENT`",
     "--json-logging": "use `stead sup run --json-logs`",
     "--config-files": "`stead sup run` takes options instead of a configuration file",
     "--generate-config": "`stead sup run --help` lists all settings",

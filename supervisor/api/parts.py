@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from supervisor.api import file_watch
 from supervisor.api.conflicts.settler import ConflictSettler
 from supervisor.api.lock.keeper import LockKeeper
+from supervisor.api.package_cleanup import PackageCleaner
 from supervisor.api.restore.driver import RestoreDriver
 from supervisor.api.restore.recorder import HistoryRecorder
 from supervisor.api.snapshot.keeper import SnapshotKeeper
@@ -67,7 +68,10 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield host.rollout_driver
     yield ChannelPoller(host, host.rollouts, host.proposer)
     yield AlarmReader(host, host.rollouts)
-    yield HistoryRecorder(host)
+    history = HistoryRecorder(host)
+    yield history
+    if settings.package_cleanup:
+        yield PackageCleaner(host, history)
     yield RestoreDriver(host)
     yield Electors(host, host.leases)
     yield DriftRepair(host)

@@ -310,6 +310,21 @@ RUN_OPTIONS: Final = {
             ),
         ),
         option_spec(
+            "--no-package-cleanup",
+            is_flag=True,
+            help="Keep downloaded releases that are no longer needed [default: remove them].",
+        ),
+        option_spec(
+            "--keep-latest-packages",
+            type=click.IntRange(min=0),
+            metavar="N",
+            help=(
+                "Keep the newest N releases of each service and those that are still needed, and "
+                "remove the rest, even if you installed them [default: 3, and remove only "
+                "downloads]."
+            ),
+        ),
+        option_spec(
             "--service-min-backoff-period",
             "backoff_min_s",
             **SECONDS_ARGUMENTS,
@@ -367,6 +382,7 @@ def build_run_settings(
         "cloudwatch",
         "report_releases",
         "ring_snapshot",
+        "keep_latest_packages",
     )
     plain_settings.setdefault("update_period_s", PRESETS[ring.preset].update_period_s)
     return Settings(
@@ -375,6 +391,7 @@ def build_run_settings(
         http=build_http_settings(environ, **options),
         backoff=RestartBackoff(**delays),
         **plain_settings,
+        package_cleanup=not options["no_package_cleanup"],
         reserved_memory=parse_reserve(options["reserve_memory"], read_total_memory()),
         notify=validate_notify_targets(options["notify"] or (), environ),
         allowed_secrets=tuple(options["allowed_secrets"] or ()),

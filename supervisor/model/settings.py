@@ -212,11 +212,17 @@ class Settings:
     cloudwatch: str = ""  # The CloudWatch log group for logs, decisions and metrics.
     ring_snapshot: str = ""  # The URL of the object that stores the ring's state.
     report_releases: bool = False  # Report the running releases to the depot.
+    package_cleanup: bool = True  # Remove the downloaded releases that nothing needs.
+    keep_latest_packages: int | None = None  # Habitat's limit on the releases of each service.
     # Destinations for ring events, such as `eventbridge` or `eventbridge:BUS`.
     notify: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         self._check_periods()
+        if self.keep_latest_packages is not None and not self.package_cleanup:
+            raise UsageError(
+                "--keep-latest-packages", "cannot be combined with --no-package-cleanup"
+            )
         for permission in self.allowed_secrets:
             validate_permission(permission)
         check_programs("--allow-dns-program", self.dns_programs)
@@ -346,7 +352,14 @@ class Settings:
 ValueParser = Callable[[str], Any]
 # Older versions reject these arguments, so each is passed only if it differs from its default.
 NEWER_ARGUMENTS: Final = frozenset(
-    {"cloudwatch", "hostname", "reserve-memory", "ring-snapshot", "secret-period"}
+    {
+        "cloudwatch",
+        "hostname",
+        "keep-latest-packages",
+        "reserve-memory",
+        "ring-snapshot",
+        "secret-period",
+    }
 )
 # The arguments of the supervisor process, as (name, setting, parser) tuples. A parser of True or
 # False marks a flag that sets that value, and `tuple` marks a repeatable argument. Never rename an
@@ -373,6 +386,8 @@ ARGUMENTS: Final[tuple[tuple[str, str, bool | ValueParser], ...]] = (
     ("cloudwatch", "cloudwatch", str),
     ("notify", "notify", tuple),
     ("report-releases", "report_releases", True),
+    ("no-package-cleanup", "package_cleanup", False),
+    ("keep-latest-packages", "keep_latest_packages", int),
     ("ring-snapshot", "ring_snapshot", str),
     ("ring", "ring.name", str),
     (

@@ -33,6 +33,7 @@ class Rule(StrEnum):
     NO_REGRESSION = "no regression"
     RESTART_ALONE = "restart alone"
     CONVERGENCE = "convergence"
+    PACKAGES = "packages"
 
 
 class ViolationError(AssertionError):
@@ -124,6 +125,22 @@ class RegressionChecker:
                     f"{process.host} starts {kind} {number} after acknowledging {acknowledged}"
                 )
                 self._fleet.fail(ViolationError(Rule.NO_REGRESSION, description))
+
+
+class PackageChecker:
+    """Checks that a process has its release and dependencies from its start to its stop."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        self._fleet = fleet
+        fleet.on_start.append(self._check)
+        fleet.on_stop.append(self._check)
+
+    def _check(self, process: Process) -> None:
+        host = next(host for host in self._fleet.hosts if host.name == process.host)
+        release = process.config["release"]
+        for ident in (release, *self._fleet.depot.files[release].get("TDEPS", "").split()):
+            if not host.root.package(Ident.parse(ident)).is_dir():
+                self._fleet.fail(ViolationError(Rule.PACKAGES, f"{host} has removed {ident}"))
 
 
 def await_service_after_boot(host: FleetHost) -> None:

@@ -17,7 +17,7 @@ from supervisor.base import clock
 from tests.sim.fleet import Fleet
 from tests.sim.fleet_aws import SECRET_RULES
 from tests.sim.fleet_host import FleetHost
-from tests.sim.fleet_service import CRASHES, Process
+from tests.sim.fleet_service import CRASHES, LIBRARY, Process
 
 GROUP: Final = "web.default"
 FILE_NAME: Final = "number"
@@ -66,7 +66,8 @@ class FleetOperator:
     def publish_release(self, *, is_bad: bool = False) -> None:
         number = next(self._numbers)
         self._fleet.note("operator", f"makes release {number}{' (bad)' if is_bad else ''}")
-        self._fleet.publish(f"t/web/{number}", CRASHES if is_bad else None)
+        library = self._fleet.publish(f"t/lib/{number // 2}", LIBRARY)
+        self._fleet.publish(f"t/web/{number}", {"TDEPS": library, **(CRASHES if is_bad else {})})
         self.latest[Kind.RELEASE] = Change(Kind.RELEASE, number, format_now())
 
     def configure(self, host: FleetHost, *, is_bad: bool = False) -> None:

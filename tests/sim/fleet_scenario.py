@@ -18,6 +18,7 @@ from typing import Final
 from tests.sim.fleet import BALANCER, Fleet
 from tests.sim.fleet_checkers import (
     BudgetChecker,
+    PackageChecker,
     RegressionChecker,
     await_convergence,
     await_service_after_boot,
@@ -67,6 +68,7 @@ class Scenario:
         self.operator = FleetOperator(fleet)
         self.budget = BudgetChecker(fleet, setup.max_unavailable)
         self.regressions = RegressionChecker(fleet)
+        PackageChecker(fleet)
 
     def run(self) -> None:
         self.fleet.note("scenario", str(self.setup))
@@ -123,7 +125,8 @@ class Scenario:
     # --- Steps
 
     def _add_host(self) -> FleetHost:
-        host = self.fleet.add_host()
+        # Histories are short, so every other host cleans up as early as it can.
+        host = self.fleet.add_host(keep_latest_packages=None if len(self.fleet.hosts) % 2 else 0)
         host.disk_s = (self.setup.disk_s / 10, self.setup.disk_s)
         return host
 

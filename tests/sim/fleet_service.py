@@ -29,6 +29,7 @@ PACKAGE: Final[Mapping[str, str]] = {
     "EXPORTS": "port=port\n",
     "BINDS_OPTIONAL": "db=port\n",
 }
+LIBRARY: Final[Mapping[str, str]] = {"hooks/run": ""}  # This package is not a service.
 # The files that make a release exit as soon as it starts.
 CRASHES: Final[Mapping[str, str]] = {
     "config/service.json": CONFIG.replace("{{toJson cfg.crash}}", "true")

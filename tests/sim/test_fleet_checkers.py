@@ -8,6 +8,7 @@ import pytest
 from tests.sim.fleet import BALANCER, Fleet, simulated_fleet
 from tests.sim.fleet_checkers import (
     BudgetChecker,
+    PackageChecker,
     RegressionChecker,
     Rule,
     ViolationError,
@@ -38,6 +39,17 @@ def test_a_batch_that_exceeds_the_budget_is_noticed(tmp_path: Path) -> None:
         with pytest.raises(ViolationError) as violation:
             fleet.wait(30)
         assert violation.value.rule is Rule.BUDGET
+
+
+def test_the_removal_of_a_running_release_is_noticed(tmp_path: Path) -> None:
+    with simulated_fleet(tmp_path) as fleet:
+        operator = launch(fleet, 1)
+        PackageChecker(fleet)
+        shutil.rmtree(fleet.hosts[0].root.pkgs / "t/web")
+        operator.publish_release()
+        with pytest.raises(ViolationError) as violation:
+            fleet.wait(30)
+        assert violation.value.rule is Rule.PACKAGES
 
 
 def test_a_host_whose_disk_forgets_a_change_is_noticed(tmp_path: Path) -> None:

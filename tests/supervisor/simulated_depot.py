@@ -7,6 +7,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
+from depot.client.artifacts import Downloading
+from depot.client.install import Watch
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from hart.version import ident_key
@@ -72,8 +74,8 @@ class SimulatedDepots(Depots):
     async def check_channel(self, url: str | None, origin: str, channel: str) -> str:
         return ""
 
-    async def install(
-        self, url: str | None, wanted: Ident, *, channel: str, say: object = None
+    async def _fetch(
+        self, url: str | None, wanted: Ident, channel: str, progress: Watch
     ) -> InstalledPackage:
         head = self._depot.head(wanted, channel)  # This raises if the depot is unreachable.
         ident = wanted if wanted.is_full else head
@@ -82,8 +84,20 @@ class SimulatedDepots(Depots):
         if not self.tree.root.package(ident).exists():
             if str(ident) not in self._depot.files:
                 raise NotFoundError(f"package {ident}", "is not in the depot")
-            lay_package(self.tree.root, str(ident), files=self._depot.files[str(ident)])
+            files = self._depot.files[str(ident)]
+            for release in (*map(Ident.parse, files.get("TDEPS", "").split()), ident):
+                self._download(release, progress)
         return self.tree.get(ident)
+
+    def _download(self, ident: Ident, progress: Watch) -> None:
+        root = self.tree.root
+        if root.package(ident).exists():
+            return
+        progress(Downloading(ident=ident, done=0, total=None))
+        root.artifacts.mkdir(parents=True, exist_ok=True)
+        (root.artifacts / ident.archive_name(self.tree.target)).touch()
+        lay_package(root, str(ident), files=self._depot.files[str(ident)])
+        (root.package(ident) / "IDENT").touch()  # Newer files would count as added by the service.
 
 
 class LongPollingDepots(SimulatedDepots):

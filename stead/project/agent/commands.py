@@ -7,7 +7,6 @@ operations that a build machine needs. In a request, `home` is the user's build 
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -24,6 +23,7 @@ from hart.installed.c_library import parse_required_glibc
 from hart.package import read_beginning
 from hart.target import host_target
 from stead.project.agent.channel import Channel
+from stead.project.agent.old_builds import delete_old_builds
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.protocol import (
     CHUNK_SIZE,
@@ -40,8 +40,6 @@ from steadlib.messages import from_plain
 from supervisor.base.control.messages import Reply
 
 PYTHON_MODULE_COMMAND: Final = (sys.executable, "-P", "-m")
-# Several builds are kept because another command may still be transferring one.
-KEPT_BUILDS: Final = 5
 STDERR_LINES_KEPT: Final = 5  # The number of final lines that are kept for an error message.
 
 
@@ -227,24 +225,6 @@ def list_artifacts(request: operations.ListArtifacts) -> list[Artifact]:
 
     add_with_dependencies(Ident.parse_full(request.ident))
     return list(by_ident.values())
-
-
-def delete_old_builds(request: operations.TidyBuilds) -> None:
-    """Delete old builds of an application. The hosts keep the packages needed for a rollback."""
-    newest = Ident.parse_full(request.ident)
-    shutil.rmtree(Path(request.home, "results", newest.origin), ignore_errors=True)
-    # For example, `acme-web-1.0-20260101120000-x86_64-linux.hart`.
-    name_prefix = re.escape(f"{newest.origin}-{newest.name}-{newest.version}")
-    name_pattern = re.compile(name_prefix + r"-\d{14}-.*")
-    builds = sorted(
-        path
-        for path in Path(request.home, "root/cache/artifacts").glob("*.hart")
-        if name_pattern.fullmatch(path.name)
-    )
-    for path in builds[:-KEPT_BUILDS]:
-        # Never delete the current build. Older builds sort after it if the clock was ahead.
-        if not path.name.startswith(request.ident.replace("/", "-")):
-            path.unlink()
 
 
 def create_build_directory(request: operations.OpenWorkplace) -> str:

@@ -16,9 +16,9 @@ from typing import Any, Final
 from hart.artifact import read_header
 from hart.ident import Ident
 from hart.installed.garbage import outdated
+from hart.installed.ownership import OwnedPackages
 from hart.installed.tree import InstalledTree
 from hart.root import DEFAULT_ROOT, Root
-from hart.target import host_target
 from hart.toml import loads
 from stead.project.agent.control import send
 from stead.project.agent_protocol import operations
@@ -171,22 +171,36 @@ def prune(request: operations.Prune) -> None:
         for deployment in project_record.deployments
     }
     # Only remove packages that a project command sent, never ones installed by other means.
-    sent_archives = {path.name for path in Path(PROJECTS_DIR, SENT_MARKERS_DIR).glob("*")}
-    tree.remove_unused(
-        [
-            ident
-            for ident in _list_removal_candidates(tree, request.origin)
-            if ident.archive_name(host_target()) in sent_archives
-            and str(ident) not in deployed_releases
-        ]
-    )
-    _delete_unneeded_archives(tree, sent_archives, request.origin, is_archive_holder=request.holds)
+    sent = _open_sent_packages()
+    candidates = sent.select(_list_removal_candidates(tree, request.origin))
+    tree.remove_unused([ident for ident in candidates if str(ident) not in deployed_releases])
+    sent.delete_orphaned_archives()
+    # Of the remaining archives, keep only those that other hosts will copy from here.
+    for name in sent.list_archive_names():
+        (ROOT.artifacts / name).unlink(missing_ok=True)
+        if not request.holds and name.startswith(f"{request.origin}-"):
+            Path(PACKAGES_DIR, name).unlink(missing_ok=True)
+    # Remove the temporary files of interrupted transfers.
+    for partial_file in Path(PACKAGES_DIR).glob(".*"):
+        partial_file.unlink()
+
+
+def _open_sent_packages() -> OwnedPackages:
+    markers_dir = Path(PROJECTS_DIR, SENT_MARKERS_DIR)
+    return OwnedPackages(InstalledTree(ROOT), markers_dir, [Path(PACKAGES_DIR)])
 
 
 def _list_removal_candidates(tree: InstalledTree, origin: str) -> list[Ident]:
-    """Return the installed releases of an origin, and the old releases of Stead's own packages."""
-    idents = [entry.ident for entry in tree.list()]
-    candidates = [ident for ident in idents if ident.origin == origin]
+    """Return an origin's releases with their dependencies, and Stead's own old releases."""
+    packages = tree.list()
+    idents = [package.ident for package in packages]
+    candidates = [
+        ident
+        for package in packages
+        if package.ident.origin == origin
+        for ident in (package.ident, *package.metadata.tdeps)
+        if ident.origin == origin or ident.origin != "stead"
+    ]
     # Keep two releases of each of Stead's own packages, because the previous one may still be
     # running a command. A family is an ident without a version, such as `stead/backup`.
     for family in {ident.family for ident in idents if ident.origin == "stead"}:
@@ -194,28 +208,10 @@ def _list_removal_candidates(tree: InstalledTree, origin: str) -> list[Ident]:
     return candidates
 
 
-def _delete_unneeded_archives(
-    tree: InstalledTree, sent_archives: set[str], origin: str, *, is_archive_holder: bool
-) -> None:
-    """Delete the archives of removed releases, and those that no other host will copy from here."""
-    markers_dir = Path(PROJECTS_DIR, SENT_MARKERS_DIR)
-    installed_archives = {entry.ident.archive_name(host_target()) for entry in tree.list()}
-    for name in sent_archives - installed_archives:
-        for directory in (Path(PACKAGES_DIR), ROOT.artifacts, markers_dir):
-            (directory / name).unlink(missing_ok=True)
-    for name in sent_archives & installed_archives:
-        (ROOT.artifacts / name).unlink(missing_ok=True)
-        if not is_archive_holder and name.startswith(f"{origin}-"):
-            Path(PACKAGES_DIR, name).unlink(missing_ok=True)
-    # Remove the temporary files of interrupted transfers.
-    for partial_file in Path(PACKAGES_DIR).glob(".*"):
-        partial_file.unlink()
-
-
 def mark_sent(request: operations.MarkSent) -> None:
     """Mark archives as removable by `prune`. Call this before installing them."""
     for name in request.names:
-        (ensure_project_dir(SENT_MARKERS_DIR) / name).touch()
+        _open_sent_packages().mark(name)
 
 
 def list_signers(_: operations.ListSigners) -> list[str]:

@@ -118,6 +118,11 @@ class HistoryRecorder(HostPart):
         self._saved_releases: set[Ident] | None = None
         self._last_error = ""
 
+    @property
+    def retained_releases(self) -> set[Ident] | None:
+        """The releases that this host keeps for restores, or None until they are known."""
+        return self._saved_releases
+
     async def run(self) -> None:
         await self._host.sync.wait_for_initial_sync(timeout_s=60.0)
         changes = ChangeWatch(self._host.sync.services_notified)

@@ -2,7 +2,8 @@
 
 - Signing keys are never downloaded implicitly. If a package's key is not in the key cache, the
   package is rejected, and the error shows the command that downloads the key.
-- A host runs only one installation at a time.
+- A host runs only one installation at a time, and none during a cleanup.
+- Downloads are recorded, so that api/package_cleanup.py can remove them later.
 - Install hooks run after the installation, dependencies first. They run again before each start
   until they succeed. The same hook never runs twice concurrently.
 - The proxy is set with the STEAD_PROXY environment variable.
@@ -14,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Final
@@ -24,8 +25,8 @@ from depot.address import get_plaintext_token_warning
 from depot.channels import UNSTABLE
 from depot.client import install_hook, lifecycle
 from depot.client.api import Depot
-from depot.client.artifacts import KeyTrusted
-from depot.client.install import Event, Installed, install, newest, obtain
+from depot.client.artifacts import Downloading, KeyTrusted
+from depot.client.install import Event, Installed, Resolved, Watch, install, newest, obtain
 from depot.client.requests import ClientSettings
 from depot.client.retry import Backoff
 from depot.client.role_token import RoleTokens
@@ -34,6 +35,7 @@ from depot.messages import PipelineRelease
 from depot.routes import DEFAULT_URL
 from hart.config.layers import variables
 from hart.ident import Ident
+from hart.installed.ownership import open_downloads
 from hart.installed.tree import InstalledPackage, InstalledTree, install_hooks_due
 from hart.keys.cache import KeyCache
 from hart.target import host_target
@@ -44,12 +46,15 @@ from steadlib.limits import DEPOT_CONNECT_S, DEPOT_READ_S, PIPELINE_RELEASES
 from steadlib.linux.account import clean_environment, get_current_account
 from steadlib.recovery import Recovery, classify_error
 from steadlib.spelling import did_you_mean
+from supervisor.base import clock
 from supervisor.base.critical_section import CriticalSection
 from supervisor.service.depot.response_cache import ResponseCache
 
 # Extra time on top of a long poll's wait, to allow for a busy depot.
 LONG_POLL_MARGIN_S: Final = 30.0
 UPDATE_INSTALL_S: Final = 3600.0  # The timeout for one background installation.
+# How long a download is kept without being used. Its command may have more packages to install.
+UNUSED_DOWNLOAD_S: Final = 2 * UPDATE_INSTALL_S
 ProgressCallback = Callable[[str], None]
 
 
@@ -71,9 +76,11 @@ class Depots:
     ) -> None:
         self.tree = tree
         self.keys = keys
+        self.downloads = open_downloads(tree)
+        self._unused_downloads: dict[Ident, float] = {}  # The time at which each one expires.
         self._environ = environ
         self._switch_user = switch
-        self._install_lock = asyncio.Lock()
+        self.install_lock = asyncio.Lock()
         self._hook_locks = defaultdict[Ident, CriticalSection](CriticalSection)
         self._warn = warn
         self._has_warned = False
@@ -233,9 +240,15 @@ class Depots:
 
         A failure leaves nothing partially installed.
         """
+        downloading: set[Ident] = set()
 
         def report_progress(event: Event) -> None:
-            if isinstance(event, Installed):
+            if isinstance(event, Resolved):  # A delta update has no `Downloading` event.
+                self._record_download(event.choice.ident)
+            elif isinstance(event, Downloading) and event.ident not in downloading:
+                downloading.add(event.ident)
+                self._record_download(event.ident)
+            elif isinstance(event, Installed):
                 say(f"installed {event.ident}")
             elif isinstance(event, KeyTrusted):
                 # Keys are never requested, so this should not happen. If it does, the user must be
@@ -243,26 +256,48 @@ class Depots:
                 say(f"imported key {event.key} from the depot")
 
         try:
-            async with (
-                self._install_lock,
-                asyncio.timeout(UPDATE_INSTALL_S),
-                self._open_client(url) as depot,
-            ):
-                target = str(host_target())
-                report = await install(
-                    depot,
-                    self.tree,
-                    self.keys,
-                    requested_ident,
-                    channel=channel,
-                    target=target,
-                    progress=report_progress,
-                )
-                return report.package
+            async with self.install_lock, asyncio.timeout(UPDATE_INSTALL_S):
+                package = await self._fetch(url, requested_ident, channel, report_progress)
         except TimeoutError:
             raise UnavailableError(
                 f"package {requested_ident}", f"installation timed out after {UPDATE_INSTALL_S:g} s"
             ) from None
+        for dependency in downloading - {package.ident}:  # The package now keeps them installed.
+            self._unused_downloads.pop(dependency, None)
+        return package
+
+    async def _fetch(
+        self, url: str | None, requested_ident: Ident, channel: str, progress: Watch
+    ) -> InstalledPackage:
+        async with self._open_client(url) as depot:
+            report = await install(
+                depot,
+                self.tree,
+                self.keys,
+                requested_ident,
+                channel=channel,
+                target=str(host_target()),
+                progress=progress,
+            )
+            return report.package
+
+    def _record_download(self, ident: Ident) -> None:
+        """Take ownership of a release, unless someone else has put it or its archive here."""
+        self.settle_downloads(())
+        self._unused_downloads[ident] = clock.now() + UNUSED_DOWNLOAD_S
+        root, name = self.tree.root, ident.archive_name(self.tree.target)
+        if not root.package(ident).exists() and not (root.artifacts / name).exists():
+            self.downloads.mark(name)
+
+    def settle_downloads(self, in_use: Collection[Ident]) -> set[Ident]:
+        """Forget the downloads that are in use or have expired, and return the others."""
+        now = clock.now()
+        self._unused_downloads = {
+            ident: expires_at
+            for ident, expires_at in self._unused_downloads.items()
+            if ident not in in_use and now < expires_at
+        }
+        return set(self._unused_downloads)
 
     async def find_or_install(
         self, url: str | None, requested_ident: Ident, *, channel: str
@@ -291,7 +326,7 @@ class Depots:
         target = str(host_target())
         try:
             async with (
-                self._install_lock,
+                self.install_lock,
                 asyncio.timeout(UPDATE_INSTALL_S),
                 self._open_client(url) as depot,
             ):

@@ -20,6 +20,7 @@ from builder.cli.plan import (
 from builder.detect.monorepo.plan_location import get_plan_directory
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
+from builder.workspace.installed import lock_releases
 from hart.archive.package_format import PackageFormat
 from hart.ident import Ident
 from hart.keys.cache import KeyKind, generate_signing_pair
@@ -62,7 +63,8 @@ def prepare_options(home: str, origin: str) -> Options:
 
 def build_package(request: BuildPackage) -> str:
     options = replace(prepare_options(request.home, request.origin), if_changed=request.if_changed)
-    return str(build(Path(request.plan), options, Reporter()).ident)
+    with lock_releases(options.root):
+        return str(build(Path(request.plan), options, Reporter()).ident)
 
 
 def check_packages(request: CheckPackages) -> list[PackageUpdate]:
@@ -91,9 +93,10 @@ def check_packages(request: CheckPackages) -> list[PackageUpdate]:
         updates.append(PackageUpdate(ident=package.ident, reason=update.reason))
         if request.should_rebuild:
             reporter.note(f"rebuilding {ident.name} {ident.version}: {update.reason}")
-            release = provide.build_and_install(
-                ident.family, update.program, options, reporter.note, build_plan
-            )
+            with lock_releases(options.root):
+                release = provide.build_and_install(
+                    ident.family, update.program, options, reporter.note, build_plan
+                )
             updates[-1].replacement = str(release)
     return updates
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hart.archive.tar_sink import open_tar_sink
-from stead.project.agent.commands import delete_old_builds
+from stead.project.agent.old_builds import delete_old_builds
 from stead.project.agent_protocol.operations import Pack, TidyBuilds, Unpack
 from stead.project.ssh_transport.connection import Agent
 from stead.project.steps.build import stream_archive
