@@ -180,8 +180,8 @@ class Session:
     def report_start(self) -> None:
         """Report which package is being built and which host tools it uses."""
         self.reporter.note(f"building {self.ident} for {self.target}")
-        if self.dependencies.host_tools:
-            self.reporter.note(describe_host_packages(self.dependencies.host_tools))
+        if tools := [tool for tool in self.dependencies.host_tools if not tool.is_base_system]:
+            self.reporter.note(describe_host_packages(tools))
 
     def prepare_prelude(self) -> str:
         """Return the shell functions for the steps and create the files they refer to."""

@@ -96,5 +96,6 @@ def _describe_base_system(dependency: Ident) -> HostPackage:
         name="base system",
         version="",
         owner=None,
+        is_base_system=True,
         links={"bin": "/usr/bin", "etc": "/etc", "lib": loader_dir, "lib64": loader_dir},
     )

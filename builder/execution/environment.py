@@ -137,6 +137,9 @@ def build_environment(
     cflags = " ".join(
         deduplicate([dep.metadata.cflags for dep in deps.direct if dep.metadata.cflags])
     )
+    if deps.aliases and cflags:
+        # Debug information would name the dependencies' headers, and tie the package to this root.
+        cflags += f" -ffile-prefix-map={paths.prefix.parents[3]}=pkgs"
     return inherited | {
         "PATH": build_search_path([paths.prefix / "bin"], deps, host_path or HOST_PATH),
         "HOME": str(paths.home),

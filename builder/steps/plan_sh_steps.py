@@ -63,7 +63,7 @@ from builder.plan.folder import PlanPlace, read_text
 from builder.plan.model import Plan
 from builder.plan.plan_sh import UNSET_VERSION, Variables, parse_variables, plan_of
 from builder.plan.source import SHA256, Source, pin_of_address
-from builder.runtimes.shared_libraries.bundle import add_host_libraries
+from builder.runtimes.shared_libraries.conda_paths import needs_library_step, run_library_step
 from builder.source.fetch import fetch_source
 from builder.source.unpack import merge_directories, unpack
 from builder.steps.assemble import BuiltArtifact, assemble, write_files, write_templates
@@ -612,15 +612,13 @@ class ShellBuild:
             if session.host_paths.out.is_dir():
                 check_stray_files(session)
                 merge_directories(session.host_paths.out, tree, str(session.ident))
-            if session.plan.build.host_libraries:
+            if needs_library_step(session):
                 # patchelf runs in the sandbox, which can reach only the staging directory.
                 check_stray_files(session)
                 with translate_os_errors(tree):
                     remove(session.host_paths.out)
                     tree.rename(session.host_paths.out)
-                    add_host_libraries(
-                        session, build_metadata(session, session.host_paths.out), log
-                    )
+                    run_library_step(session, build_metadata(session, session.host_paths.out), log)
                     session.host_paths.out.rename(tree)
             self.artifact = assemble(session, tree, log.line)
         return self.respond_with_script(

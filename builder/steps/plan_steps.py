@@ -36,7 +36,7 @@ from builder.execution.sandbox.refusals import (
 from builder.execution.sandbox.usage import ExceededError
 from builder.outputs.metadata import build_metadata
 from builder.plan.marker import MARKER
-from builder.runtimes.shared_libraries.bundle import add_host_libraries
+from builder.runtimes.shared_libraries.conda_paths import needs_library_step, run_library_step
 from builder.steps.assemble import BuiltArtifact, assemble, remove_secrets
 from builder.steps.plan_sources import prepare_sources
 from hart.target import host_target
@@ -66,9 +66,9 @@ def run(session: Session) -> BuiltArtifact:
                 session.reporter.note(f"  check      {skip_reason}")
                 continue
             run_shell(session, step.name, getattr(session.plan.steps, step.name))
-        if session.plan.build.host_libraries:
+        if needs_library_step(session):
             with session.step("libraries") as log:
-                add_host_libraries(session, build_metadata(session, session.host_paths.out), log)
+                run_library_step(session, build_metadata(session, session.host_paths.out), log)
         if MARKER.match(session.plan_text):  # The plan was generated and has had no trial run yet.
             from builder.detect.trial_run.first_build import correct_plan_from_trial
 

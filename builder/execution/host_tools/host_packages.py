@@ -61,6 +61,7 @@ class HostPackage:
     owner: HostOwner | None
     prefix: str = ""
     links: Mapping[str, str]
+    is_base_system: bool = False  # Whether it stands for files that every host has.
 
     def get_prefix(self, support_dir: Path) -> Path:
         """Return the dependency's prefix, given the directory of the steps' support files."""

@@ -144,7 +144,7 @@ def obtain_patchelf(session: Session, log: Tee) -> str:
         raise UnavailableError(
             error.thing,
             error.cause,
-            next="apt-get install patchelf; or remove host_libraries from the plan",
+            next="install patchelf, for example with: apt-get install patchelf",
         ) from error
     extract_patchelf(wheel.path, destination)
     return str(session.step_support_dir / "patchelf")
@@ -184,6 +184,6 @@ def patch_rpaths(session: Session, patches: Iterable[list[str]], log: Tee) -> No
     if result.code != 0:
         raise BuildError(
             f"package {session.ident}",
-            f"cannot add {LIBRARY_DIR} to the RPATH of its binaries: patchelf {result.description}",
-            next="remove host_libraries from the plan",
+            f"cannot set the RPATH of its binaries: patchelf {result.description}",
+            next=f"see which file it refused in {session.directory.logs}",
         )
