@@ -45,6 +45,9 @@ class Options:
     chosen: bool = False
     built: tuple[Ident, ...] = ()  # Releases to use for dependencies instead of the newest ones.
     if_changed: bool = False  # Whether to reuse the cached build if its inputs are unchanged.
+    # Whether each signing key gets its own release of a conda-forge package. Hosts that trust only
+    # this key could not install another signer's copy from a shared depot.
+    has_release_per_key: bool = False
     allow_private: bool = False  # Whether sources may be downloaded from private addresses.
     # Whether to clean up in the background because the caller is waiting for the result.
     hurry: bool = False

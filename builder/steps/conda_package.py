@@ -22,6 +22,7 @@ from builder.inputs.describe import BuildInputs
 from builder.plan.folder import locate, read_folder
 from builder.plan.plan_toml import read_plan
 from builder.steps.assemble import check_size_limits, make_accessible, pack_tree
+from hart.archive.package_format import PackageFormat
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.root import DEFAULT_ROOT, Root
@@ -74,7 +75,7 @@ def choose_ident(environment: Environment, origin: str, options: Options) -> Ide
     for built in options.built:  # A cluster worker uses the release that its client chose.
         if built.satisfies(replace(ident, release=None)):
             return built
-    if options.keys.revoked(origin):
+    if options.has_release_per_key or options.keys.revoked(origin):
         return replace(ident, release=options.keys.latest_secret(origin).key.revision)
     return ident
 
@@ -101,6 +102,8 @@ def _create_session(
     place = locate(directory.support_dir, environment.target)
     plan = read_plan(text, thing=str(place.file))
     options = replace(options, target=environment.target, results=directory.work / "results")
+    if environment.role == "build_deps":  # Compilers are large, and no host downloads them.
+        options = replace(options, formats=(PackageFormat.STEAD,), compression=1)
     dependencies = ResolvedDependencies(build=(), run=(), build_closure=(), run_closure=())
     return Session(
         plan=plan,

@@ -122,7 +122,7 @@ class Environment(Struct, frozen=True, forbid_unknown_fields=True):
     def derive_ident(self, origin: str) -> Ident:
         requested = self.requested_packages
         names = "-".join(package.name for package in requested).replace(".", "_")
-        lines = [f"{LINK_FORMAT} {self.target} {names}"]
+        lines = [f"{LINK_FORMAT} {self.target} {self.role} {names}"]
         lines += [f"{package.file} {package.sha256} {package.license}" for package in self.packages]
         digest = hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]
         version = re.sub(r"[^\w.]", "_", requested[0].version)

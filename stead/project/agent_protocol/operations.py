@@ -131,6 +131,7 @@ class BuildPackage(Operation[str], tag="build_package"):
     origin: str
     if_changed: bool
     token: str
+    has_depot: bool = False
 
 
 class ListIncludedPackages(Operation[list[IncludedPackage]], tag="included_packages"):
@@ -144,6 +145,7 @@ class CheckPackages(Operation[list[PackageUpdate]], tag="check_packages"):
     origin: str
     packages: list[IncludedPackage]
     should_rebuild: bool
+    has_depot: bool = False
 
 
 class UploadPackages(Operation[None], tag="upload_packages"):

@@ -146,6 +146,7 @@ class Builder:
             self._project.name,
             if_changed=not anew,
             token=self._depot_token,
+            has_depot=bool(self._project.depot_url),
         )
         return self.agent.call(request, told=show_indented)
 
@@ -155,7 +156,13 @@ class Builder:
         """Return the included packages that are outdated or cannot be checked."""
         if not packages:
             return []
-        request = CheckPackages(self._build_dir, self._project.name, packages, should_rebuild)
+        request = CheckPackages(
+            self._build_dir,
+            self._project.name,
+            packages,
+            should_rebuild,
+            has_depot=bool(self._project.depot_url),
+        )
         return self.agent.call(request, told=show_indented)
 
     def _fetch_plan(self, original_files: Mapping[str, bytes]) -> None:

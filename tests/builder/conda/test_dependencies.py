@@ -24,7 +24,7 @@ from steadlib.errors import (
     UsageError,
 )
 from tests.builder.conda.mirror import NATIVE, render_plan
-from tests.depot.simulator import Simulator
+from tests.depot.simulator import Simulator, key_of
 
 pytestmark = pytest.mark.slow
 (OTHER_TARGET,) = SUBDIRS.keys() - {host_target()}
@@ -188,6 +188,22 @@ def test_a_revoked_key_causes_one_new_release(workshop, plan):
     assert second.ident != first.ident
     assert InstalledTree(workshop.root).verify(second, workshop.keys.public) == []
     assert build_environment(workshop, plan) == second
+
+
+def test_a_copy_in_the_depot_with_an_unknown_key_is_refused(mirror, workshop, plan, tmp_path):
+    workshop.keys.store_pair(key_of("acme", "20260103000000"))
+    first = build_environment(workshop, plan)
+    other = mirror.create_workshop(tmp_path / "other")
+    with Simulator() as depot:
+        depot.add(get_artifact(workshop, first))
+        with pytest.raises(TrustError):
+            other.build(plan, depot_url=depot.url)
+
+
+def test_deployers_who_share_a_depot_get_separate_releases(workshop, plan):
+    first = build_environment(workshop, plan, has_release_per_key=True)
+    workshop.keys.store_pair(key_of("acme", "20260103000000"))
+    assert build_environment(workshop, plan, has_release_per_key=True).ident != first.ident
 
 
 def test_an_origin_named_conda_keeps_its_meaning(mirror, workshop):

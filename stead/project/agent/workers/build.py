@@ -45,12 +45,14 @@ def init_plan(_: InitPlan) -> None:
     show_written(detected, *write_missing(plan_dir, files))
 
 
-def prepare_options(home: str, origin: str) -> Options:
+def prepare_options(request: BuildPackage | CheckPackages) -> Options:
     """Return the options of a build, generating a signing key if the origin has none."""
+    origin = request.origin
     options = replace(
-        default_options(Path(home, "results", origin)),
+        default_options(Path(request.home, "results", origin)),
         origin=origin,
         formats=(PackageFormat.STEAD,),
+        has_release_per_key=request.has_depot,  # Each deployer has a separate key.
     )
     keys = options.keys
     has_signing_key = any(
@@ -62,7 +64,7 @@ def prepare_options(home: str, origin: str) -> Options:
 
 
 def build_package(request: BuildPackage) -> str:
-    options = replace(prepare_options(request.home, request.origin), if_changed=request.if_changed)
+    options = replace(prepare_options(request), if_changed=request.if_changed)
     with lock_releases(options.root):
         return str(build(Path(request.plan), options, Reporter()).ident)
 
@@ -72,7 +74,7 @@ def check_packages(request: CheckPackages) -> list[PackageUpdate]:
     from builder.runtimes.included import outdated, provide
     from builder.source import deb
 
-    options, reporter = prepare_options(request.home, request.origin), Reporter()
+    options, reporter = prepare_options(request), Reporter()
     if request.should_rebuild:
         deb.expire_package_lists(provide.build_fetch_context(options, provide.PLANS))
 

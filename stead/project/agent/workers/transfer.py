@@ -66,9 +66,8 @@ def upload_packages(request: UploadPackages) -> None:
             publisher = Publisher(
                 depot, keys, [tree.root.artifacts], channel=None, force=False, watch=lambda _: None
             )
-            # The release comes last. Its dependencies are uploaded only if the depot lacks them,
-            # because a colleague may have signed the same conda-forge package with another key.
-            await publisher.publish(Path(request.paths[-1]))
+            for path in request.paths:
+                await publisher.publish(Path(path))
 
     asyncio.run(upload())
 
