@@ -41,7 +41,7 @@ def installed(folder):
 def test_the_example_does_what_it_says(aws, tmp_path):  # noqa: F811  the fixture
     program = shutil.which("aws") or installed(tmp_path / "venv")
     (tmp_path / "dist").mkdir()
-    archive = tmp_path / "dist" / "stead-0.2.0-x86_64-linux.tar.gz"
+    archive = tmp_path / "dist" / "stead-0.3.0-x86_64-linux.tar.gz"
     archive.write_bytes(b"the archive")
     archive.with_name(f"{archive.name}.sha256").write_text(
         f"{sha256(b'the archive').hexdigest()}  {archive.name}\n"

@@ -114,7 +114,7 @@ def test_a_host_is_set_up_once(host, tmp_path, aws):
         {"step": "ring key", "result": "prod-20260101000000 from aws-ssm:/stead/prod/ring-key"},
         {"step": "unit", "result": f"{tmp_path}/etc/systemd/system/stead.service written"},
         {"step": "role", "result": "restricted to root"},
-        {"step": "supervisor", "result": "0.2.0 is running"},
+        {"step": "supervisor", "result": "0.3.0 is running"},
         {"step": "services", "result": "1 loaded"},
     ]
     text = (tmp_path / "etc/systemd/system/stead.service").read_text()
