@@ -14,8 +14,9 @@ SLOW_MARKS = frozenset({"slow", "long", "network", "simulation"})
 class Suite:
     """Tests that one pytest run finishes within 15 minutes on two cores.
 
-    `paths` holds directories, files and test functions below tests/. `dist` is xdist's scheduler:
-    `loadfile` lets the tests of a file share its fixtures, and `load` runs them in parallel.
+    `paths` holds directories, files, test functions and single test cases below tests/. `dist` is
+    xdist's scheduler: `loadfile` lets the tests of a file share its fixtures, and `load` runs them
+    in parallel.
     """
 
     paths: tuple[str, ...]
@@ -39,7 +40,11 @@ SUITES = {
         (
             *("sim", "steadlib", "stead", "e2e/test_tutorials.py"),
             *name_files("", "forked", "macos", "packaging", "performance_page", "rules", "suites"),
-            *name_files("released/", "released", "stored_project"),
+            "released/test_released.py::test_programs_see_what_they_saw_of_a_release",
+            # The stored data of the other releases takes too long, and is left to `released`.
+            "released/test_released.py::test_stored_data_of_a_release_opens_completely[79fb560]",
+            "released/test_released.py::test_stored_data_of_a_release_opens_completely[89ebd8b4]",
+            "released/test_stored_project.py::test_the_backups_can_be_read[89ebd8b4]",
         ),
         dist="load",
     ),
@@ -81,12 +86,12 @@ def find_suite(test_id: str, marks: Collection[str]) -> str | None:
     """Return the name of a test's suite, or None if it has none."""
     if SLOW_MARKS.isdisjoint(marks):
         return "fast"
-    function = test_id.removeprefix("tests/").partition("[")[0]
+    test = test_id.removeprefix("tests/")
     candidates = [
         (len(path), name)
         for name, suite in SUITES.items()
         for path in suite.paths
         if suite.is_long == ("long" in marks)
-        and (function == path or function.startswith((f"{path}/", f"{path}::")))
+        and (test == path or test.startswith((f"{path}/", f"{path}::", f"{path}[")))
     ]
     return max(candidates)[1] if candidates else None

@@ -8,7 +8,7 @@ import pytest
 from tests import run_suites
 from tests.paths import PROJECT
 from tests.skips import ALLOWED
-from tests.suites import SUITES, find_suite
+from tests.suites import SUITES, Suite, find_suite
 
 
 @pytest.mark.parametrize(
@@ -27,11 +27,19 @@ def test_the_most_specific_path_decides(directory, marks, suite):
     assert find_suite(f"tests/{directory}/test_a.py::test_a[1]", marks) == suite
 
 
+def test_a_path_selects_one_case_or_all_cases_of_a_function(monkeypatch):
+    function = "new/test_a.py::test_a"
+    monkeypatch.setitem(SUITES, "all", Suite((function,)))
+    monkeypatch.setitem(SUITES, "one", Suite((f"{function}[1]",)))
+    suites = [find_suite(f"tests/{function}{end}", ["slow"]) for end in ("[1]", "[12]", "_b[1]")]
+    assert suites == ["one", "all", None]
+
+
 def test_each_path_exists_and_belongs_to_one_suite():
     claims = [(path, suite.is_long) for suite in SUITES.values() for path in suite.paths]
     assert len(claims) == len(set(claims))
     for path, _ in claims:
-        name, _, function = path.partition("::")
+        name, _, function = path.partition("[")[0].partition("::")
         file = PROJECT / "tests" / name
         assert f"def {function}(" in file.read_text() if function else file.exists(), path
 

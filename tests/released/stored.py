@@ -11,6 +11,7 @@ listen on a free port instead of their default one. Each question has
     get, post   or a path of the depot's API below /v1, `of = "gateway"`: of the gateway's.
         `status`: the answer's, `body`: what is sent
     as          the name of a token in [tokens]; `operator`: the same for the supervisor
+    signed_by   the name of an SSH key in `operators/`, for a command in a locked ring
     keep        a name, and the keys of a value in the answer: a later question has it as token, or
         as "$NAME" in its body
     finds       a part of the answer: a table has at least these keys, a list exactly these entries;
@@ -18,6 +19,8 @@ listen on a free port instead of their default one. Each question has
 
 If the archive has a ring snapshot, the [[new_host]] checks restore it on a second supervisor, whose
 root contains only the keys. The [[ring]] checks run last on both supervisors.
+
+With `isolated = true`, the supervisors create real users and firewall rules, which requires root.
 
 `recorded_at` is a time shortly after the release last wrote to the data. The tests set the clock
 to that time, so tokens, certificates and history never expire.
@@ -27,16 +30,18 @@ from __future__ import annotations
 
 import base64
 import json
+import os
 import re
 import shlex
 import shutil
+import subprocess
 import tarfile
 import time
 import tomllib
 import urllib.error
 import urllib.request
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from datetime import datetime
 from functools import reduce
 from operator import getitem
@@ -45,8 +50,13 @@ from typing import Any
 
 import pytest
 
+from hart.runtime.private_view import find_view_obstacle
+from steadlib.linux.service_user import list_service_users
+from supervisor.service.firewall.table import find_nft
+from tests.isolation import loopback_only
 from tests.ports import free_port
 from tests.released.observe import QuickStory
+from tests.temporary_files import let_others_reach
 from tests.waiting import until
 
 
@@ -111,6 +121,22 @@ def set_clock(start: datetime) -> Iterator[None]:
         yield
 
 
+@contextmanager
+def allow_isolation(directory: Path) -> Iterator[None]:
+    """Give the roots in a directory their own firewall, and delete their users afterward."""
+    if os.geteuid() != 0 or not find_nft():
+        pytest.skip("isolated services require root and nftables")
+    if obstacle := find_view_obstacle():
+        pytest.skip(obstacle)
+    let_others_reach(directory)
+    try:
+        with loopback_only():
+            yield
+    finally:
+        for user in list_service_users(directory):
+            subprocess.run(["userdel", user], check=True)
+
+
 class StoredData:
     """The data of a release under a folder, with the servers that present code runs on it."""
 
@@ -127,10 +153,12 @@ class StoredData:
             for name in self.questions.get("on_free_port", ())
         }
         self.url = self.gateway = ""
+        self.is_isolated: bool = self.questions.get("isolated", False)
 
     def open(self) -> None:
         """Ask everything."""
-        with set_clock(self.questions["recorded_at"]), closing(self.story):
+        isolation = allow_isolation(self.home) if self.is_isolated else nullcontext()
+        with isolation, set_clock(self.questions["recorded_at"]), closing(self.story):
             self.ask_all("disk")
             self.check_depot()
             self.check_supervisor("host")
@@ -160,7 +188,7 @@ class StoredData:
             "--listen-gossip=127.0.0.1:0",
             f"--listen-http={address}",
             "--no-mdns",
-            "--own-user",
+            *(() if self.is_isolated else ("--own-user",)),
             *self.questions["sup"],
         )
         self.story.spawn("sup", "run", *options, env=self.env, log=f"{part}.log")
@@ -196,6 +224,8 @@ class StoredData:
             for key, name in (("as", "STEAD_TOKEN"), ("operator", "STEAD_SUP_TOKEN"))
             if key in question
         }
+        if "signed_by" in question:
+            env["STEAD_OPERATOR_KEY"] = str(self.home / "operators" / question["signed_by"])
         command = [word.replace("FOLDER", str(self.home)) for word in shlex.split(question["run"])]
         done = self.story.command(*command, "--json", env=self.env | env)
         assert done.code == question.get("code", 0), (

@@ -36,7 +36,7 @@ def test_an_older_supervisor_is_not_asked_to_isolate(release: str, tmp_path: Pat
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="creating users requires root")
-@pytest.mark.parametrize("release", ["ef783e63", "d3c39a4f"])
+@pytest.mark.parametrize("release", ["ef783e63", "d3c39a4f", "89ebd8b4"])
 def test_a_service_gets_its_view_from_an_older_holder(
     release: str,
     root: Root,  # noqa: F811

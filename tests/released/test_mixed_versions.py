@@ -139,8 +139,13 @@ def test_a_request_during_a_way_back_reaches_older_members_too(
         ] == ["done", "rolled back"]
 
 
-@pytest.mark.parametrize("version", ["ef783e63", "d3c39a4f"])
-def test_tokens_and_configuration_work_on_both_versions(version: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("version", "confirms_revocations"),
+    [("ef783e63", False), ("d3c39a4f", False), ("89ebd8b4", True)],
+)
+def test_tokens_and_configuration_work_on_both_versions(
+    version: str, confirms_revocations: bool, tmp_path: Path
+) -> None:
     key, port = generate_ring_key("prod", "20260101000000"), free_port()
     older = (python_for(code_of(version, tmp_path), tmp_path / "python"), *STEAD)
     with ExitStack() as stack:
@@ -168,8 +173,9 @@ def test_tokens_and_configuration_work_on_both_versions(version: str, tmp_path: 
         until_all_list("ann")
         second = old.ask("sup token create", name="bob")
         until_all_list("ann", "bob")
-        (unconfirmed,) = new.ask("sup token revoke", id=second["id"])["unconfirmed"]
-        assert unconfirmed.startswith("old")
+        unconfirmed = new.ask("sup token revoke", id=second["id"])["unconfirmed"]
+        assert len(unconfirmed) == (0 if confirms_revocations else 1)
+        assert all(host.startswith("old") for host in unconfirmed)
         until_all_list("ann")
         old.ask("sup token revoke", id=first["id"])
         until_all_list()
@@ -182,5 +188,6 @@ def test_tokens_and_configuration_work_on_both_versions(version: str, tmp_path: 
         old.until("it has both", lambda: old.ask("incident list")["silences"])
         assert len(old.ask("ring token list")["rows"]) == 1
         assert new.ask("ring conflicts") == []
-        with pytest.raises(ConflictError):
-            new.ask("ring expel", member="0" * 32)
+        if not confirms_revocations:  # These releases do not support expulsion either.
+            with pytest.raises(ConflictError):
+                new.ask("ring expel", member="0" * 32)

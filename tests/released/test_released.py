@@ -13,7 +13,7 @@ import pytest
 from tests.released.observe import missing, observe
 from tests.released.releases import RELEASES
 from tests.released.stored import StoredData, matches
-from tests.released.surface import broken_call, faults, stable_modules, surface
+from tests.released.surface import Row, broken_call, faults, stable_modules, surface
 
 HERE = Path(__file__).parent
 
@@ -28,12 +28,19 @@ CORRECTED = {  # what was wrong
 }
 
 
+@pytest.fixture(scope="module")
+def current_surface() -> list[Row]:
+    return surface()
+
+
 @pytest.mark.parametrize("release", sorted(HERE.glob("surface-*.jsonl")), ids=release_of)
-def test_commands_routes_and_python_names_of_a_release_can_be_used(release: Path) -> None:
+def test_commands_routes_and_python_names_of_a_release_can_be_used(
+    release: Path, current_surface: list[Row]
+) -> None:
     """With the arguments that they took then."""
     released = [json.loads(line) for line in release.read_text().splitlines()]
     assert len(released) > 1000
-    assert faults(released, surface()) == []
+    assert faults(released, current_surface) == []
 
 
 def test_the_manual_lists_the_modules_whose_names_a_release_promised() -> None:

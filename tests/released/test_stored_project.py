@@ -65,6 +65,19 @@ RECORDINGS = {
             "latency": 0.00075,
         },
     ),
+    "89ebd8b4": Recording(
+        certificate_authority="https://ca.test:22393/dir",
+        backup_ids=["59325680", "f56f93f5", "4e300361"],
+        metrics_at="2026-12-31T15:48:00Z",
+        metrics={
+            "processor": 0.001999989,
+            "memory": 8298496,
+            "restarts": 4,
+            "requests": 0.1999989,
+            "errors": 0,
+            "latency": 0.0008370834,
+        },
+    ),
 }
 
 

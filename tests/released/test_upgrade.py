@@ -199,7 +199,8 @@ def test_no_service_restarts_on_the_way_to_this_version_and_back(
 
 
 @pytest.mark.parametrize(
-    ("client", "server"), [*((PRESENT, release) for release in RELEASES), ("ef783e63", PRESENT)]
+    ("client", "server"),
+    [*((PRESENT, release) for release in RELEASES), ("ef783e63", PRESENT), ("89ebd8b4", PRESENT)],
 )
 def test_the_service_commands_work_with_a_supervisor_of_another_version(
     client: str, server: str, programs: Mapping[str, str], tmp_path: Path

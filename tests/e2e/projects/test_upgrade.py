@@ -161,6 +161,8 @@ def test_the_newest_stored_backup_restores_on_a_new_host(
     hosts.point(DOMAIN, host)
     extract(HERE / f"stored-{commit}.tar.xz", ann.home)
     ann.folder, ann.env["XDG_STATE_HOME"] = ann.home / "project", str(ann.home / "laptop")
+    if (operator_key := ann.home / "operators/ann").exists():
+        ann.env["STEAD_OPERATOR_KEY"] = str(operator_key)
     project_file = ann.folder / "stead.toml"
     project_file.write_text(
         re.sub(r"https://ca\.test:\d+/dir", hosts.authority.directory, project_file.read_text())
