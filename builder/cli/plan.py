@@ -191,7 +191,10 @@ def generate_application_plan(
         "excluded_dirs": [cwd / "results"],
         **choices,
     }
-    return generate_locked_plan(cwd, lambda: create_lock(cwd, fetch_context), say, **plan_options)
+    tools = None if choices["own_runtime"] else ()
+    return generate_locked_plan(
+        cwd, lambda: create_lock(cwd, fetch_context, tools=tools), say, **plan_options
+    )
 
 
 def example_files(

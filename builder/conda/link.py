@@ -26,6 +26,7 @@ from builder.execution.builddir import remove
 from builder.source.file_copy import copy_file
 from builder.source.scheme import FetchContext
 from hart.archive.members import READ_BY_US
+from hart.installed.c_library import OLDEST_GLIBC
 from hart.installed.relocation import RELOCATIONS_NAME, Relocation, render_relocations
 from hart.metafiles import INDEXED
 from steadlib.errors import BuildError, TrustError
@@ -41,6 +42,11 @@ REMOVED_NAMES: Final = (
 )
 # Habitat plans expect these paths in core/cacerts and core/bash. Each links to its equivalent.
 HABITAT_LINKS: Final = {"ssl/certs/cacert.pem": "ssl/cacert.pem", "bin/sh": "bin/bash"}
+# pip asks this module which wheels it may choose (PEP 600), and otherwise the machine's glibc.
+MANYLINUX_MODULE: Final = f"""\
+def manylinux_compatible(major, minor, arch):
+    return (major, minor) <= ({OLDEST_GLIBC.replace(".", ", ")})
+"""
 UNCHECKED_BYTECODE: Final = (1).to_bytes(4, "little") + bytes(8)  # The flags and hash of PEP 552.
 
 
@@ -93,6 +99,8 @@ def link_environment(
             if (tree / target).exists() and not os.path.lexists(link_path := tree / name):
                 link_path.parent.mkdir(exist_ok=True)
                 link_path.symlink_to(os.path.relpath(tree / target, link_path.parent))
+        for module in tree.glob("lib/python3*/os.py"):
+            module.with_name("_manylinux.py").write_text(MANYLINUX_MODULE)
         _keep_valid_bytecode(tree, {relocation.path for relocation in relocations})
         relocations = [entry for entry in relocations if (tree / entry.path).is_file()]
         (tree / RELOCATIONS_NAME).write_bytes(render_relocations(relocations))

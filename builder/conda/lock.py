@@ -41,7 +41,10 @@ def read_lock(path: Path) -> list[Environment]:
     """Return the locked environments, or an empty list if the file does not exist."""
     if is_absent(path):
         return []
-    text = read_text(path, limit=LOCK_FILE_MAX)
+    return parse_lock(read_text(path, limit=LOCK_FILE_MAX), path)
+
+
+def parse_lock(text: str, path: Path = Path(LOCK_NAME)) -> list[Environment]:
     try:
         table = loads(text, thing=str(path))
         if isinstance(table.get("format"), int) and table["format"] > LOCK_FORMAT:

@@ -73,6 +73,8 @@ class Application:
     process: str = ""  # The selected Procfile process.
     # The processes that already have a plan. The unnamed plan counts as "web".
     planned_processes: frozenset[str] = frozenset()
+    # The top-level lock files that only show which compilers a build needs.
+    lock_texts: Mapping[str, str] = field(default_factory=dict)
 
     def has(self, path: str) -> bool:
         return path in self.files
@@ -278,6 +280,14 @@ class StartCommand:
     removed_parts: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class Toolchain:
+    """The `build_deps` of a plan, and the libraries that its compiled code needs in `deps`."""
+
+    tools: tuple[str, ...] = ()
+    libraries: tuple[str, ...] = ()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Detected:
     """A description of how to build and start an application.
@@ -292,6 +302,7 @@ class Detected:
     description: str = ""
     # The package that provides the interpreter. It becomes a dependency of the plan.
     runtime: str = ""
+    toolchain: Toolchain = Toolchain()
     # Whether the package bundles the shared libraries that its programs need.
     host_libraries: bool = True
     lock_file: str | None = None
@@ -321,3 +332,7 @@ class Detected:
     workspace: Workspace | None = None  # The workspace in whose root the steps run.
     # Additional files to write to the plan directory.
     files: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def deps(self) -> tuple[str, ...]:
+        return tuple(filter(None, (self.runtime, *self.toolchain.libraries)))

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from builder.detect.application import TrialResult
+from builder.detect.application import Toolchain, TrialResult
 from builder.detect.configuration.other_processes import find_other_processes
 from builder.detect.kinds import detect, reject_unrecognized
 from builder.detect.monorepo.former_plan import FormerPlan
@@ -64,7 +64,7 @@ def generate_plan(
         name = existing_plan.name
         detected = replace(detected, version=existing_plan.version)
     if not own_runtime:
-        detected = replace(detected, runtime="", host_libraries=False)
+        detected = replace(detected, runtime="", toolchain=Toolchain(), host_libraries=False)
     member = detected.workspace.member if detected.workspace else ""
     # The marker is a comment that tells the first build how to regenerate the plan.
     marker = ""

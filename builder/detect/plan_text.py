@@ -634,7 +634,7 @@ def report_network_use(detected: Detected) -> list[Finding]:
 
 def report_runtime(runtime: str) -> Finding:
     """Return the finding that describes the bundled interpreter."""
-    _, name, *version = runtime.split("/")
+    _, name, *version = re.split("[:/]", runtime)
     accepted = describe_requirement(version[0]) if version else "same version as on this host"
     return Finding(
         what=f"bundles {name} ({accepted}), so hosts do not need it installed", key="[package] deps"
@@ -762,11 +762,9 @@ def render_package_table(detected: Detected, name: str, origin: str | None) -> l
     if detected.description:
         description = " ".join(detected.description.split())
         lines.append(f"description = {quote_string(description)}")
-    if detected.runtime:
-        lines.append(
-            f"deps = [{quote_string(detected.runtime)}]  # remove to use the runtime installed on "
-            "each host"
-        )
+    for key, entries in (("deps", detected.deps), ("build_deps", detected.toolchain.tools)):
+        if entries:
+            lines.append(f"{key} = [{', '.join(map(quote_string, entries))}]")
     if detected.bin_dirs:
         lines.append(f"bin_dirs = [{', '.join(map(quote_string, detected.bin_dirs))}]")
     return lines

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -39,6 +40,9 @@ SEARCHED_SUFFIXES: Final = SOURCE_SUFFIXES | {
     ".txt",
     ".mod",
 }
+SEARCHED_LOCKS: Final = frozenset(
+    {"Cargo.lock", "npm-shrinkwrap.json", "package-lock.json", "pnpm-lock.yaml", "yarn.lock"}
+)
 PLAN_FILE: Final = re.compile(r"habitat/(?:[^/]+/)?plan\.(?:toml|sh)")
 SKIPPED_DIRECTORIES: Final = frozenset(
     {"node_modules", "vendor", "third_party", "habitat", "site-packages"}
@@ -93,7 +97,16 @@ def read_snapshot(app_dir: Path, *, without: Collection[Path] = ()) -> Applicati
         planned_processes=planned_processes,
         read_errors=unreadable,
         skip_reasons=unsearched,
+        lock_texts=read_lock_texts(app_dir, SEARCHED_LOCKS.intersection(names)),
     )
+
+
+def read_lock_texts(app_dir: Path, names: Collection[str]) -> dict[str, str]:
+    texts = {}
+    for name in names:
+        with suppress(SteadError):  # The build reports a lock file that cannot be read.
+            texts[name] = read_text(app_dir / name, limit=LOCK_FILE_MAX)
+    return texts
 
 
 def is_script(path: Path) -> bool:

@@ -15,8 +15,10 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from builder.detect.application import Application
+from builder.detect.toolchains import format_dependency
 from builder.detect.version_requirement import convert_requirement, parse_pinned_version
 from builder.plan.accepted_version import INCLUDED_ORIGIN
+from builder.plan.runtime_series import RUNTIME_PACKAGES
 
 # Matches a wheel for one specific Python version, such as "x-1.0-cp312-cp312-linux_x86_64.whl".
 VERSION_SPECIFIC_WHEEL: Final = re.compile(
@@ -92,6 +94,8 @@ def build_runtime_dependency(
         ),
     ]
     versions = ",".join(dict.fromkeys(filter(None, alternatives)))
+    if name in RUNTIME_PACKAGES:
+        return format_dependency(RUNTIME_PACKAGES[name], versions)
     return f"{INCLUDED_ORIGIN}/{name}/{versions}" if versions else f"{INCLUDED_ORIGIN}/{name}"
 
 

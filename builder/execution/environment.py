@@ -140,6 +140,11 @@ def build_environment(
     if deps.aliases and cflags:
         # Debug information would name the dependencies' headers, and tie the package to this root.
         cflags += f" -ffile-prefix-map={paths.prefix.parents[3]}=pkgs"
+    if any(dep.metadata.has_relocations for dep in (*deps.run_closure, *deps.build)):
+        # setuptools and configure scripts drop their own optimization if these variables are set.
+        optimized_flags = f"-O2 {cflags}".strip()
+    else:
+        optimized_flags = cflags
     return inherited | {
         "PATH": build_search_path([paths.prefix / "bin"], deps, host_path or HOST_PATH),
         "HOME": str(paths.home),
@@ -148,7 +153,8 @@ def build_environment(
         "GIT_CEILING_DIRECTORIES": str(paths.src.parent),
         **REPRODUCIBILITY_VARIABLES,
         "SOURCE_DATE_EPOCH": str(release_to_epoch(ident.release)),
-        **dict.fromkeys(("CFLAGS", "CPPFLAGS", "CXXFLAGS"), cflags),
+        **dict.fromkeys(("CFLAGS", "CXXFLAGS"), optimized_flags),
+        "CPPFLAGS": cflags,
         "LDFLAGS": " ".join(
             deduplicate([dep.metadata.ldflags for dep in deps.direct if dep.metadata.ldflags])
         ),

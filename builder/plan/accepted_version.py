@@ -27,16 +27,6 @@ def parse_version(version: str) -> tuple[int, ...]:
     return tuple(map(int, match[0].split("."))) if match else ()
 
 
-def to_python_specifier(requirement: str | None) -> str:
-    """Convert one alternative to a Python-style version specifier."""
-    match = RANGE.fullmatch(requirement or "")
-    if match is None:
-        return "3"  # Any Python 3.
-    if match["plus"] or match["highest"]:
-        return f">={match['lowest']}"
-    return match["lowest"]
-
-
 def split_alternatives(requirement: str | None) -> list[str | None]:
     """Split a requirement into alternatives, in order of preference. None means any version."""
     return [None] if requirement is None else [*requirement.split(",")]

@@ -18,6 +18,7 @@ from builder.plan.source import Pin, WheelOrSdist, filename_of
 from builder.source import https
 from builder.source.scheme import FetchContext, FetchedFile
 from builder.source.tool import extract_error, run_tool
+from hart.installed.relocation import RELOCATIONS_NAME
 from steadlib.errors import NotFoundError, UnavailableError
 from steadlib.files import translate_os_errors
 
@@ -93,8 +94,18 @@ def pip_download(pin: Pin, sha256: str, work_dir: Path, context: FetchContext) -
     )
 
 
+def find_conda_python(context: FetchContext) -> str | None:
+    """Return the Python of the pip on PATH, if that is a dependency from conda-forge."""
+    pip = shutil.which("pip3", path=context.environ.get("PATH"))
+    if pip is None or not (Path(pip).parent.parent / RELOCATIONS_NAME).exists():
+        return None
+    return str(Path(pip).with_name("python3"))
+
+
 def find_pip_command(context: FetchContext) -> list[str]:
-    """Return the command that runs this interpreter's pip, or else the host's pip."""
+    """Return the command that runs the plan's pip, this interpreter's pip or the host's pip."""
+    if python := find_conda_python(context):
+        return [python, "-I", "-B", "-m", "pip"]
     if find_spec("pip") is not None:
         return [sys.executable, "-I", "-m", "pip"]
     search_path = context.environ.get("PATH")

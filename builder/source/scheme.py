@@ -22,8 +22,7 @@ class FetchContext:
     """The directories and settings with which a plan's sources are fetched.
 
     `cache` is the source cache, and `environ` is the caller's environment. `allow_private` permits
-    connections to private addresses. `python` is the interpreter for which packages are locked. If
-    it is empty, the `python3` on PATH is used.
+    connections to private addresses.
     """
 
     plan_dir: Path
@@ -32,7 +31,6 @@ class FetchContext:
     allow_private: bool = False
     # The platform on which the fetched packages must run.
     target: Target = field(default_factory=host_target)
-    python: str = ""
     report: Callable[[str], None] = lambda _: (
         None
     )  # A callback that writes a line to the step's log.

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import cast
 
-from builder.conda.core.environment import Environment, list_requests
+from builder.conda.core.environment import Environment, adapt_to_cross_build, list_requests
 from builder.conda.core.habitat_names import suggest_dependencies
 from builder.conda.lock import read_lock, write_lock
 from builder.conda.substitution import add_original_names, apply_substitutions, choose_substitutions
@@ -22,7 +22,7 @@ from builder.source.scheme import FetchContext
 from builder.steps.conda_package import provide_environment
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
-from hart.target import host_target
+from hart.target import Target, host_target
 from steadlib.errors import NotFoundError
 
 
@@ -74,6 +74,8 @@ def add_conda_dependencies(
     requests = list_requests(
         plan.conda_deps, plan.conda_build_deps, target=options.target, build_target=host_target()
     )
+    if options.target != host_target():
+        requests = adapt_to_cross_build(requests, host_target())
     locked = read_lock(lock_path) if lock_path else []
     context = FetchContext(
         plan_dir=Path(), cache=options.root.sources, environ=options.environ, report=reporter.note
@@ -81,7 +83,7 @@ def add_conda_dependencies(
     environments = choose_environments(requests, locked, context)
     for environment in environments:
         package = provide_environment(environment, plan.origin, options, reporter)
-        resolved = _add_package(resolved, environment, package)
+        resolved = _add_package(resolved, environment, package, options.target)
     if lock_path and (added := [entry for entry in environments if entry not in locked]):
         kept = [
             entry
@@ -94,7 +96,10 @@ def add_conda_dependencies(
 
 
 def _add_package(
-    resolved: ResolvedDependencies, environment: Environment, package: InstalledPackage
+    resolved: ResolvedDependencies,
+    environment: Environment,
+    package: InstalledPackage,
+    target: Target,
 ) -> ResolvedDependencies:
     def extend(packages: tuple[InstalledPackage, ...]) -> tuple[InstalledPackage, ...]:
         return packages if package in packages else (*packages, package)
@@ -106,7 +111,7 @@ def _add_package(
     }
     # A name that is in both lists refers to the runtime dependency, which is added first.
     resolved = replace(resolved, aliases={**aliases, **resolved.aliases})
-    if environment.role == "deps":
+    if (environment.role, environment.target) == ("deps", target):
         return replace(resolved, run=extend(resolved.run), run_closure=extend(resolved.run_closure))
     return replace(
         resolved, build=extend(resolved.build), build_closure=extend(resolved.build_closure)

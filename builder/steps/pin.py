@@ -9,24 +9,26 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path, PurePosixPath
+from typing import Final
 
 from builder.conda.lock import LOCK_NAME, get_lock_path
+from builder.conda.tools import link_tools
 from builder.conda.update import upgrade_lock
 from builder.detect.application import Detected
 from builder.detect.kinds import detect
 from builder.detect.monorepo.plan_location import find_plan
 from builder.detect.monorepo.workspace_search import read_application
-from builder.detect.version_requirement import convert_requirement
-from builder.plan.accepted_version import INCLUDED_ORIGIN, satisfies
+from builder.plan.accepted_version import INCLUDED_ORIGIN
+from builder.plan.conda_dependency import CONDA_PREFIX, CondaDependency
 from builder.plan.folder import read_text
 from builder.plan.lock_kinds import KINDS, kind_of
 from builder.plan.model import Plan
 from builder.plan.pinned_text import use_lock
 from builder.plan.plan_toml import read_plan
-from builder.runtimes.included.versions import choose_program_version
+from builder.plan.runtime_series import RUNTIME_PACKAGES, choose_versions
 from builder.source.hashes import add_missing_hashes
 from builder.source.lock_files import maven
 from builder.source.scheme import FetchContext
@@ -37,6 +39,9 @@ from steadlib.errors import NotFoundError, PlanError, UnavailableError, UsageErr
 from steadlib.files import translate_os_errors, write_atomic
 from steadlib.limits import LOCK_FILE_MAX
 from steadlib.text import BYTE_ORDER_MARK, normalize_newlines
+
+# These build dependencies are large, and play no part in creating a lock file.
+C_COMPILERS: Final = frozenset({"gcc", "gxx"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,7 +148,10 @@ def add_lock(
         return None, text  # All lock files are up to date.
     if not old_lock and not plan.folders:
         return None, text  # The plan does not package an application directory.
-    lock = create_lock(application, select_runtime_python(plan.deps, fetch_context), old_lock)
+    tools = select_tools(
+        map(str, (*plan.deps, *plan.conda_deps, *plan.build_deps, *plan.conda_build_deps))
+    )
+    lock = create_lock(application, fetch_context, old_lock, tools=tools)
     if lock is None:
         return None, text
     lock_name = str(lock.relative_to(application))
@@ -188,72 +196,49 @@ def find_lock_writer(file: str) -> Callable[[Path, FetchContext], Path] | None:
     return getattr(module, "pin", None)
 
 
-def select_runtime_python(
-    dependencies: Iterable[Ident], fetch_context: FetchContext
-) -> FetchContext:
-    """Return a fetch context for the Python version among the dependencies, if there is one.
-
-    The python3 on PATH may be a different version from the one that the package uses.
-    """
-    for dependency in dependencies:
-        # `INCLUDED_ORIGIN` is the pseudo-origin of the packages whose plans ship with Stead.
-        if (dependency.origin, dependency.name) == (INCLUDED_ORIGIN, "python"):
-            python = choose_program_version(dependency, fetch_context)
-            return replace(fetch_context, python=python.executable)
-    return fetch_context
-
-
-def write_lock_file(
-    write: Callable[[Path, FetchContext], Path],
-    file: Path,
-    fetch_context: FetchContext,
-    runtime: str,
-) -> Path:
-    """Call `write` to create a lock file, retrying with another Python version if necessary.
-
-    If a dependency requires a different Python, use one from this host that `runtime` also allows.
-    """
-    try:
-        return write(file, fetch_context)
-    except PlanError as error:
-        required_version = convert_requirement(str(error.data.get("python", "")))
-        if not required_version:
-            raise
-        try:
-            interpreter = choose_program_version(
-                Ident.parse(f"{INCLUDED_ORIGIN}/python/{required_version}"), fetch_context
-            )
-        except (NotFoundError, UnavailableError):
-            raise error from None
-        if not satisfies(interpreter.version, Ident.parse(runtime).version if runtime else None):
-            raise
-        return write(file, replace(fetch_context, python=interpreter.executable))
+def select_tools(dependencies: Iterable[str]) -> list[CondaDependency]:
+    """Return the conda-forge packages with which to lock. The first one of each name wins."""
+    tools: dict[str, CondaDependency] = {}
+    for text in dependencies:
+        if text.startswith(CONDA_PREFIX):
+            tool = CondaDependency.parse(text)
+            tools.setdefault(tool.name, tool)
+            continue
+        ident = Ident.parse(text)
+        if ident.origin == INCLUDED_ORIGIN and (name := RUNTIME_PACKAGES.get(ident.name)):
+            tools.setdefault(name, CondaDependency(name, choose_versions(name, ident.version)))
+    return [tool for tool in tools.values() if tool.name not in C_COMPILERS]
 
 
 def create_lock(
-    application: Path, fetch_context: FetchContext, current_lock: str | None = None
+    application: Path,
+    fetch_context: FetchContext,
+    current_lock: str | None = None,
+    *,
+    tools: Collection[CondaDependency] | None = None,
 ) -> Path | None:
     """Create the application's lock file with its package manager and return the path.
 
     Return None if the application already has a lock file or does not need one. `current_lock` is
-    the file that the plan currently names as its lock file.
+    the file that the plan currently names as its lock file. `tools` provide the package manager,
+    and default to those of a generated plan.
     """
     if current_lock is not None and (write := find_lock_writer(current_lock)):
-        return write(application / current_lock, fetch_context)
+        with link_tools(tools or (), fetch_context) as context:
+            return write(application / current_lock, context)
     detected = detect_application(application)
     file = current_lock or (detected.file if detected and detected.lock_command else None)
     if file is None:
         return None
-    if detected is not None and detected.runtime and not fetch_context.python:
-        fetch_context = select_runtime_python([Ident.parse(detected.runtime)], fetch_context)
+    if tools is None:
+        tools = select_tools((*detected.deps, *detected.toolchain.tools) if detected else ())
     # All members of a workspace share one lock file.
     if detected is not None and detected.workspace is not None and detected.workspace.file:
         application = Path(os.path.normpath(application / detected.workspace.path_to_root))
         file = detected.workspace.file
     if write := find_lock_writer(file):
-        return write_lock_file(
-            write, application / file, fetch_context, detected.runtime if detected else ""
-        )
+        with link_tools(tools, fetch_context) as context:
+            return write(application / file, context)
     # Never run a `stead` command here, because that would recurse.
     if detected is None or not detected.lock_command or detected.lock_command.startswith("stead "):
         raise NotFoundError(
@@ -263,9 +248,10 @@ def create_lock(
         )
     fetch_context.report(f"{detected.file}: {detected.lock_command}")
     argv = shlex.split(detected.lock_command)
-    code, output = run_tool(
-        argv, cwd=application, environ=fetch_context.environ, install=f"install {argv[0]}"
-    )
+    with link_tools(tools, fetch_context) as context:
+        code, output = run_tool(
+            argv, cwd=application, environ=context.environ, install=f"install {argv[0]}"
+        )
     if code != 0:
         raise UnavailableError(
             detected.file,

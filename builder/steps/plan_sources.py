@@ -9,6 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from builder.build_state import Session
+from builder.conda.tools import adapt_environ
+from builder.execution.environment import select_native
 from builder.execution.reporter import WARNING_PREFIX, Tee
 from builder.plan.private_names import ENV_FILE_NAME, is_example
 from builder.plan.source import LockSource
@@ -124,6 +126,10 @@ def link_packages(lock: LockSource, session: Session, log: Tee) -> Path:
 def create_fetch_context(session: Session, log: Tee) -> FetchContext:
     """Return a fetch context that uses the same package managers and Python as the steps."""
     environ = dict(session.fetch_context.environ) | {"PATH": session.step_environment()["PATH"]}
+    dependencies = session.dependencies
+    for package in select_native((*dependencies.run_closure, *dependencies.build_closure)):
+        if package.metadata.has_relocations:
+            environ = adapt_environ(environ, package.path, package.metadata.runtime_environment)
     return replace(session.fetch_context, environ=environ, report=log.line)
 
 

@@ -141,10 +141,10 @@ def build_and_lock(
         )
         if not (checkout.path / PROJECT_FILE).exists() and request.restore_options is None:
             create_project_file(hosts, checkout)
-        working_tree = commit.describe_working_tree(checkout.path)
         updates: list[PackageUpdate] = []
         if builder is not None and request.should_refresh:
             updates = refresh.rebuild_outdated(hosts, builder)
+        working_tree = commit.describe_working_tree(checkout.path)
         release = builder.build_application() if builder is not None else ""
         lock_hosts(hosts, checkout, request)
         if (

@@ -106,7 +106,11 @@ def test_a_site_gets_a_plan_or_builds_without_one(
     monkeypatch.chdir(home / "shop")
     built = json.loads(run("build", "--origin", "acme", "--json").stdout)
     assert built["ident"].startswith("acme/shop/0.1.0/")
-    assert sorted(path.name for path in (home / "shop").iterdir()) == ["index.html", "results"]
+    assert sorted(path.name for path in (home / "shop").iterdir()) == [
+        "conda.lock",
+        "index.html",
+        "results",
+    ]
     made = json.loads(run("plan_init", "--json").stdout)
     assert made["written"] == [
         "habitat/plan.toml",

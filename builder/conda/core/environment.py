@@ -17,6 +17,7 @@ from msgspec import Meta, Struct
 
 from builder.plan.accepted_version import RANGE, parse_version, split_alternatives
 from builder.plan.conda_dependency import CondaDependency
+from builder.plan.runtime_series import RUNTIME_PACKAGES
 from hart.ident import Ident
 from hart.target import Target
 
@@ -42,6 +43,7 @@ RUNTIME_LIBRARIES: Final = {
     "gfortran": "libgfortran",
     "gxx": "libstdcxx",
 }
+RUST_TOOLCHAIN: Final = frozenset({"cmake", "gcc", "pkg-config", "rust"})
 FILE_PATTERN: Final = r"\A[\w-]+/[\w.-]+-[\w.+!]+-[\w.+]+\.(conda|tar\.bz2)\Z"
 
 Role = Literal["deps", "build_deps"]
@@ -108,6 +110,10 @@ class Environment(Struct, frozen=True, forbid_unknown_fields=True):
         return Request(self.target, self.role, self.requires)
 
     @property
+    def files(self) -> list[str]:
+        return [package.file for package in self.packages]
+
+    @property
     def versions(self) -> dict[str, str]:
         return {package.name: package.version for package in self.packages}
 
@@ -147,6 +153,21 @@ def list_requests(
         Request(build_target, "build_deps", tuple(sorted(set(map(str, build_deps))))),
     )
     return [request for request in requests if request.requires]
+
+
+def adapt_to_cross_build(requests: Iterable[Request], build_target: Target) -> list[Request]:
+    """Add a runtime that the steps can run, and leave Rust to the build machine.
+
+    conda-forge's Rust has the standard library only for its own architecture.
+    """
+    kept, native = [], []
+    for request in requests:
+        names = {dependency.name for dependency in request.dependencies}
+        if request.role == "deps" and not names.isdisjoint(RUNTIME_PACKAGES.values()):
+            native.append(Request(build_target, "deps", request.requires))
+        if request.role == "deps" or not {"rust"} <= names <= RUST_TOOLCHAIN:
+            kept.append(request)
+    return [*kept, *native]
 
 
 def iter_spec_lists(request: Request) -> Iterator[list[str]]:

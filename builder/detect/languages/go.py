@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import PurePosixPath
 
-from builder.detect import compiled_program, workspace
+from builder.detect import compiled_program, toolchains, workspace
 from builder.detect.application import Application, Detected, Finding, Port
 from builder.detect.choice import choose_program
 from builder.detect.port import detect_port
@@ -58,6 +58,7 @@ def detect(application: Application) -> Detected | None:
     detected = Detected(
         kind="Go program",
         file="go.mod" if module else file,
+        toolchain=toolchains.choose_for_go(application),
         lock_file=lock,
         lock_command="go mod tidy" if needs_downloads and not lock else "",
         build=(build_command,),

@@ -12,8 +12,16 @@ import shlex
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
-from builder.detect import compiled_program, workspace
-from builder.detect.application import Application, Detected, Finding, Port, StartCommand, Workspace
+from builder.detect import compiled_program, toolchains, workspace
+from builder.detect.application import (
+    Application,
+    Detected,
+    Finding,
+    Port,
+    StartCommand,
+    Toolchain,
+    Workspace,
+)
 from builder.detect.choice import choose_program
 from builder.detect.docker_and_procfile import declared
 from builder.detect.port import detect_port
@@ -110,15 +118,18 @@ def detect(application: Application) -> Detected | None:
     # Spring's Actuator provides a health endpoint, but Spring Security may require a login for it.
     has_public_actuator = "starter-actuator" in build_text and "starter-security" not in build_text
     is_spring_boot = framework == FRAMEWORKS["spring-boot"]
+    runtime = build_runtime_dependency(
+        "java",
+        (application, parent_workspace.root if parent_workspace else None),
+        read_java_requirement(f"{build_text}\n{application.text('system.properties')}"),
+    )
     return Detected(
         kind=kind,
         file=file,
         version=version,
-        runtime=build_runtime_dependency(
-            "java",
-            (application, parent_workspace.root if parent_workspace else None),
-            read_java_requirement(f"{build_text}\n{application.text('system.properties')}"),
-        ),
+        runtime=runtime,
+        # Maven would otherwise bring another JDK, which comes first on PATH.
+        toolchain=Toolchain((runtime, toolchains.format_dependency("maven")) if is_maven else ()),
         lock_file=lock,
         lock_command="stead plan pin" if is_maven and not lock else "",
         needs_network=not is_maven and has_dependencies,

@@ -12,7 +12,7 @@ import re
 from dataclasses import replace
 from pathlib import PurePosixPath
 
-from builder.detect import compiled_program
+from builder.detect import compiled_program, toolchains
 from builder.detect.application import Application, Detected, StartCommand
 from builder.detect.choice import choose_program
 from builder.detect.port import detect_port
@@ -65,6 +65,7 @@ def detect_cmake(application: Application) -> Detected | None:
         )
     return Detected(
         kind="CMake project",
+        toolchain=toolchains.choose_for_c(application, "cmake"),
         file=file,
         version=project["version"] or "",
         build=(
@@ -104,10 +105,13 @@ def detect_autotools(application: Application) -> Detected | None:
         preferred = (project_name, application.name)
         name = choose_program(application, names, noun="programs", preferred=preferred)
     build_steps = ['./configure --prefix="$prefix"', 'make -j"$jobs"']
+    generators: tuple[str, ...] = ()
     if not application.has("configure"):
+        generators = ("autoconf", "automake", "libtool")
         build_steps.insert(0, "autoreconf --force --install")
     return Detected(
         kind="autotools project",
+        toolchain=toolchains.choose_for_c(application, *generators),
         file=file,
         version=version,
         build=tuple(build_steps),
@@ -151,6 +155,7 @@ def detect_make(application: Application) -> Detected | None:
         install_step = f'cp {executable} "$out/bin/$name"'
     return Detected(
         kind="Makefile project",
+        toolchain=toolchains.choose_for_c(application),
         file=file,
         build=('make -j"$jobs"',),
         install=(*copy_steps, install_step),

@@ -14,7 +14,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from builder.detect import workspace
+from builder.detect import toolchains, workspace
 from builder.detect.application import Application, Detected, Finding, Port, StartCommand, Workspace
 from builder.detect.configuration import assets
 from builder.detect.development import strip_development_tools
@@ -175,6 +175,9 @@ def detect(application: Application) -> Detected | None:
         build=tuple(build_steps),
         install=tuple(install_steps),
         runtime=runtime,
+        toolchain=toolchains.choose_for_node(
+            projects[1] or application, lock, runtime, is_runtime=True
+        ),
         bin_dirs=tuple(bin_dirs),
         environment={"NODE_ENV": "production"},
         start=start,
@@ -308,6 +311,9 @@ def detect_bundle(application: Application, app_manifest: dict[str, object]) -> 
     )
     directory = find_output_directory(application) or OUTPUT_DIRS_BY_BUNDLER[bundler]
     start, files = build_page_server()
+    root = parent_workspace.root if parent_workspace else application
+    engines = manifests[0].get("engines") or {}
+    node = build_runtime_dependency("node", (application, root), engines.get("node"))
     enter_member = [f"cd {shlex.quote(parent_workspace.member)}"] if parent_workspace else []
     return Detected(
         kind=f"static bundle built with {bundler}",
@@ -316,6 +322,7 @@ def detect_bundle(application: Application, app_manifest: dict[str, object]) -> 
         description=str(app_manifest.get("description") or ""),
         # The file server is written in Python.
         runtime=build_runtime_dependency("python", projects=()),
+        toolchain=toolchains.choose_for_node(root, lock, node, is_runtime=False),
         lock_file=lock,
         lock_command=lock_command,
         build=(

@@ -15,7 +15,7 @@ from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Any
 
-from builder.detect import workspace
+from builder.detect import toolchains, workspace
 from builder.detect.application import (
     Application,
     Detected,
@@ -137,8 +137,11 @@ def detect(application: Application) -> Detected | None:
     else:
         lock, lock_command, dependency_steps = choose_dependency_steps(application, pyproject)
     root = parent_workspace.root if parent_workspace else application
+    runtime = choose_interpreter(application, pyproject, parent_workspace, lock)
+    locked_packages = read_locked_packages(root, lock or "")
+    toolchain = toolchains.choose_for_python(dependencies, locked_packages, runtime)
     # If all dependencies are wheels, the builder installs them before the steps run.
-    is_preinstalled = lock is not None and has_only_wheels(root, lock)
+    is_preinstalled = lock is not None and has_only_wheels(root, lock) and not toolchain.tools
     install_steps = choose_install_steps(
         is_preinstalled=is_preinstalled, has_dependencies=bool(dependency_steps)
     )
@@ -156,7 +159,8 @@ def detect(application: Application) -> Detected | None:
         file=main_file or "",
         version=get_project_version(pyproject),
         description=str(pyproject.get("project", {}).get("description") or ""),
-        runtime=choose_interpreter(application, pyproject, parent_workspace, lock),
+        runtime=runtime,
+        toolchain=toolchain,
         lock_file=lock,
         lock_member=parent_workspace.member if parent_workspace else "",
         lock_install_dir=PACKAGES_DIR if is_preinstalled else "",

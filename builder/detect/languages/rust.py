@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from pathlib import PurePosixPath
 
-from builder.detect import compiled_program, workspace
+from builder.detect import compiled_program, toolchains, workspace
 from builder.detect.application import Application, Detected, Port
 from builder.detect.choice import choose_program
 from builder.detect.port import detect_port
@@ -61,6 +61,9 @@ def detect(application: Application) -> Detected | None:
         file="Cargo.toml",
         version=version if isinstance(version, str) else "",
         description=package["description"] if isinstance(package.get("description"), str) else "",
+        toolchain=toolchains.choose_for_rust(
+            parent_workspace.root if parent_workspace else application
+        ),
         lock_file=lock,
         lock_command="" if lock else "cargo generate-lockfile",
         build=(f"{build_command} --bin {name}",),

@@ -15,24 +15,20 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from builder.conda.core.environment import Environment, LockedPackage
+from builder.conda.refresh import describe_updates
 from builder.execution.options import Options
 from builder.plan.accepted_version import INCLUDED_ORIGIN, parse_version, satisfies
+from builder.plan.runtime_series import ONE_NUMBER_SERIES
 from builder.runtimes.included import provide
 from builder.runtimes.included.conda_program import solve_program
 from builder.runtimes.included.versions import (
-    PROGRAMS,
     Program,
     choose_program_version,
-    find_node_in_npm,
 )
 from builder.source import deb
 from builder.source.scheme import FetchContext
 from hart.ident import Ident
 
-# The first number identifies the series of these programs, and the first two that of all others.
-# An update within a series needs no change to an application or to its data.
-ONE_NUMBER_SERIES: Final = frozenset({"java", "node", "postgresql"})
 DEBS_PATTERN: Final = re.compile(rf"(?m)^{provide.DEBS_COMMENT}(.*)$")
 LIBRARY_DIRS: Final = (f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}", "/usr/lib64")
 
@@ -71,11 +67,13 @@ def find_update(release: BundledRelease, options: Options) -> Update | None:
     if new_version > version:
         return Update(program=program, reason=f"version {program.version} is available")
     if program.environment:
-        reason = describe_changed_conda_files(release.conda_files, program.environment)
+        reason = describe_updates(release.conda_files, program.environment)
+        if not release.conda_files:
+            reason = "it was not built from conda-forge's packages"
         return Update(program=program, reason=reason) if reason else None
     new_plan = provide.render_plan(ident.name, program, options)
     reason = describe_changed_debs(release.manifest, new_plan)
-    if not reason and PROGRAMS[ident.name].is_copied:
+    if not reason and program.executable:
         paths = [f"{directory}/{name}" for name in release.libraries for directory in LIBRARY_DIRS]
         if path := find_replaced_file([program.executable, *paths], release.built_at):
             reason = f"{path} has been updated on the build machine"
@@ -99,24 +97,7 @@ def _choose_program(name: str, version: str, context: FetchContext) -> Program:
     template = (context.plan_dir / "plan.toml").read_text("utf-8")
     if program := solve_program(template, version, context):
         return program
-    # A first build prefers the Node.js on PATH, but a package need not wait for its update.
-    program = find_node_in_npm(version, context) if name == "node" else None
-    return program or choose_program_version(Ident(INCLUDED_ORIGIN, name, version), context)
-
-
-def describe_changed_conda_files(files: Sequence[str], newest: Environment) -> str:
-    """Name the packages of which a new solve has a later version or build, or return ""."""
-    if not files:
-        return "it was not built from conda-forge's packages"
-    from rattler import Version  # py-rattler is slow to import.
-
-    def rank(package: LockedPackage) -> tuple[Version, tuple[int, ...]]:
-        numbers = [part for part in package.build.split("_") if part.isdecimal()]
-        return Version(package.version), tuple(map(int, numbers))
-
-    current = {entry.name: entry for entry in (LockedPackage(file, "") for file in files)}
-    names = [new.name for new in newest.packages if rank(new) > rank(current.get(new.name, new))]
-    return f"there are updates for {', '.join(names)}" if names else ""
+    return choose_program_version(Ident(INCLUDED_ORIGIN, name, version), context)
 
 
 def describe_changed_debs(manifest: str, new_plan: str) -> str:

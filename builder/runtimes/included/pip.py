@@ -1,4 +1,4 @@
-"""Check that the packaged Python has pip if the steps of a plan call it."""
+"""Recognize the Python packages without pip that versions before 0.3.0 could build."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from typing import Final
 
 from builder.plan.model import StepTexts
 from builder.runtimes.included.versions import QUERY_TIMEOUT_S
-from builder.source import pypi
-from steadlib.errors import NotFoundError
 from steadlib.linux.program import run_program
 
 # Matches `python -m pip` or `python3.12 -m pip`, unless it is in a comment or ends a longer path.
@@ -26,11 +24,3 @@ def is_in_package(package: Path) -> bool:
     return run_program(
         [package / "bin/python3", "-I", "-B", "-c", "import pip"], timeout_s=QUERY_TIMEOUT_S
     ).ok
-
-
-def require_on_host(interpreter: str) -> None:
-    """Raise NotFoundError if the host's interpreter has no pip that could be packaged with it."""
-    if not run_program([interpreter, "-c", "import pip"], timeout_s=QUERY_TIMEOUT_S).ok:
-        raise NotFoundError(
-            interpreter, "has no pip, which the plan's build steps require", next=pypi.INSTALL_HINT
-        )

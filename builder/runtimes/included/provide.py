@@ -14,21 +14,21 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from typing import Final, Protocol
 
 from builder.conda.lock import LOCK_NAME, write_lock
 from builder.execution.builddir import lock_shared_package
-from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
 from builder.execution.deps import install, is_revoked, try_install
 from builder.execution.options import Options
 from builder.plan.accepted_version import INCLUDED_ORIGIN, satisfies
 from builder.plan.plan_toml import read_plan
+from builder.plan.runtime_series import RUNTIME_PACKAGES, choose_versions
 from builder.plan.source import Scheme
 from builder.runtimes.included import pip
 from builder.runtimes.included.conda_program import solve_program
 from builder.runtimes.included.versions import PROGRAMS, Program, choose_program_version
-from builder.runtimes.packaged_python import copy_interpreter
 from builder.source import deb
 from builder.source.hashes import add_missing_hashes
 from builder.source.scheme import FetchContext
@@ -54,7 +54,7 @@ PLAN_ALIASES: Final = {
     "valkey": "redis",
 }
 # Scripts from other directories that the steps of an included plan need.
-SCRIPTS: Final = {"python": (Path(copy_interpreter.__file__),)}
+SCRIPTS: Final = dict.fromkeys(RUNTIME_PACKAGES, (Path(__file__).with_name("launchers.sh"),))
 
 
 class BuildFunction(Protocol):
@@ -89,14 +89,15 @@ def provide_included_package(
     built.
     """
     check_is_included(dependency)
+    report = cache(report)  # The installed releases are examined up to three times.
     tree = InstalledTree(options.root)
     family = Ident(origin, dependency.name)
     check_name_conflict(tree, family, dependency)
-    if existing := find_installed(options, family, dependency, needs_pip=needs_pip):
+    if existing := find_installed(options, family, dependency, report, needs_pip=needs_pip):
         return existing
     # Other plans in a workspace may need the same package concurrently.
     with lock_shared_package(options.root, dependency.name):
-        if existing := find_installed(options, family, dependency, needs_pip=needs_pip):
+        if existing := find_installed(options, family, dependency, report, needs_pip=needs_pip):
             return existing
         try:
             return download_or_build(
@@ -133,17 +134,16 @@ def download_or_build(
         program = choose_version(dependency, options, report)
     except (NotFoundError, UnavailableError):
         if try_install(family, tree, options, report):
-            existing = find_installed(options, family, dependency, needs_pip=needs_pip)
+            existing = find_installed(options, family, dependency, report, needs_pip=needs_pip)
             if existing:
                 return existing
         raise
-    ident_with_version = replace(family, version=program.version)
-    if try_install(ident_with_version, tree, options, report) and (
-        not needs_pip or pip.is_in_package(tree.get(ident_with_version).path)
-    ):
-        return tree.get(ident_with_version).ident
-    if needs_pip:
-        pip.require_on_host(program.executable)
+    if not satisfies(program.version, dependency.version):
+        report(f"{dependency}: conda-forge lacks this version; using {program.version}")
+    chosen = replace(dependency, version=program.version)
+    try_install(replace(family, version=program.version), tree, options, report)
+    if existing := find_installed(options, family, chosen, report, needs_pip=needs_pip):
+        return existing
     report(f"building {dependency} (shared by all applications in origin {family.origin})")
     return build_and_install(family, program, options, report, build)
 
@@ -207,17 +207,47 @@ def check_name_conflict(tree: InstalledTree, family: Ident, dependency: Ident) -
 
 
 def find_installed(
-    options: Options, family: Ident, dependency: Ident, *, needs_pip: bool
+    options: Options,
+    family: Ident,
+    dependency: Ident,
+    report: Callable[[str], None],
+    *,
+    needs_pip: bool,
 ) -> Ident | None:
-    """Return the newest installed release with a matching version, valid key and pip if needed."""
+    """Return and name the newest installed release that matches and may still be used."""
     for package in reversed(InstalledTree(options.root).list(family)):
         if is_revoked(package, options.keys):
             continue
         if not satisfies(str(package.ident.version), dependency.version):
             continue
-        if not needs_pip or pip.is_in_package(package.path):
-            return package.ident
+        if needs_pip and not pip.is_in_package(package.path):
+            continue
+        if is_yanked(package.ident, options, report):
+            report(f"not using the installed {package.ident}, which was yanked")
+            continue
+        report(f"{dependency.family}: using the installed {package.ident}")
+        return package.ident
     return None
+
+
+def is_yanked(ident: Ident, options: Options, report: Callable[[str], None]) -> bool:
+    if options.depot_url is None:
+        return False
+    # The depot client is slow to import, and many builds do not need it.
+    import asyncio
+
+    from builder.execution.channel_releases import open_depot
+
+    async def query() -> bool:
+        async with open_depot(options, report) as depot:
+            record = await depot.package(ident, target=options.target)
+        return record is not None and bool(record.yanked)
+
+    try:
+        return asyncio.run(query())
+    except UnavailableError as error:
+        report(f"cannot check whether {ident} was yanked: {error.cause}")
+        return False
 
 
 def choose_version(dependency: Ident, options: Options, report: Callable[[str], None]) -> Program:
@@ -228,7 +258,8 @@ def choose_version(dependency: Ident, options: Options, report: Callable[[str], 
     """
     context = build_fetch_context(options, PLANS / dependency.name)
     template = (context.plan_dir / "plan.toml").read_text("utf-8")
-    if program := solve_program(template, dependency.version, replace(context, report=report)):
+    requirement = choose_versions(RUNTIME_PACKAGES.get(dependency.name, ""), dependency.version)
+    if program := solve_program(template, requirement, replace(context, report=report)):
         return program
     if dependency.name in PROGRAMS:
         # This can take up to a minute with apt.
@@ -306,8 +337,7 @@ def write_temporary_plan(name: str, program: Program, options: Options) -> Itera
 def render_plan(name: str, program: Program, options: Options) -> str:
     """Return the text of an included plan, with comments that list its Debian packages."""
     file = PLANS / name / "plan.toml"
-    architecture = ARCHITECTURES[options.target].node  # As Node.js names it, such as "x64".
-    text = fill_placeholders(file.read_text("utf-8"), program, architecture)
+    text = fill_placeholders(file.read_text("utf-8"), program)
     for source in read_plan(text, thing=str(file)).sources:
         for pin in source.pins:
             if pin.scheme is Scheme.DEB:
@@ -316,7 +346,7 @@ def render_plan(name: str, program: Program, options: Options) -> str:
     return text
 
 
-def fill_placeholders(text: str, program: Program, architecture: str) -> str:
+def fill_placeholders(text: str, program: Program) -> str:
     """Substitute the placeholders in the text of a plan.
 
     The `deb` source is removed if the program needs no Debian packages.
@@ -327,7 +357,6 @@ def fill_placeholders(text: str, program: Program, architecture: str) -> str:
         "version": program.version,
         "program": program.executable,
         "debs": program.extra_debs,
-        "machine": architecture,
     }
     for name, value in placeholders.items():
         text = text.replace(f"%{name}%", value)

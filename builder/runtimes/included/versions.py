@@ -1,6 +1,6 @@
 """Find the versions of a program from which an included package can be built.
 
-An included package is built from a plan that ships with Stead, such as the one for Node.js.
+An included package is built from a plan that ships with Stead, such as the one for PHP.
 
 Versions on the build host are preferred to those in a package index. The program that the user's
 own commands would run comes first, so that build steps and services use the same version.
@@ -8,10 +8,7 @@ own commands would run comes first, so that build steps and services use the sam
 
 from __future__ import annotations
 
-import json
 import re
-import shutil
-import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
@@ -19,22 +16,17 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from builder.conda.core.environment import Environment
-from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
 from builder.execution.environment import HOST_PATH
 from builder.plan.accepted_version import (
     describe_requirement,
-    parse_version,
     satisfies_alternative,
     split_alternatives,
-    to_python_specifier,
 )
-from builder.source import deb, npm
+from builder.source import deb
 from builder.source.scheme import FetchContext
-from builder.source.tool import extract_error, run_tool
 from hart.ident import Ident
 from hart.target import host_target
 from steadlib.errors import NotFoundError, UnavailableError
-from steadlib.files import make_dirs
 from steadlib.linux.program import run_program
 
 QUERY_TIMEOUT_S: Final = 30.0  # The timeout allows for a cold start on a busy machine.
@@ -66,7 +58,6 @@ class ProgramKind:
 
     - `executable_pattern` matches the file names of its executables.
     - `install_hint` tells the user how to install another version.
-    - `search_dirs` lists the directories to search in addition to PATH.
     - `print_path_args` holds the arguments that make the program print its own path.
     - `find_download` finds a downloadable version if the host has no matching one.
     - `list_extra_debs` returns additional Debian packages for a program found on this host.
@@ -76,70 +67,10 @@ class ProgramKind:
 
     executable_pattern: re.Pattern[str]
     install_hint: str
-    search_dirs: str = ""
     print_path_args: tuple[str, ...] = ()
     find_download: DownloadLookup = lambda _constraint, _context: None
     list_extra_debs: ExtraDebsLookup = lambda _program, _context: ""
     is_copied: bool = False
-
-
-def find_node_in_npm(requirement: str | None, context: FetchContext) -> Program | None:
-    """Return the newest matching Node.js version in the npm registry, or None."""
-    package = f"node-linux-{ARCHITECTURES[context.target].node}"
-    # A temporary directory keeps npm from reading an application's configuration.
-    with tempfile.TemporaryDirectory(prefix="stead-npm-") as work_dir:
-        exit_code, output = run_tool(
-            ["npm", "view", package, "versions", "--json"],
-            cwd=Path(work_dir),
-            environ=context.environ,
-            install=npm.INSTALL_HINT,
-        )
-    try:
-        versions = list(map(str, json.loads(output))) if exit_code == 0 else None
-    except ValueError:
-        versions = None
-    if versions is None:
-        raise UnavailableError(
-            f"npm package {package}", f"cannot list versions: {extract_error(output)}"
-        )
-    matching = [
-        version
-        for version in versions
-        if "-" not in version and satisfies_alternative(version, requirement)
-    ]
-    return Program(version=max(matching, key=parse_version)) if matching else None
-
-
-def install_python_with_uv(requirement: str | None, context: FetchContext) -> Program | None:
-    """Install a matching Python with uv and return it. Return None if uv is not installed."""
-    uv = shutil.which("uv", path=context.environ.get("PATH"))
-    if uv is None:
-        return None
-    install_dir = context.cache / "interpreters"  # This directory is visible to build steps.
-    make_dirs(install_dir)
-    argv = [
-        uv,
-        "python",
-        "install",
-        "--no-bin",
-        "--install-dir",
-        str(install_dir),
-        to_python_specifier(requirement),
-    ]
-    exit_code, output = run_tool(
-        argv, cwd=install_dir, environ=context.environ, install="install uv"
-    )
-    if exit_code != 0:
-        raise UnavailableError(
-            f"Python {describe_requirement(requirement)}",
-            f"uv could not install it: {extract_error(output)}",
-            next=(
-                "if GitHub is unreachable, set UV_PYTHON_INSTALL_MIRROR to a mirror of "
-                "python-build-standalone"
-            ),
-        )
-    kind = PROGRAMS["python"]
-    return find_first_match(find_programs(kind, f"{install_dir}/*/bin"), requirement)
 
 
 def make_debian_lookup(package: str) -> DownloadLookup:
@@ -193,31 +124,11 @@ DEBIAN_PACKAGES: Final = {
     "redis": "redis-server",
 }
 PROGRAMS: Final[Mapping[str, ProgramKind]] = {
-    "java": ProgramKind(
-        executable_pattern=re.compile(r"jlink"),
-        search_dirs="/usr/lib/jvm/*/bin",
-        install_hint="install a matching JDK (openjdk-VERSION-jdk-headless on Debian, or from https://adoptium.net)",
-        is_copied=True,
-    ),
-    "node": ProgramKind(
-        executable_pattern=re.compile(r"node(?:js)?"),
-        install_hint="install npm, which can download any Node.js version",
-        find_download=find_node_in_npm,
-    ),
     "php": ProgramKind(
         executable_pattern=re.compile(r"php(?:\d\.\d+)?"),
         print_path_args=("-r", "echo PHP_BINARY;"),
         install_hint="install a matching PHP version (php-cli on Debian, other versions from https://packages.sury.org/php)",
         list_extra_debs=list_php_extensions,
-        is_copied=True,
-    ),
-    "python": ProgramKind(
-        executable_pattern=re.compile(r"python3(?:\.\d+)?"),
-        print_path_args=("-Ic", "import sys; print(sys.executable)"),
-        install_hint=(
-            "install a matching Python version, or install uv, which can download any version"
-        ),
-        find_download=install_python_with_uv,
         is_copied=True,
     ),
     **{
@@ -248,10 +159,9 @@ def choose_program_version(dependency: Ident, context: FetchContext) -> Program:
 
     @cache
     def list_programs_off_path() -> list[Program]:
-        search_dirs = [kind.search_dirs, *iter_version_manager_dirs(dependency.name, path)]
+        search_dirs = iter_version_manager_dirs(dependency.name, path)
         return list(find_programs(kind, ":".join(search_dirs)))
 
-    first_error: UnavailableError | None = None
     for requirement in split_alternatives(dependency.version):
         program = find_first_match(on_path, requirement)
         if program is None:
@@ -262,14 +172,8 @@ def choose_program_version(dependency: Ident, context: FetchContext) -> Program:
                 executable=resolve_shim(kind, program.executable),
                 extra_debs=kind.list_extra_debs(program, context),
             )
-        try:
-            if program := kind.find_download(requirement, context):
-                return program
-        except UnavailableError as error:
-            # The host may have another version that the plan accepts.
-            first_error = first_error or error
-    if first_error is not None:
-        raise first_error
+        if program := kind.find_download(requirement, context):
+            return program
     versions = ", ".join(
         dict.fromkeys(candidate.version for candidate in (*on_path, *list_programs_off_path()))
     )
@@ -290,7 +194,7 @@ def find_first_match(programs: Iterable[Program], requirement: str | None) -> Pr
 def iter_version_manager_dirs(name: str, path: str) -> Iterator[str]:
     """Yield glob patterns for the versions that version managers on PATH have installed.
 
-    This supports asdf, mise, SDKMAN, and pyenv and similar tools.
+    This supports asdf, mise and phpenv.
     """
     for directory in filter(PurePosixPath.is_absolute, map(PurePosixPath, path.split(":"))):
         if directory.name == "shims":
@@ -298,8 +202,6 @@ def iter_version_manager_dirs(name: str, path: str) -> Iterator[str]:
                 f"{directory.parent}/versions/*/bin",
                 f"{directory.parent}/installs/{name}/*/bin",
             )
-        elif directory.parts[-2:] == ("current", "bin"):
-            yield f"{directory.parent.parent}/*/bin"
 
 
 def find_programs(kind: ProgramKind, path: str) -> Iterator[Program]:

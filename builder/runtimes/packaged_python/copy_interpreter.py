@@ -1,8 +1,6 @@
 """Copy the running Python interpreter and its libraries to a relocatable directory.
 
-    python3 copy_interpreter.py DIRECTORY [PATCHELF]
-
-Without PATCHELF, shared libraries are not copied, and the plan must set `host_libraries`.
+    python3 copy_interpreter.py DIRECTORY PATCHELF
 
 The copy takes only the C library and the CA certificates from the host on which it runs. That host
 needs the same version of the C library as the build host, or a newer one.
@@ -54,13 +52,15 @@ if not any(map(os.path.exists, {known!r})):
 """  # noqa: E501
 
 
-def main(destination: Path, patchelf: str = "") -> None:
+def main(destination: Path, patchelf: str) -> None:
     name = f"python{sys.version_info.major}.{sys.version_info.minor}"
     lib_dir = destination / "lib"
     stdlib_dir = lib_dir / name
     program = destination / "bin" / name
     _copy_executable(program)
     original_extensions_dir = _copy_standard_library(stdlib_dir)
+    if (platlibdir := getattr(sys, "platlibdir", "lib")) != "lib":  # Fedora's is lib64.
+        (destination / platlibdir).symlink_to("lib")
     extensions = sorted((stdlib_dir / "lib-dynload").glob("*.so"))
     binaries = [program, *extensions]
     # ldd must examine the originals, because their search paths may be relative to their location.
@@ -68,17 +68,15 @@ def main(destination: Path, patchelf: str = "") -> None:
         Path(os.path.realpath(sys.executable)),
         *(original_extensions_dir / module.name for module in extensions),
     ]
-    if patchelf:
-        for path in list_shared_libraries(originals):
-            shutil.copyfile(path, lib_dir / path.name)
-            (lib_dir / path.name).chmod(0o755)
-            binaries.append(lib_dir / path.name)
+    for path in list_shared_libraries(originals):
+        shutil.copyfile(path, lib_dir / path.name)
+        (lib_dir / path.name).chmod(0o755)
+        binaries.append(lib_dir / path.name)
     if strip := shutil.which("strip"):
         subprocess.run([strip, "--strip-unneeded", *binaries], check=True)
-    if patchelf:
-        for path in binaries:
-            rpath = f"$ORIGIN/{os.path.relpath(lib_dir, path.parent)}"
-            subprocess.run([patchelf, "--set-rpath", rpath, path], check=True)
+    for path in binaries:
+        rpath = f"$ORIGIN/{os.path.relpath(lib_dir, path.parent)}"
+        subprocess.run([patchelf, "--set-rpath", rpath, path], check=True)
     _add_host_fallbacks(destination, stdlib_dir)
     # Use unchecked bytecode, because services run as users that cannot rewrite stale files.
     compileall.compile_dir(
@@ -154,4 +152,4 @@ def list_shared_libraries(programs: list[Path]) -> list[Path]:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), *sys.argv[2:])
+    main(Path(sys.argv[1]), sys.argv[2])

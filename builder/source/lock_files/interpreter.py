@@ -118,7 +118,7 @@ def query_markers(program: str, directory: Path) -> dict[str, str] | None:
     """
     try:
         result = run_program(
-            [program, "-I", "-c", MARKERS_SCRIPT], cwd=directory, timeout_s=QUERY_TIMEOUT_S
+            [program, "-I", "-B", "-c", MARKERS_SCRIPT], cwd=directory, timeout_s=QUERY_TIMEOUT_S
         )
         return dict(json.loads(result.output))
     except ValueError:

@@ -37,6 +37,7 @@ from builder.source.lock_files.requires_python import check_python_conflict
 from builder.source.scheme import FetchContext
 from builder.source.tool import extract_error, run_tool
 from builder.source.uv_sources import check_pip_can_resolve
+from hart.installed.c_library import OLDEST_GLIBC
 from hart.target import host_target
 from hart.toml import loads
 from steadlib.errors import NotFoundError, PlanError, TrustError, UnavailableError
@@ -85,6 +86,8 @@ def inputs(file: Path, context: FetchContext) -> list[bytes]:
     key_parts = [text.encode() for text in (*texts, *target)]
     build_requirements = build_tools.read_app_requirements(file.parent)
     key_parts.append(json.dumps([markers, build_requirements], sort_keys=True).encode())
+    if pypi.find_conda_python(context):  # It accepts fewer wheels than the machine's Python.
+        key_parts.append(OLDEST_GLIBC.encode())
     return key_parts
 
 
@@ -104,7 +107,7 @@ def pin(file: Path, context: FetchContext) -> Path:
             f"not found in {file.parent}, and there is no {' or '.join(MANIFESTS)} to create it "
             "from",
         )
-    python = context.python or str(
+    python = str(
         interpreter.find_interpreter(
             version=None, path=context.environ.get("PATH"), directory=file.parent
         ).program
@@ -427,6 +430,7 @@ def compile_bytecode(program: str, lock: LockFetch) -> None:
         program,
         "-I",
         "-S",
+        "-B",
         "-m",
         "compileall",
         "-qq",

@@ -49,10 +49,10 @@ def check_python_conflict(output: str, *, local_version: str) -> None:
         return
     raise PlanError(
         f"{name} {version}",
-        f"requires Python {specifier}, but python3 on PATH is {local_version}",
+        f"requires Python {specifier}, but the build uses {local_version}",
         next=(
-            "put a matching python3 first on PATH; to package that interpreter, set `interpreter = "
-            "true` in the [[source]] entry of the lock file"
+            "name a matching version in the plan's deps (conda:python/VERSION), or in "
+            ".python-version if there is no plan yet"
         ),
         no_build=True,
         python=specifier,

@@ -19,7 +19,36 @@ DEPENDENCY_PATTERN: Final = re.compile(r"""["']included/([\w-]+)(?:/([^"']+))?["
 
 def list_included_packages(request: ListIncludedPackages) -> list[IncludedPackage]:
     """Return the releases that are backing services, and the runtimes that the others need."""
-    return find_included_packages(InstalledTree(Root(DEFAULT_ROOT)), request.releases)
+    tree = InstalledTree(Root(DEFAULT_ROOT))
+    included = find_included_packages(tree, request.releases)
+    return included + (find_conda_packages(tree, request.releases) if request.with_conda else [])
+
+
+def find_conda_packages(tree: InstalledTree, releases: list[str]) -> list[IncludedPackage]:
+    """Return the packages that conda.lock pins. A host knows only the idents of `build_deps`."""
+    from builder.conda.core.environment import NAME_PREFIX
+
+    applications = (
+        tree.get(ident).metadata
+        for ident in map(Ident.parse, releases)
+        if ident.name not in BACKING_SERVICES
+    )
+    return [
+        IncludedPackage(
+            ident=str(ident),
+            built_at=parse_release_time(ident),
+            requirement=None,
+            manifest="",
+            libraries=[],
+            conda_files=list_conda_files(tree, tree.get(ident)) if role == "deps" else [],
+            conda_role=role,
+            target=str(tree.target),
+        )
+        for metadata in applications
+        for role, idents in (("deps", metadata.deps), ("build_deps", metadata.build_deps))
+        for ident in idents
+        if ident.name.startswith(NAME_PREFIX)
+    ]
 
 
 def find_included_packages(tree: InstalledTree, releases: list[str]) -> list[IncludedPackage]:
@@ -41,19 +70,24 @@ def find_included_packages(tree: InstalledTree, releases: list[str]) -> list[Inc
 def describe(
     tree: InstalledTree, package: InstalledPackage, requirement: str | None
 ) -> IncludedPackage:
-    from builder.conda.lock import read_contents  # Most operations do not need the builder.
-
-    built_at = datetime.strptime(str(package.ident.release), "%Y%m%d%H%M%S").replace(tzinfo=UTC)
     return IncludedPackage(
         ident=str(package.ident),
-        built_at=built_at.timestamp(),
+        built_at=parse_release_time(package.ident),
         requirement=requirement,
         manifest=package.metadata.manifest,
         libraries=sorted(path.name for path in package.path.glob("host-libraries/*")),
-        conda_files=[
-            entry.file for member in tree.closure(package) for entry in read_contents(member.path)
-        ],
+        conda_files=list_conda_files(tree, package),
     )
+
+
+def parse_release_time(ident: Ident) -> float:
+    return datetime.strptime(str(ident.release), "%Y%m%d%H%M%S").replace(tzinfo=UTC).timestamp()
+
+
+def list_conda_files(tree: InstalledTree, package: InstalledPackage) -> list[str]:
+    from builder.conda.lock import read_contents  # Most operations do not need the builder.
+
+    return [entry.file for member in tree.closure(package) for entry in read_contents(member.path)]
 
 
 OPERATIONS = (list_included_packages,)

@@ -136,6 +136,7 @@ class BuildPackage(Operation[str], tag="build_package"):
 
 class ListIncludedPackages(Operation[list[IncludedPackage]], tag="included_packages"):
     releases: list[str]
+    with_conda: bool = False  # Whether to list an application's packages from conda-forge too.
 
 
 class CheckPackages(Operation[list[PackageUpdate]], tag="check_packages"):
@@ -146,6 +147,7 @@ class CheckPackages(Operation[list[PackageUpdate]], tag="check_packages"):
     packages: list[IncludedPackage]
     should_rebuild: bool
     has_depot: bool = False
+    conda_lock: str = ""  # The text of the application's conda.lock.
 
 
 class UploadPackages(Operation[None], tag="upload_packages"):

@@ -36,7 +36,7 @@ class Package(Struct, kw_only=True):
     accepts_any_variable: bool = False
 
 
-class IncludedPackage(Struct, kw_only=True):
+class IncludedPackage(Struct, kw_only=True, omit_defaults=True):
     """An installed runtime or server that was built from one of Stead's own plans."""
 
     ident: str
@@ -45,6 +45,8 @@ class IncludedPackage(Struct, kw_only=True):
     manifest: str
     libraries: list[str]  # The shared libraries that were copied from the build machine.
     conda_files: list[str] = []  # The conda-forge files in the package and its dependencies.
+    conda_role: str = ""  # "deps" or "build_deps", if the application's conda.lock pins it.
+    target: str = ""
 
 
 class PackageUpdate(Struct, kw_only=True):
@@ -54,6 +56,7 @@ class PackageUpdate(Struct, kw_only=True):
     reason: str = ""
     error: str = ""
     replacement: str = ""  # The new release, if the package has been rebuilt.
+    conda_lock: str = ""  # The new text of conda.lock, if that pins the package.
 
 
 class Claim(Struct, kw_only=True):

@@ -41,8 +41,9 @@ from stead.project.ssh_transport.connection import Agent
 from stead.project.ssh_transport.ssh import Ssh
 from steadlib.cli.console import say
 from steadlib.errors import FormatError
-from steadlib.files import walk
+from steadlib.files import read_text, walk, write_atomic
 from steadlib.git import require_complete_checkout
+from steadlib.limits import LOCK_FILE_MAX
 
 PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.sh")
 # The paths that `plan init` and the first build create.
@@ -59,6 +60,12 @@ def choose_builder(project: Project, architecture: str) -> Login | None:
         return project.builder
     can_build_locally = (sys.platform, platform.machine()) == ("linux", architecture)
     return None if can_build_locally else project.hosts[0]
+
+
+def find_conda_lock(project_dir: Path) -> Path | None:
+    plans = (project_dir / name for name in PLAN_PATHS)
+    locks = (plan.with_name("conda.lock") for plan in plans if plan.exists())
+    return next(filter(Path.exists, locks), None)
 
 
 class Builder:
@@ -153,17 +160,28 @@ class Builder:
     def check_packages(
         self, packages: list[IncludedPackage], *, should_rebuild: bool
     ) -> list[PackageUpdate]:
-        """Return the included packages that are outdated or cannot be checked."""
+        """Return the included packages that are outdated or cannot be checked.
+
+        `should_rebuild` also updates conda.lock, from which the next build takes its packages.
+        """
         if not packages:
             return []
+        lock = find_conda_lock(self._project_dir)
+        text = read_text(lock, limit=LOCK_FILE_MAX) if lock else ""
         request = CheckPackages(
             self._build_dir,
             self._project.name,
             packages,
             should_rebuild,
             has_depot=bool(self._project.depot_url),
+            conda_lock=text,
         )
-        return self.agent.call(request, told=show_indented)
+        updates = self.agent.call(request, told=show_indented)
+        for update in updates:
+            if should_rebuild and lock and update.conda_lock:
+                write_atomic(lock, update.conda_lock.encode(), mode=0o644)
+                say(f"updated {lock.relative_to(self._project_dir)}: {update.reason}; commit it")
+        return updates
 
     def _fetch_plan(self, original_files: Mapping[str, bytes]) -> None:
         """Download the plan files that the remote builder created or changed."""

@@ -1,7 +1,7 @@
 """Find a project's outdated runtimes and database servers, and replace them.
 
-These packages are built from the plans that Stead includes. They bundle their programs and
-libraries, which the security updates of a host therefore do not reach.
+These packages are built from the plans that Stead includes, or from conda.lock. They bundle their
+programs and libraries, which the security updates of a host therefore do not reach.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from stead.project.hosts import Hosts
 from stead.project.local_state import get_state_dir
 from stead.project.steps import connect, install, packages
 from stead.project.steps.backing_services import READY_TIMEOUT_S
-from stead.project.steps.build import Builder
+from stead.project.steps.build import Builder, find_conda_lock
 from steadlib.cli.console import say, warn
 from steadlib.errors import ErrorCode, ServiceError, SteadError
 from steadlib.files import make_dirs, write_atomic
@@ -39,7 +39,8 @@ def list_included_packages(hosts: Hosts) -> list[IncludedPackage]:
     host, service = hosts.data_host, hosts.project.service
     rows = (host.services.get(name) for name in (service, *list_server_names(hosts)))
     releases = [row.release for row in rows if row is not None and row.release]
-    return host.call(ListIncludedPackages(releases)) if releases else []
+    with_conda = find_conda_lock(hosts.project_dir) is not None
+    return host.call(ListIncludedPackages(releases, with_conda)) if releases else []
 
 
 def list_server_names(hosts: Hosts) -> list[str]:

@@ -35,7 +35,10 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("STEAD_ROOT", str(tmp_path / "root"))
     monkeypatch.chdir(tmp_path / "packages/api")
     assert (
-        CliRunner().invoke(plan_init, ["--origin", "acme"], standalone_mode=False).exception is None
+        CliRunner()
+        .invoke(plan_init, ["--origin", "acme", "--host-runtime"], standalone_mode=False)
+        .exception
+        is None
     )
     return tmp_path
 

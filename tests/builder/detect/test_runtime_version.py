@@ -45,13 +45,13 @@ def test_conditions_of_package_managers_become_versions(written: str, accepts: s
 @pytest.mark.parametrize(
     ("files", "said", "wanted"),
     [
-        ({}, None, "included/node"),
-        ({"_dot_nvmrc": "v20.11.0\n"}, ">=18", "included/node/20.11.0,18+"),
-        ({"_dot_nvmrc": "lts/iron\n"}, None, "included/node/20"),
-        ({"_dot_nvmrc": "lts/*\n"}, ">=18", "included/node/18+"),
-        ({"_dot_tool-versions": "python 3.12.1\nnodejs 22.1.0\n"}, None, "included/node/22.1.0"),
-        ({"Dockerfile": "FROM node:20-alpine AS build\nFROM nginx\n"}, None, "included/node/20"),
-        ({"Dockerfile": "FROM node:lts-alpine3.18\n"}, None, "included/node"),
+        ({}, None, "conda:nodejs/24"),
+        ({"_dot_nvmrc": "v20.11.0\n"}, ">=18", "conda:nodejs/20.11.0,20,18+"),
+        ({"_dot_nvmrc": "lts/iron\n"}, None, "conda:nodejs/20"),
+        ({"_dot_nvmrc": "lts/*\n"}, ">=18", "conda:nodejs/24"),
+        ({"_dot_tool-versions": "python 3.12.1\nnodejs 22.1.0\n"}, None, "conda:nodejs/22.1.0,22"),
+        ({"Dockerfile": "FROM node:20-alpine AS build\nFROM nginx\n"}, None, "conda:nodejs/20"),
+        ({"Dockerfile": "FROM node:lts-alpine3.18\n"}, None, "conda:nodejs/24"),
     ],
 )
 def test_what_runs_the_application_comes_before_what_it_accepts(
@@ -65,7 +65,7 @@ def test_the_workspace_names_the_version_for_its_members() -> None:
     """Its own file is the one that the members share."""
     assert (
         build_runtime_dependency("node", [application(), None, application(_dot_nvmrc="22")])
-        == "included/node/22"
+        == "conda:nodejs/22"
     )
 
 
@@ -78,13 +78,13 @@ def test_patch_releases_of_python_and_java_do_not_count() -> None:
             [application(**{"_dot_python-version": "3.12.1"})],
             *read_python_requirements(project, {}),
         )
-        == "included/python/3.12,3.10+"
+        == "conda:python/3.12,3.10+"
     )
     assert (
         build_runtime_dependency(
             "java", [application()], read_java_requirement("<java.version>1.8</java.version>")
         )
-        == "included/java/8,8+"
+        == "conda:openjdk/8,8+"
     )
     assert (
         build_runtime_dependency(
@@ -92,7 +92,7 @@ def test_patch_releases_of_python_and_java_do_not_count() -> None:
             [application()],
             read_java_requirement("languageVersion = JavaLanguageVersion.of(21)"),
         )
-        == "included/java/21,21+"
+        == "conda:openjdk/21,21+"
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from builder.plan.accepted_version import describe_requirement, satisfies, to_python_specifier
+from builder.plan.accepted_version import describe_requirement, satisfies
 
 
 @pytest.mark.parametrize(
@@ -23,16 +23,6 @@ def test_a_version_fits_if_one_alternative_accepts_it(
 ) -> None:
     """Numbers are compared, not texts."""
     assert [version for version in (*right, *wrong) if satisfies(version, wanted)] == list(right)
-
-
-def test_uv_gets_the_same_condition() -> None:
-    """In the form of Python's packages."""
-    assert [to_python_specifier(wanted) for wanted in (None, "3.12", "3.12+", "3.10-3.12")] == [
-        "3",
-        "3.12",
-        ">=3.12",
-        ">=3.10",
-    ]
 
 
 @pytest.mark.parametrize(

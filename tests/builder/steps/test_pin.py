@@ -9,6 +9,7 @@ import pytest
 
 from builder.steps.pin import pin
 from steadlib.errors import NotFoundError, PlanError
+from tests.builder.conda.mirror import Mirror
 from tests.builder.source.lock_files.test_python import pip, wheel
 from tests.builder.workshop import Workshop
 
@@ -81,36 +82,27 @@ def test_a_folder_without_a_plan_and_an_application_is_an_error(tmp_path: Path) 
     assert pin(tmp_path / "shop", **arguments).lock is None
 
 
-@pytest.mark.parametrize("named", ["3.12\n", ""])
-def test_packages_are_locked_for_the_python_of_the_package(tmp_path: Path, named: str) -> None:
-    """The python3 on PATH can be older than what the project names, or than what a package
-    needs.
-    """
-    programs = {
-        "python3": '[ $1 = --version ] && echo Python 3.10.1 || echo "$0"',
-        "python3.12": '[ $1 = --version ] && echo Python 3.12.1 || echo "$0"',
-        "uv": (
-            'case "$*" in *3.12*) echo "$@" >pylock.toml;; *) echo "flask==9.0 depends on '
-            'Python>=3.12"; exit 1; esac'
-        ),
-    }
-    for name, text in programs.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
-        (tmp_path / name).chmod(0o755)
-    folder = tmp_path / "shop"
-    folder.mkdir()
-    for name, text in {
-        ".python-version": named,
-        "requirements.txt": "flask\n",
-        "app.py": "app.run()\n",
-    }.items():
-        (folder / name).write_text(text)
-    pinned = pin(
-        folder,
-        cache=tmp_path / "cache",
-        environ={"PATH": f"{tmp_path}:/bin"},
-        allow_private=False,
-        say=[].append,
-    )
-    assert pinned.lock is not None
-    assert f"--python {tmp_path}/python3.12 " in pinned.lock.read_text()
+@pytest.mark.slow
+@pytest.mark.parametrize(("named", "version"), [("3.12\n", "3.12.1"), ("", "3.13.1")])
+def test_packages_are_locked_for_the_python_of_the_package(
+    tmp_path: Path, named: str, version: str
+) -> None:
+    """The machine has no Python."""
+    script = """#!/bin/sh\ncase $* in *' lock '*) echo %s >pylock.toml;; *) echo '{"a": 1}'; esac"""
+    (tmp_path / "shop").mkdir()
+    files = {".python-version": named, "requirements.txt": "flask\n", "app.py": "app.run()\n"}
+    for name, text in files.items():
+        (tmp_path / "shop" / name).write_text(text)
+    with Mirror() as mirror:
+        mirror.add("pip", "26", files={"bin/pip3": "#!/bin/sh"})
+        for entry in ("3.12.1", "3.13.1", "3.14.1"):
+            mirror.add("python", entry, files={"bin/python3": script % entry})
+        environ = mirror.environ | {"PATH": str(tmp_path)}
+        pinned = pin(
+            tmp_path / "shop",
+            cache=tmp_path / "cache",
+            environ=environ,
+            allow_private=False,
+            say=print,
+        )
+    assert pinned.lock.read_text().strip() == version

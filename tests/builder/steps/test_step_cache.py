@@ -221,7 +221,7 @@ def test_maven_recompiles_into_a_cached_target_directory(real_project):
     project.write({"pom.xml": POM, file: main})
     cache = project.workshop.root.sources
     context = FetchContext(plan_dir=project.directory, cache=cache, environ=dict(os.environ))
-    lock = create_lock(project.directory, context)
+    lock = create_lock(project.directory, context, tools=())
     build = "mvn -B -o -DskipTests package"
     project.write_plan(["target"], build, 'cp target/app-1.jar "$out/"', lock=lock.name)
 

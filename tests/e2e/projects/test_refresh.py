@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 
 import pytest
@@ -29,21 +28,19 @@ def list_releases(laptop: Laptop) -> dict[str, str]:
 
 def test_only_outdated_runtimes_and_databases_are_rebuilt(ann: Laptop, hosts: Lab) -> None:
     (host,) = hosts.boot(1)
-    python = ann.home / "python"
-    subprocess.run([sys.executable, "-m", "venv", "--copies", "--without-pip", python], check=True)
-    ann.env["PATH"] = f"{python}/bin:{ann.env['PATH']}"
     ann.create("greeter", 'healthy-for = "1s"\ndatabase = "postgresql"\nbackup-at = "never"\n')
-    ann.commit("habitat/plan.toml", "[[source]]", 'deps = ["included/python"]\n\n[[source]]')
+    ann.commit("habitat/plan.toml", "[[source]]", 'deps = ["conda:python/3.12.3"]\n\n[[source]]')
     ann.stead("up", *naming([host]))
     first = list_releases(ann)
     assert list_outdated(ann) == []
+    ann.commit()
     ann.stead("up", "--refresh")
     assert list_releases(ann) == first
 
-    # The build machine gets a security update that keeps Python's version.
-    for program in python.glob("bin/python*"):
-        program.touch()
-    assert list_outdated(ann) == ["python"]
+    # The plan accepts the whole series, and the lock has an old version of it.
+    for name in ("plan.toml", "conda.lock"):
+        ann.commit(f"habitat/{name}", "conda:python/3.12.3", "conda:python/3.12")
+    assert list_outdated(ann) == ["conda-python"]
     ann.stead("up", "--refresh")
     second = list_releases(ann)
     assert {name for name in first if first[name] != second[name]} == {"greeter"}

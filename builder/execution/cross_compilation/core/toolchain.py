@@ -15,8 +15,7 @@ from hart.target import Target
 
 CMAKE_TOOLCHAIN_FILE_NAME: Final = "cross.cmake"
 SHELL_FUNCTIONS_FILE_NAME: Final = "cross.sh"
-# Wheels built for glibc 2.17 to 2.36 run on the systems in current use.
-GLIBC_MINOR_VERSIONS: Final = range(17, 37)
+GLIBC_MINOR_VERSIONS: Final = range(17, 35)  # Wheels for these run on every supported host.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

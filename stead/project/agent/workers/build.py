@@ -6,8 +6,6 @@ A worker is a child process that runs one operation. A plan is a package's build
 from dataclasses import replace
 from pathlib import Path
 
-from msgspec.structs import asdict
-
 from builder.build import build
 from builder.cli.package import default_options
 from builder.cli.plan import (
@@ -17,9 +15,11 @@ from builder.cli.plan import (
     show_written,
     write_missing,
 )
+from builder.conda.lock import parse_lock, render_lock
 from builder.detect.monorepo.plan_location import get_plan_directory
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
+from builder.source.scheme import FetchContext
 from builder.workspace.installed import lock_releases
 from hart.archive.package_format import PackageFormat
 from hart.ident import Ident
@@ -27,7 +27,7 @@ from hart.keys.cache import KeyKind, generate_signing_pair
 from stead.project.agent.workers.process import serve
 from stead.project.agent_protocol.operations import BuildPackage, CheckPackages, InitPlan
 from stead.project.agent_protocol.replies import PackageUpdate
-from steadlib.errors import NotFoundError, UnavailableError
+from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 
 
 def init_plan(_: InitPlan) -> None:
@@ -81,13 +81,22 @@ def check_packages(request: CheckPackages) -> list[PackageUpdate]:
     def build_plan(directory: Path, plan_options: Options) -> Ident:
         return build(directory, plan_options, reporter).ident
 
-    updates: list[PackageUpdate] = []
+    updates = check_conda_lock(request, options)
     for package in request.packages:
+        if package.conda_role:
+            continue
         ident = Ident.parse(package.ident)
-        current = outdated.BundledRelease(**{**asdict(package), "ident": ident})
+        current = outdated.BundledRelease(
+            ident=ident,
+            built_at=package.built_at,
+            requirement=package.requirement,
+            manifest=package.manifest,
+            libraries=package.libraries,
+            conda_files=package.conda_files,
+        )
         try:
             update = outdated.find_update(current, options)
-        except (NotFoundError, UnavailableError) as error:
+        except (ConflictError, NotFoundError, UnavailableError) as error:
             updates.append(PackageUpdate(ident=package.ident, error=str(error)))
             continue
         if update is None:
@@ -100,6 +109,31 @@ def check_packages(request: CheckPackages) -> list[PackageUpdate]:
                     ident.family, update.program, options, reporter.note, build_plan
                 )
             updates[-1].replacement = str(release)
+    return updates
+
+
+def check_conda_lock(request: CheckPackages, options: Options) -> list[PackageUpdate]:
+    """Compare the packages that an application runs with the newest of their locked series."""
+    packages = [package for package in request.packages if package.conda_role]
+    if not packages:
+        return []
+    from builder.conda.refresh import describe_updates, refresh_environments  # This is slow.
+
+    context = FetchContext(plan_dir=Path(), cache=options.root.sources, environ=options.environ)
+    locked = parse_lock(request.conda_lock)
+    try:
+        refreshed = refresh_environments(locked, context)
+    except (ConflictError, NotFoundError, UnavailableError) as error:
+        return [PackageUpdate(ident=package.ident, error=str(error)) for package in packages]
+    locked_files = {entry.request: entry.files for entry in locked}
+    newest = {(str(entry.target), str(entry.role)): entry for entry in refreshed}
+    text = render_lock(refreshed) if set(refreshed) != set(locked) else ""
+    updates = []
+    for package in packages:
+        if environment := newest.get((package.target, package.conda_role)):
+            files = package.conda_files or locked_files[environment.request]
+            if reason := describe_updates(files, environment):
+                updates.append(PackageUpdate(ident=package.ident, reason=reason, conda_lock=text))
     return updates
 
 

@@ -68,8 +68,8 @@ def test_both_packages_can_be_one_release(workshop: Workshop) -> None:
 
 
 def test_dependencies_must_be_installable_here(workshop: Workshop) -> None:
-    folder = workshop.plan('[package]\nname = "tool"\nversion = "1"\ndeps = ["core/openssl"]\n')
-    with pytest.raises(ConflictError, match=f"dependency core/openssl: is needed for {OTHER}"):
+    folder = workshop.plan('[package]\nname = "tool"\nversion = "1"\ndeps = ["acme/openssl"]\n')
+    with pytest.raises(ConflictError, match=f"dependency acme/openssl: is needed for {OTHER}"):
         workshop.build(folder)
 
 

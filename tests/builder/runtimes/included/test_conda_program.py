@@ -1,14 +1,17 @@
 """Included plans that take their program from conda-forge."""
 
+import subprocess
+
 import pytest
-from msgspec.structs import asdict
 
 from builder.runtimes.included import provide
 from builder.runtimes.included.outdated import BundledRelease, find_update
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
+from hart.root import Root
 from stead.project.agent.included_packages import describe
 from tests.builder.conda.mirror import Mirror, render_plan
+from tests.depot.simulator import Simulator
 
 pytestmark = pytest.mark.slow
 
@@ -27,8 +30,51 @@ def test_the_version_is_solved_and_a_newer_library_outdates_it(tmp_path, monkeyp
         workshop.build(workshop.plan(render_plan(["included/server/1"], install="tool")))
         tree = InstalledTree(workshop.options.root)
         package = tree.get(Ident("acme", "server", "1.0.2"))
-        release = BundledRelease(**asdict(describe(tree, package, "1")) | {"ident": package.ident})
+        release = BundledRelease(
+            ident=package.ident,
+            built_at=0,
+            requirement="1",
+            manifest="",
+            libraries=[],
+            conda_files=describe(tree, package, "1").conda_files,
+        )
         assert find_update(release, workshop.options) is None
         mirror.add("base", "1.10")
         update = find_update(release, workshop.options)
         assert update.program.environment.versions == {"base": "1.10", "tool": "1.0.2"}
+
+
+@pytest.fixture
+def workshop(tmp_path):
+    with Mirror() as mirror:
+        for version in ("22.1.0", "24.1.0", "26.1.0"):
+            files = {"bin/node": f'#!/bin/sh\necho {version} "$@"', "include/node/node.h": "//"}
+            mirror.add("nodejs", version, files=files)
+        yield mirror.create_workshop(tmp_path)
+
+
+@pytest.mark.parametrize(("wanted", "version"), [("node", "24.1.0"), ("node/22.0.7", "22.1.0")])
+def test_a_runtime_keeps_its_paths_under_another_root(workshop, tmp_path, wanted, version) -> None:
+    plan = render_plan([f"included/{wanted}"], install='"$(pkg_path_for node)/bin/node"')
+    workshop.build(workshop.plan(plan))
+    tree = InstalledTree(Root(tmp_path / "other"))
+    for name in ("conda", "node"):
+        artifact = next(workshop.root.artifacts.glob(f"acme-{name}-*.hart"))
+        package = tree.install(artifact, workshop.keys.public)
+    workshop.root.path.rename(tmp_path / "gone")
+    (tmp_path / "link").symlink_to(package.path / "bin/node")
+    assert subprocess.check_output([tmp_path / "link", "a  b"], text=True) == f"{version} a  b\n"
+
+
+def test_an_installed_runtime_is_reused_until_it_is_yanked(workshop) -> None:
+    plan = workshop.plan(render_plan(["included/node"]))
+    with Simulator() as depot:
+
+        def build():
+            return workshop.install(workshop.build(plan, depot_url=depot.url)).metadata.deps
+
+        first = build()
+        stored = depot.add(next(workshop.root.artifacts.glob("acme-node-*.hart")))
+        assert build() == first
+        stored.yanked = "unsafe"
+        assert build() != first

@@ -32,7 +32,7 @@ def check(tmp_path, monkeypatch):
                 raise NotFoundError(str(dependency), "is not available")
             return program
 
-        monkeypatch.setattr(outdated, "find_node_in_npm", pick)
+        monkeypatch.setattr(outdated, "solve_program", lambda *_: None)
         monkeypatch.setattr(outdated, "choose_program_version", choose)
         defaults = {"built_at": YEAR_2100, "requirement": None, "manifest": "", "libraries": []}
         ident = Ident("acme", name, version, "20260101000000")
@@ -78,7 +78,7 @@ def test_an_update_of_any_bundled_debian_package_counts(check, monkeypatch) -> N
     assert check("postgresql", "15", ["15"], manifest="# Built by an older Stead") is not None
 
 
-@pytest.mark.parametrize("replaced", ["python3", "libssl.so.3"])
+@pytest.mark.parametrize("replaced", ["php", "libssl.so.3"])
 def test_a_file_that_the_build_host_installed_after_the_build_counts(
     check, tmp_path, monkeypatch, replaced
 ) -> None:
@@ -86,6 +86,6 @@ def test_a_file_that_the_build_host_installed_after_the_build_counts(
     monkeypatch.setattr(outdated, "LIBRARY_DIRS", [tmp_path])
     (tmp_path / replaced).touch()
     os.utime(tmp_path / replaced, (0, 0))
-    fields = {"executable": str(tmp_path / "python3"), "libraries": ["libssl.so.3"]}
-    assert check("python", "3.11.2", ["3.11.2"], built_at=1000.0, **fields) is not None
-    assert check("python", "3.11.2", ["3.11.2"], **fields) is None
+    fields = {"executable": str(tmp_path / "php"), "libraries": ["libssl.so.3"]}
+    assert check("php", "8.2.2", ["8.2.2"], built_at=1000.0, **fields) is not None
+    assert check("php", "8.2.2", ["8.2.2"], **fields) is None

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from builder.plan.model import StepTexts
 from builder.runtimes.included.pip import is_called_by
-from steadlib.errors import NotFoundError
 from tests.builder.workshop import Workshop
 
-SYSTEM_PYTHON = Path("/usr/bin/python3")
 APPLICATION = """
     [package]
     name = "{name}"
@@ -56,21 +53,11 @@ def test_steps_that_call_pip_are_recognised(step: str, calls_pip: bool) -> None:
 @pytest.mark.slow
 @pytest.mark.network
 @pytest.mark.timeout(600)
-def test_the_python_of_the_system_replaces_a_package_without_pip(tmp_path: Path) -> None:
-    """Debian's Python ignores site-packages. An application that needs no pip keeps its runtime."""
-    script = "import pip, platform; print(platform.python_version())"
-    if (
-        not SYSTEM_PYTHON.exists()
-        or (
-            probe := subprocess.run([SYSTEM_PYTHON, "-c", script], capture_output=True, check=False)
-        ).returncode
-    ):
-        pytest.skip("needs the system's python3 with pip")
+def test_a_package_without_pip_is_replaced(tmp_path: Path) -> None:
+    """An application that needs no pip keeps its runtime."""
     workshop, environ = Workshop(tmp_path), {**os.environ, "PATH": "/usr/bin:/bin"}
     old_python = workshop.build(
-        workshop.plan(
-            PYTHON_WITHOUT_PIP.format(version=probe.stdout.decode().strip()), name="python"
-        )
+        workshop.plan(PYTHON_WITHOUT_PIP.format(version="3.11.2"), name="python")
     )
     workshop.install(old_python)
 
@@ -82,20 +69,10 @@ def test_the_python_of_the_system_replaces_a_package_without_pip(tmp_path: Path)
     plan = workshop.plan(APPLICATION.format(name="shop", step="python3 -mpip --version"))
     package = workshop.install(workshop.build(plan, environ=environ))
     (python,) = package.metadata.deps
-    assert f" from {workshop.root.package(python)}/lib/" in (package.path / "output").read_text()
+    assert (
+        f" from {workshop.root.path}/pkgs/acme/conda-python/"
+        in (package.path / "output").read_text()
+    )
 
     plan = workshop.plan(APPLICATION.format(name="wiki", step="python3 -mpip --version"))
     assert workshop.install(workshop.build(plan, environ=environ)).metadata.deps == (python,)
-
-
-def test_a_host_without_pip_is_told_how_to_install_it(tmp_path: Path) -> None:
-    """The error comes before the interpreter is packaged."""
-    (tmp_path / "python3").write_text('#!/bin/sh\n[ "$1" = --version ] && echo Python 3.11.2\n')
-    (tmp_path / "python3").chmod(0o755)
-    workshop, environ = Workshop(tmp_path), {**os.environ, "PATH": f"{tmp_path}:/usr/bin:/bin"}
-    with pytest.raises(NotFoundError, match="has no pip") as caught:
-        workshop.build(
-            workshop.plan(APPLICATION.format(name="shop", step="python3 -mpip --version")),
-            environ=environ,
-        )
-    assert "python3-pip" in caught.value.next

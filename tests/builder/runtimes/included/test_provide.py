@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import socket
 import ssl
 import subprocess
 from functools import partial
@@ -14,12 +15,6 @@ import pytest
 
 from builder.detect.folder_plan import generate_plan
 from builder.outputs.export.host import CERTIFICATES
-from builder.runtimes.included.versions import (
-    PROGRAMS,
-    find_first_match,
-    find_programs,
-    iter_version_manager_dirs,
-)
 from hart.installed.tree import InstalledPackage, InstalledTree
 from steadlib.errors import ConflictError, NotFoundError, PlanError, UnavailableError
 from tests import debian
@@ -122,13 +117,24 @@ def test_a_runtime_never_gets_the_name_of_an_application(tmp_path: Path) -> None
         workshop.build(workshop.plan(PLAN.format(name="shop", runtime="python", program="python3")))
 
 
-def test_a_host_without_a_network_uses_the_package_that_is_there(tmp_path: Path) -> None:
+@pytest.fixture
+def closed_port():
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield reserved.getsockname()[1]
+
+
+@pytest.mark.slow
+def test_a_host_without_a_network_uses_the_package_that_is_there(
+    tmp_path: Path, closed_port: int
+) -> None:
     """Without one, the error says how to do without it."""
     workshop = Workshop(tmp_path)
-    for tool in ("apt-get", "npm"):
+    for tool in ("apt-get",):
         (tmp_path / tool).write_text("#!/bin/sh\necho 'error: no network'; exit 1\n")
         (tmp_path / tool).chmod(0o755)
     environ = dict(os.environ) | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    environ["CONDA_CHANNEL_ALIAS"] = f"http://127.0.0.1:{closed_port}"
     plan = '[package]\nname = "{}"\nversion = "{}"\n[service]\nrun = "exec sleep 9"\n'
     redis = workshop.build(workshop.plan(plan.format("redis", "7.0.1")))
     shop = workshop.plan(
@@ -157,12 +163,6 @@ def test_an_application_in_a_folder_with_the_name_of_a_runtime_gets_another(tmp_
     assert 'name = "python-app"' in plan.files["plan.toml"]
 
 
-def has_python(version: str) -> bool:
-    path = os.environ["PATH"]
-    directories = ":".join([path, *iter_version_manager_dirs("python", path)])
-    return find_first_match(find_programs(PROGRAMS["python"], directories), version) is not None
-
-
 @pytest.fixture(scope="module")
 def minimal() -> Path:
     """The root directory of a Debian without interpreters."""
@@ -180,13 +180,7 @@ def minimal() -> Path:
 )
 def test_a_runtime_works_on_a_minimal_host(runtime: str, minimal: Path, tmp_path: Path) -> None:
     """With all libraries that its modules load."""
-    if runtime == "java" and shutil.which("jlink") is None:
-        pytest.skip("needs a JDK")
-    if runtime == "java/25" and not any(Path("/usr/lib/jvm").glob("*25*/bin/jlink")):
-        pytest.skip("needs a JDK")
-    name, _, version = runtime.partition("/")
-    if name == "python" and version and not has_python(version):
-        pytest.skip("needs this version of Python")
+    name = runtime.partition("/")[0]
     program, option, code, says = TELLS[name]
     workshop = Workshop(tmp_path)
     package = application(workshop, "shop", runtime, program)

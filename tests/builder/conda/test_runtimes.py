@@ -1,0 +1,81 @@
+"""Language runtimes from conda-forge: in locks, in cross-builds and in a project's updates."""
+
+import runpy
+
+import pytest
+
+from builder.conda.core.environment import SUBDIRS
+from builder.conda.lock import parse_lock
+from hart.installed.tree import InstalledTree
+from stead.project.agent.included_packages import find_conda_packages
+from stead.project.agent.workers.build import check_conda_lock
+from stead.project.agent_protocol.operations import CheckPackages
+from tests.builder.conda.mirror import render_plan
+from tests.builder.conda.test_dependencies import OTHER_TARGET, build_environment, pin_plan
+
+pytestmark = pytest.mark.slow
+SOURCE = '[[source]]\nlock = "package-lock.json"\n'
+
+
+@pytest.mark.parametrize(
+    ("files", "version"),
+    [
+        ({}, "24.1.0"),
+        ({".nvmrc": "22.0.7"}, "22.1.0"),
+        ({"plan.toml": render_plan(["conda:nodejs/26"]) + SOURCE}, "26.1.0"),
+        ({"plan.toml": render_plan(["included/node/22"]) + SOURCE}, "22.1.0"),
+    ],
+)
+def test_the_runtime_of_the_plan_creates_the_lock(mirror, workshop, files, version) -> None:
+    for entry in ("22.1.0", "24.1.0", "26.1.0"):
+        mirror.add(
+            "nodejs", entry, files={"bin/npm": f"#!/bin/sh\necho {entry} >package-lock.json"}
+        )
+    manifest = '{"scripts": {"start": "node a.js"}, "dependencies": {"a": "1"}}'
+    application = workshop.plan(manifest, file="package.json", **files)
+    assert pin_plan(workshop, application).lock.read_text().strip() == version
+
+
+def test_pip_accepts_only_wheels_for_the_oldest_glibc(mirror, workshop) -> None:
+    mirror.add("stdlib", "1", files={"lib/python3.13/os.py": "#"})
+    package = build_environment(workshop, workshop.plan(render_plan(["conda:stdlib"])))
+    module = runpy.run_path(package.path / "lib/python3.13/_manylinux.py")
+    assert module["manylinux_compatible"](2, 34, "x86_64")
+    assert not module["manylinux_compatible"](2, 35, "x86_64")
+
+
+def test_the_steps_of_a_cross_build_get_a_runtime_that_they_can_run(mirror, workshop) -> None:
+    for subdir in SUBDIRS.values():
+        mirror.add("nodejs", "24.1.0", subdir=subdir)
+    text = render_plan(["conda:nodejs"], ["conda:rust"], install="nodejs | grep 24.1.0")
+    package = build_environment(workshop, workshop.plan(text), target=OTHER_TARGET)
+    assert package.metadata.target == OTHER_TARGET
+
+
+def test_a_project_is_outdated_until_it_runs_the_newest_of_its_series(mirror, workshop) -> None:
+    mirror.add("go", "1.22.1")
+    plan = workshop.plan(render_plan(["conda:tool"], ["conda:go"]))
+    lock = plan / "conda.lock"
+
+    def deploy():
+        release = str(workshop.install(workshop.build(plan)).ident)
+        return find_conda_packages(InstalledTree(workshop.root), [release])
+
+    def check(packages):
+        request = CheckPackages("", "acme", packages, False, conda_lock=lock.read_text())
+        return check_conda_lock(request, workshop.options)
+
+    running = deploy()
+    mirror.add("tool", "2.0", depends=["base"])
+    mirror.add("go", "1.23.0")
+    assert check(running) == []
+
+    mirror.add("base", "1.1")
+    mirror.add("go", "1.22.2")
+    update, _ = check(running)
+    versions = [entry.versions for entry in parse_lock(update.conda_lock)]
+    assert versions == [{"go": "1.22.2"}, {"base": "1.1", "tool": "1.0"}]
+    lock.write_text(update.conda_lock)
+    assert [entry.ident for entry in check(running)] == [update.ident]
+    assert check(deploy()) == []
+    assert lock.read_text() == update.conda_lock
