@@ -40,6 +40,7 @@ from builder.runtimes.shared_libraries.intermediate import remove_intermediate
 from builder.runtimes.shared_libraries.needed_c_library import (
     find_minimum_glibc,
     find_minimum_glibcxx,
+    select_solved_versions,
 )
 from builder.runtimes.shared_libraries.programs import MACHINES
 from builder.source.file_copy import copy_file
@@ -172,11 +173,14 @@ def pack_tree(
         dependencies = session.dependencies.run_closure
         manifests = (package.metadata.manifest for package in dependencies)
         package_dirs = [tree, *(package.path for package in dependencies)]
+        versions = (
+            select_solved_versions(scan.libc_versions) if has_relocations else scan.libc_versions
+        )
         full_metadata = with_manifest(
             session,
             initial_metadata,
-            c_library=find_minimum_glibc(scan.libc_versions, manifests),
-            cxx_library=find_minimum_glibcxx(scan.libc_versions, package_dirs),
+            c_library=find_minimum_glibc(versions, manifests),
+            cxx_library=find_minimum_glibcxx(versions, package_dirs),
         )
         final = for_any_root(full_metadata) if relocatable else full_metadata
         write_final_metafiles(session, tree, final, scanner)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from hart.installed.c_library import CXX_LIBRARY, parse_required_glibc, parse_version
+from hart.installed.c_library import CXX_LIBRARY, OLDEST_GLIBC, parse_required_glibc, parse_version
 from steadlib.linux.elf import Content, read_version_needs
 
 SYMBOL_VERSION_PREFIXES: Final = (b"GLIBC_2.", b"GLIBCXX_3.4.")
@@ -41,6 +41,18 @@ def find_minimum_glibcxx(symbol_versions: Iterable[str], package_dirs: Iterable[
     if version and any(map(any, [*searches, tree.rglob(f"{CXX_LIBRARY}*")])):
         return ""
     return version
+
+
+def select_solved_versions(symbol_versions: Iterable[str]) -> set[str]:
+    """Return the versions that a conda-forge environment can need from a host.
+
+    Its solve rules out any others, which belong to files that never run, such as Go's test data.
+    """
+    return {
+        f"GLIBC_{version}"
+        for version in _select_versions(symbol_versions, "GLIBC_")
+        if parse_version(version) <= parse_version(OLDEST_GLIBC)
+    }
 
 
 def _select_versions(symbol_versions: Iterable[str], prefix: str) -> list[str]:

@@ -3,6 +3,7 @@
 from builder.runtimes.shared_libraries.needed_c_library import (
     find_minimum_glibc,
     find_minimum_glibcxx,
+    select_solved_versions,
 )
 
 VERSIONS = {"GLIBC_2.4", "GLIBC_2.34", "GLIBCXX_3.4.9", "GLIBCXX_3.4.30"}
@@ -18,3 +19,7 @@ def test_a_package_that_brings_libstdcxx_needs_none_from_the_host(tmp_path) -> N
     (tmp_path / "gcc-libs/lib").mkdir(parents=True)
     (tmp_path / "gcc-libs/lib/libstdc++.so.6.0.30").touch()
     assert find_minimum_glibcxx(VERSIONS, [tmp_path / "app", tmp_path / "gcc-libs"]) == ""
+
+
+def test_the_test_data_of_a_conda_package_excludes_no_host() -> None:
+    assert select_solved_versions({"GLIBC_2.34", "GLIBC_2.38", "GLIBCXX_3.4.32"}) == {"GLIBC_2.34"}
