@@ -70,6 +70,6 @@ def plan_pin(
         say(f"{name}: sha256 {sha256}")
     locks = [lock for lock in (pinned.lock, pinned.conda_lock) if lock]
     for lock in locks:
-        say(f"wrote {lock}")
+        say(f"wrote {lock}" if lock.exists() else f"removed {lock}, which the plan does not need")
     if not pinned.hashes and not locks:
         say(f"{pinned.plan or context}: all sources are pinned")

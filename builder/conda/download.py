@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from builder.plan.private_content import without_credentials
 from builder.source.cache import SourceCache, sha256_of
 from builder.source.https import download
 from steadlib.errors import DeniedError, NotFoundError, TrustError, UnavailableError, UsageError
@@ -24,10 +23,10 @@ NETWORK_ADVICE: Final = (
 def find_channel_url(environ: Mapping[str, str]) -> str:
     """Return the URL of conda-forge, without a trailing slash."""
     if mirror := environ.get(MIRROR_VARIABLE, "").strip():
-        if not mirror.startswith(("https://", "http://")):
+        if not mirror.startswith(("https://", "http://")) or "@" in mirror:
             raise UsageError(
                 MIRROR_VARIABLE,
-                "is not an HTTP or HTTPS URL",
+                "is not an HTTP or HTTPS URL without a user name and password",
                 next="set it to the URL under which the mirror serves the directory conda-forge",
             )
         return f"{mirror.rstrip('/')}/{CHANNEL}"
@@ -58,7 +57,7 @@ def download_package(name: str, sha256: str, cache_dir: Path, environ: Mapping[s
         assert fetched.path is not None
         if (actual := sha256_of(fetched.path)) != sha256:
             raise TrustError(
-                without_credentials(url),
+                url,
                 f"checksum mismatch: expected sha256 {sha256}, got {actual}",
                 next="conda-forge never changes a file, so check the mirror, and restore the "
                 "pinned checksum from version control",

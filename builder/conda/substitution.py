@@ -8,11 +8,12 @@ machine's glibc.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias
 
-from builder.conda.core.habitat_names import find_equivalents
+from builder.conda.core.environment import Environment
+from builder.conda.core.habitat_names import BASE_SYSTEM_NAMES, find_equivalents
 from builder.conda.lock import read_contents
 from builder.execution.deps import ResolvedDependencies, list_unpublished
 from builder.execution.host_tools.host_packages import HostPackage, find_host_packages, list_aliases
@@ -28,30 +29,44 @@ Substitutions: TypeAlias = Mapping[Ident, tuple[CondaDependency, ...]]
 
 
 def choose_substitutions(
-    plan: Plan, options: Options, say: Callable[[str], None], *, is_locked: bool
+    plan: Plan, options: Options, say: Callable[[str], None], locked: Sequence[Environment]
 ) -> Substitutions:
     """Map each dependency that must be replaced to its equivalents."""
-    equivalents = {
-        dependency: packages
-        for dependency in (*plan.deps, *plan.build_deps)
-        if (packages := find_equivalents(dependency)) is not None
-    }
+    equivalents = _list_equivalents(plan)
     if not equivalents:
         return {}
     tree = InstalledTree(options.root)
     try:
         missing = list_unpublished(list(equivalents), tree, options, say)
     except UnavailableError as error:
-        if not is_locked:
-            raise
-        say(f"cannot look for core packages in the depot: {error.cause}")
         missing = list_unpublished(list(equivalents), tree, replace(options, depot_url=None), say)
-    uses_conda = is_locked or plan.conda_deps or plan.conda_build_deps
+        if not locked or set(missing) - list_locked_substitutions(plan, locked).keys():
+            raise  # The depot may have the package.
+        say(f"cannot look for core packages in the depot: {error.cause}")
+    uses_conda = locked or plan.conda_deps or plan.conda_build_deps
     if not uses_conda and set(missing).isdisjoint(plan.deps):
         path = options.environ.get("PATH") or os.defpath
         if len(find_host_packages(missing, path, options.target.partition("-")[0])) == len(missing):
             return {}
     return {dependency: equivalents[dependency] for dependency in missing}
+
+
+def list_locked_substitutions(plan: Plan, locked: Sequence[Environment]) -> Substitutions:
+    """Return the substitutions that the build which wrote the lock has made."""
+    requires = {text for environment in locked for text in environment.requires}
+    return {
+        dependency: packages
+        for dependency, packages in _list_equivalents(plan).items()
+        if requires.issuperset(map(str, packages))
+    }
+
+
+def _list_equivalents(plan: Plan) -> Substitutions:
+    return {
+        dependency: packages
+        for dependency in (*plan.deps, *plan.build_deps)
+        if (packages := find_equivalents(dependency)) is not None
+    }
 
 
 def apply_substitutions(plan: Plan, substitutions: Substitutions) -> Plan:
@@ -76,7 +91,7 @@ def add_original_names(
     """Let steps and templates find each replacement by its `core` name, and report it."""
     aliases, host_tools = dict(resolved.aliases), list(resolved.host_tools)
     for dependency, equivalents in substitutions.items():
-        if not equivalents:
+        if dependency.name in BASE_SYSTEM_NAMES:
             say(f"{dependency} → the hosts' base system (glibc {OLDEST_GLIBC} or later)")
             host_tools.append(_describe_base_system(dependency))
             continue

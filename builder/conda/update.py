@@ -7,9 +7,11 @@ from pathlib import Path
 
 from builder.conda.core.environment import Environment, Request, list_changes, list_requests
 from builder.conda.lock import read_lock, write_lock
+from builder.conda.substitution import apply_substitutions, list_locked_substitutions
 from builder.plan.model import Plan
 from builder.source.scheme import FetchContext
 from hart.target import Target
+from steadlib.files import translate_os_errors
 
 
 def choose_environments(
@@ -28,21 +30,37 @@ def choose_environments(
     for request in requests:
         same_list = [entry for entry in locked if is_same_list(entry, request)]
         unchanged = next((entry for entry in same_list if entry.request == request), None)
-        if unchanged and not upgrade:
+        # Build tools should use the same interpreter and libraries as the package will.
+        runtime = [entry for entry in environments if entry.target == request.target]
+        if unchanged and not upgrade and all(entry in locked for entry in runtime):
             environments.append(unchanged)
             continue
         from builder.conda.solve import solve  # py-rattler is slow to import.
 
-        # Build tools should use the same interpreter and libraries as the package will.
-        runtime = [entry for entry in environments if entry.target == request.target]
         sources = runtime if upgrade else [*same_list, *runtime]
         preferred = {package.name: package for entry in sources for package in entry.packages}
         environment = solve(request, context, preferred.values())
         if same_list:
             for change in list_changes(unchanged or same_list[0], environment):
                 context.report(f"  {change}")
+        for entry in runtime:
+            for name in list_shadowed(entry, environment):
+                context.report(
+                    f"warning: the steps will run {name} {environment.versions[name]}, which "
+                    f"build_deps requires, but the package will run {entry.versions[name]}"
+                )
         environments.append(environment)
     return environments
+
+
+def list_shadowed(runtime: Environment, tools: Environment) -> list[str]:
+    """Return the runtime dependencies of which the build tools bring another version unasked."""
+    return [
+        package.name
+        for package in runtime.requested_packages
+        if tools.versions.get(package.name, package.version) != package.version
+        and all(tool.name != package.name for tool in tools.requested_packages)
+    ]
 
 
 def is_same_list(environment: Environment, request: Request) -> bool:
@@ -57,6 +75,8 @@ def upgrade_lock(
     If `plan` is None, only a build can determine its dependencies, so the locked requests are used.
     """
     locked = read_lock(path)
+    if plan is not None:
+        plan = apply_substitutions(plan, list_locked_substitutions(plan, locked))
     targets = sorted(({entry.target for entry in locked} or {context.target}) | {*new_targets})
     requests: list[Request] = []
     for target in targets:
@@ -80,5 +100,9 @@ def upgrade_lock(
     environments = choose_environments(requests, locked, context, upgrade=True)
     if set(environments) == set(locked):
         return False
-    write_lock(path, environments)
+    if environments:
+        write_lock(path, environments)
+    else:
+        with translate_os_errors(path):
+            path.unlink()
     return True

@@ -17,7 +17,7 @@ from depot.address import get_plaintext_token_warning
 from depot.client.api import Depot
 from depot.client.signed_channels.follower import ChannelTrust
 from hart.ident import Ident
-from hart.installed.tree import InstalledTree
+from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.version import ident_key
 
 
@@ -40,6 +40,14 @@ async def choose_from_channel(
             dependency: await _choose_release(depot, dependency, options, say)
             for dependency in dependencies
         }
+
+
+async def is_yanked(
+    package: InstalledPackage, options: Options, say: Callable[[str], None]
+) -> bool:
+    async with open_depot(options, say) as depot:
+        record = await depot.package(package.ident, target=package.metadata.target)
+    return record is not None and bool(record.yanked)
 
 
 async def _choose_release(

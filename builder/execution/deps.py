@@ -29,6 +29,7 @@ from hart.artifact import read_header
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.keys.cache import KeyCache
+from hart.keys.format import KeyName
 from steadlib.errors import (
     ConflictError,
     FormatError,
@@ -181,15 +182,18 @@ def choose_releases(
 def is_revoked(package: InstalledPackage, keys: KeyCache) -> bool:
     """Return whether a revoked key signed an installed package's file list."""
     revoked_keys = keys.revoked(package.ident.origin)
-    if not revoked_keys:
-        return False
+    return bool(revoked_keys) and read_signer(package) in revoked_keys
+
+
+def read_signer(package: InstalledPackage) -> KeyName | None:
+    """Return the key that signed an installed package's file list."""
     file_list = package.path / "FILES"
     with translate_os_errors(file_list):
         try:
             with file_list.open("rb") as stream:
-                return read_header(stream).key in revoked_keys
+                return read_header(stream).key
         except (FileNotFoundError, FormatError):  # Old Habitat packages have no signed list.
-            return False
+            return None
 
 
 def prefer_built_release(dependency: Ident, built: Iterable[Ident]) -> Ident:
@@ -353,14 +357,16 @@ def install(
     import asyncio
 
     from builder.execution.channel_releases import open_depot
-    from depot.client.install import Event, Resolved
+    from depot.client.artifacts import Downloading
+    from depot.client.install import Event
     from depot.client.install import install as install_package
 
     not_found: dict[Ident, NotFoundError] = {}
+    say_once = cache(say)
 
     def report_progress(event: Event) -> None:
-        if isinstance(event, Resolved) and options.depot_url is not None:
-            say(f"installing {event.choice.ident} from {options.depot_url} ({options.channel})")
+        if isinstance(event, Downloading):
+            say_once(f"installing {event.ident} from {options.depot_url} ({options.channel})")
 
     async def run() -> None:
         async with (
@@ -377,6 +383,7 @@ def install(
                         target=target,
                         progress=report_progress,
                         ignore_local=ignore_local,
+                        needs_archive=True,  # `stead up` sends the archives to its hosts.
                     )
                 except NotFoundError as error:
                     not_found[dependency] = error

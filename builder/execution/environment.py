@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -98,6 +98,15 @@ def select_native(packages: Iterable[InstalledPackage]) -> list[InstalledPackage
     return [package for package in packages if package.metadata.target == host_target()]
 
 
+def list_step_variables(deps: ResolvedDependencies) -> list[Mapping[str, str]]:
+    """Return the variables of each dependency, of which later ones take precedence.
+
+    Build tools from conda-forge come first in PATH, so JAVA_HOME and the like must name them too.
+    """
+    tools = [package for package in deps.build if package.metadata.has_relocations]
+    return [dep.metadata.runtime_environment for dep in select_native([*deps.direct, *tools])]
+
+
 def build_search_path(own_dirs: Sequence[Path], deps: ResolvedDependencies, host: str) -> str:
     """Build the value of PATH, keeping only the first occurrence of each directory."""
     groups = (deps.build, deps.run, deps.build_closure, deps.run_closure)
@@ -126,7 +135,7 @@ def build_environment(
     assert ident.version is not None, ident
     assert ident.release is not None, ident
     inherited = merge_environments(
-        [dep.metadata.runtime_environment for dep in select_native(deps.direct)],
+        list_step_variables(deps),
         own={},
         push={},
         settings={},

@@ -36,8 +36,8 @@ def resolve_with_conda(
     is_running: bool,
 ) -> ResolvedDependencies:
     """Resolve all dependencies. See `resolve_deps` in builder/build.py for the parameters."""
-    is_locked = lock_path is not None and lock_path.exists()
-    substitutions = choose_substitutions(plan, options, reporter.note_once, is_locked=is_locked)
+    locked = read_lock(lock_path) if lock_path else []
+    substitutions = choose_substitutions(plan, options, reporter.note_once, locked)
     plan = apply_substitutions(plan, substitutions)
     try:
         resolved = resolve(

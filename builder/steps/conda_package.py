@@ -6,6 +6,7 @@ The package is built only if it is not installed, cached or in the depot. It is 
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -14,7 +15,12 @@ from builder.build_state import Session
 from builder.conda.core.environment import Environment
 from builder.conda.lock import LOCK_NAME, write_lock
 from builder.execution.builddir import BuildDirectory, claimed, lock_shared_package
-from builder.execution.deps import ResolvedDependencies, is_revoked, try_install
+from builder.execution.deps import (
+    ResolvedDependencies,
+    prefer_built_release,
+    read_signer,
+    try_install,
+)
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox.isolation import Isolation
@@ -27,6 +33,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.root import DEFAULT_ROOT, Root
 from hart.toml import dumps
+from steadlib.errors import DeniedError, TrustError, UnavailableError
 from steadlib.files import write_atomic
 
 # The programs that a plan.sh can name in `fix_interpreter`.
@@ -42,20 +49,14 @@ def provide_environment(
     """Return the installed package of an environment."""
     tree = InstalledTree(options.root, environment.target)
 
-    def find_installed() -> InstalledPackage | None:
-        package = tree.find(choose_ident(environment, origin, options))
-        return package if package and not is_revoked(package, options.keys) else None
-
-    if package := find_installed():
-        return package
-    ident = choose_ident(environment, origin, options)
-    with lock_shared_package(options.root, ident.name):
-        if not find_installed():
-            try_install(ident, tree, options, reporter.note)
-        if package := find_installed():
+    with lock_shared_package(options.root, environment.derive_ident(origin).name):
+        ident = _choose_ident(environment, origin, tree, options, reporter)
+        package = tree.find(ident)
+        has_archive = (options.root.artifacts / ident.archive_name(environment.target)).exists()
+        # Hosts need the archive. The temporary root of `plan test` only links to the package.
+        if package and (has_archive or environment.role != "deps" or package.path.is_symlink()):
+            _warn_if_yanked(package, options, reporter)
             return package
-        # The depot may just have reported a revocation, which changes the ident.
-        ident = choose_ident(environment, origin, options)
         reporter.note(f"packaging {environment.describe()} from conda-forge as {ident}")
         with claimed(options.root, ident) as directory:
             try:
@@ -66,18 +67,50 @@ def provide_environment(
         return tree.install(artifact, options.keys.public, expect=ident)
 
 
-def choose_ident(environment: Environment, origin: str, options: Options) -> Ident:
-    """Return the ident of an environment's package.
+def _choose_ident(
+    environment: Environment, origin: str, tree: InstalledTree, options: Options, reporter: Reporter
+) -> Ident:
+    """Return the ident of an environment's package, and install the package if it exists.
 
-    Releases are immutable, so each revocation of a key requires a new release of the same files.
+    Hosts may trust only the build's key, and releases are immutable. If another key has signed the
+    usual release, the same files therefore get the revision of this key as their release.
     """
-    ident = environment.derive_ident(origin)
-    for built in options.built:  # A cluster worker uses the release that its client chose.
-        if built.satisfies(replace(ident, release=None)):
-            return built
-    if options.has_release_per_key or options.keys.revoked(origin):
-        return replace(ident, release=options.keys.latest_secret(origin).key.revision)
+
+    def obtain(ident: Ident) -> InstalledPackage | None:
+        if tree.find(ident) is None:
+            try_install(ident, tree, options, reporter.note)
+        return tree.find(ident)
+
+    usual = environment.derive_ident(origin)
+    # A cluster worker uses the release that its client chose.
+    ident = prefer_built_release(replace(usual, release=None), options.built)
+    if not ident.is_full:
+        key = options.keys.latest_secret(origin).key
+        ident = replace(usual, release=key.revision)
+        if not options.has_release_per_key and tree.find(ident) is None:
+            with suppress(TrustError):  # This machine does not know the other key.
+                package = obtain(usual)
+                if read_signer(package) == key if package else not options.keys.revoked(origin):
+                    return usual
+    obtain(ident)
     return ident
+
+
+def _warn_if_yanked(package: InstalledPackage, options: Options, reporter: Reporter) -> None:
+    if options.depot_url is None:
+        return
+    # The depot client is slow to import.
+    import asyncio
+
+    from builder.execution.channel_releases import is_yanked
+
+    try:
+        if asyncio.run(is_yanked(package, options, reporter.note_once)):
+            reporter.warning(
+                f"conda.lock pins {package.ident}, which was yanked; next: stead plan pin"
+            )
+    except (DeniedError, UnavailableError) as error:
+        reporter.note_once(f"cannot check whether {package.ident} was yanked: {error.cause}")
 
 
 def _create_session(

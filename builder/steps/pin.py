@@ -110,9 +110,7 @@ def pin(
     bom, text = read_for_editing(location.file)
     plan = read_plan(text, thing=str(location.file))
     new_text, hashes = add_missing_hashes(text, plan, fetch_context, thing=str(location.file))
-    # Whether conda-forge stands in for a `core` package depends on the depot of the build.
-    has_core_deps = any(ident.origin == "core" for ident in (*plan.deps, *plan.build_deps))
-    conda_lock = upgrade(conda_path, None if has_core_deps and conda_path.exists() else plan)
+    conda_lock = upgrade(conda_path, plan)
     lock, new_text = add_lock(new_text, plan, location.application, fetch_context)
     if new_text != text:
         write_atomic(

@@ -38,8 +38,8 @@ from builder.execution.environment import (
     HOST_PATH,
     REPRODUCIBILITY_VARIABLES,
     build_search_path,
+    list_step_variables,
     release_to_epoch,
-    select_native,
 )
 from builder.execution.environment_merge import merge_environments
 from builder.execution.host_tools.host_packages import (
@@ -523,10 +523,9 @@ class ShellBuild:
         self.session = session = replace(self.session, dependencies=resolved)
         create_prefix_links(resolved.host_tools, session.directory.support_dir)
         lines = format_dependency_arrays(resolved, session.step_support_dir)
-        dependency_envs = [
-            package.metadata.runtime_environment for package in select_native(resolved.direct)
-        ]
-        exported = merge_environments(dependency_envs, {}, {}, session.hab_env_settings)
+        exported = merge_environments(
+            list_step_variables(resolved), {}, {}, session.hab_env_settings
+        )
         bin_dirs = [session.host_paths.prefix / entry for entry in plan.bin_dirs or ()]
         exported["PATH"] = build_search_path(
             bin_dirs, resolved, session.options.environ.get("PATH") or HOST_PATH

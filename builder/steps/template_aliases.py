@@ -12,8 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from builder.execution.deps import ResolvedDependencies
+from builder.plan.conda_dependency import CONDA_PREFIX
 from hart.archive.members import READ_BY_US
 from hart.ident import Ident
+from steadlib.errors import PlanError
 from steadlib.files import translate_os_errors, walk
 
 # Matches the package in `pkgPathFor "core/node"`, whose quotes are escaped in service.toml, and in
@@ -25,7 +27,15 @@ REFERENCE: Final = re.compile(
 
 def replace_aliases(template: bytes, idents: Mapping[str, Ident]) -> bytes:
     def replace_reference(match: re.Match[bytes]) -> bytes:
-        ident = idents.get(match[2].decode())
+        name = match[2].decode()
+        is_conda = name.startswith(CONDA_PREFIX)
+        ident = idents.get(name.partition("/")[0] if is_conda else name)
+        if is_conda and ident is None:
+            raise PlanError(
+                name,
+                "is used in a template, but is not a runtime dependency",
+                next="add it to the plan's deps",
+            )
         return match[1] + str(ident).encode() if ident else match[0]
 
     return REFERENCE.sub(replace_reference, template)
@@ -38,7 +48,7 @@ def resolve_template_aliases(tree: Path, dependencies: ResolvedDependencies) -> 
         for alias, package in dependencies.aliases.items()
         if package in dependencies.run
     }
-    if not idents:
+    if not dependencies.aliases:
         return
     with translate_os_errors(tree):
         paths = [tree / name for name in (*READ_BY_US, "service.toml", "checks.toml")]

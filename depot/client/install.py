@@ -97,10 +97,12 @@ async def install(
     progress: Watch = silent,
     trust_depot_keys: bool = False,
     ignore_local: bool = False,
+    needs_archive: bool = False,
 ) -> InstallReport:
     """Install the newest release of `wanted` from a channel, dependencies first.
 
-    If `depot` is None, install from the artifact cache.
+    If `depot` is None, install from the artifact cache. `needs_archive` rules out a delta update,
+    which adds nothing to that cache.
 
     Raise NotFoundError if the package is not in the channel or a dependency is missing. TrustError,
     UnavailableError and StorageError are also possible. An error never leaves a package partially
@@ -116,7 +118,9 @@ async def install(
     choice, record = await _resolve(
         artifacts, tree, keys, wanted, channel=channel, ignore_local=ignore_local
     )
-    return await _install(artifacts, tree, choice, progress, record=record)
+    return await _install(
+        artifacts, tree, choice, progress, record=record, needs_archive=needs_archive
+    )
 
 
 async def install_file(
@@ -259,6 +263,7 @@ async def _install(
     *,
     candidate: Candidate | None = None,
     record: RemotePackage | None = None,
+    needs_archive: bool = False,
 ) -> InstallReport:
     """Obtain a package and its dependencies, then install them in dependency order.
 
@@ -278,7 +283,7 @@ async def _install(
         # If all dependencies are already installed, as is typical for an update, try two faster
         # methods first: applying a delta, and unpacking during the download.
         if record is not None and all(tree.find(dependency) for dependency in record.tdeps):
-            package = await install_update(artifacts, tree, record)
+            package = None if needs_archive else await install_update(artifacts, tree, record)
             if package is None:
                 package = await install_while_downloading(artifacts, tree, record)
             if package is not None:

@@ -88,6 +88,14 @@ def relocate(directory: Path, metadata: Metadata, prefix: Path) -> None:
             os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
+def move_installed_data(data: bytes, directory: Path, prefix: str, *, is_binary: bool) -> bytes:
+    """Rewrite the content of a file in an installed package for another prefix."""
+    # The root may be named through a link now, although it was not during the installation.
+    longer, shorter = sorted((str(directory), str(directory.resolve())), key=len, reverse=True)
+    old = longer if os.fsencode(longer) in data else shorter
+    return replace_prefix(data, old, prefix, is_binary=is_binary)
+
+
 def translate_checksums(
     directory: Path, metadata: Metadata, signed: Mapping[str, str]
 ) -> dict[str, str]:
@@ -95,9 +103,7 @@ def translate_checksums(
     checksums = dict(signed)
     for name, room in list_relocations(directory, metadata, directory).items():
         data = (directory / name).read_bytes()
-        # The root may be named through a link now, although it was not during the installation.
-        for prefix in {str(directory), str(directory.resolve())}:
-            original = replace_prefix(data, prefix, metadata.prefix, is_binary=room > 0)
-            if blake2b(original, digest_size=32).hexdigest() == signed.get(name):
-                checksums[name] = blake2b(data, digest_size=32).hexdigest()
+        original = move_installed_data(data, directory, metadata.prefix, is_binary=room > 0)
+        if blake2b(original, digest_size=32).hexdigest() == signed.get(name):
+            checksums[name] = blake2b(data, digest_size=32).hexdigest()
     return checksums

@@ -16,29 +16,37 @@ from hart.ident import Ident
 
 CORE_ORIGIN: Final = "core"
 _SAME_NAMES: Final = """
-    alsa-lib ant atk attr autoconf automake bash bc binutils bison bzip2 c-ares caddy cairo check
-    clang consul coreutils curl cyrus-sasl dbus diffutils docutils doxygen elfutils elixir erlang
-    etcd expat expect ffmpeg file findutils flex fontconfig freetype gawk gdal gdbm gdk-pixbuf geos
-    gettext giflib git glib gmp gnupg gnutls go gperf gradle graphviz grep groff gzip harfbuzz hugo
-    icu imagemagick inetutils jemalloc jq json-c krb5 less libaio libarchive libassuan libcap
-    libdrm libedit libev libevent libffi libgcrypt libgpg-error libiconv libidn2 libjpeg-turbo
-    libpcap libpng libpq libseccomp libsodium libssh2 libtasn1 libtiff libtirpc libtool
-    libunistring libunwind libuv libwebp libxcb libxslt lua lzo m4 make maven meson mongo-tools
-    mongodb mpfr mysql-client nasm ncurses nettle nginx ninja nspr nss openldap openssh pango
-    patch patchelf pcre pcre2 perl php pixman pkg-config popt postgresql procps-ng proj readline
-    rsync rust sbt scons sed snappy socat sqlite tar texinfo tzdata unzip util-linux vim virtualenv
-    wget which xz zeromq zip zlib zstd
+    7zip alsa-lib ansible ant at-spi2-atk at-spi2-core atk attr autoconf automake bash bc binutils
+    bison bzip2 c-ares caddy cairo ccache check clang clojure consul coredns coreutils cpio
+    cppunit curl cyrus-sasl dbus diffutils docutils doxygen e2fsprogs ed elfutils elixir erlang
+    etcd expat expect ffmpeg file findutils fish flatbuffers flex fontconfig freetds freetype
+    fribidi gawk gdal gdb gdbm gdk-pixbuf geos gettext ghc giflib gifsicle git glib gmp gnupg
+    gnuplot gnutls go gobject-introspection gperf gperftools gpgme gradle graphviz grep groff gsl
+    gtk2 guile gzip harfbuzz hugo icu imagemagick inetutils inotify-tools intltool jemalloc jq
+    json-c json-glib krb5 lcms2 leiningen less leveldb libaio libarchive libassuan libatomic_ops
+    libcap libdrm libedit libev libevent libffi libgcrypt libgd libgpg-error libiconv libidn2
+    libimagequant libjpeg-turbo libksba libmd libnl libnsl libpcap libpciaccess libpng libpq
+    libpsl libseccomp libsodium libssh2 libtasn1 libtiff libtirpc libtool libunistring libunwind
+    libuv libwebp libxcb libxslt libzip lsof lua luajit lzip lzo lzop m4 make maven mercurial
+    meson mongo-tools mongodb mosquitto mpfr mysql-client nasm ncurses nettle nginx ninja npth
+    nspr nss numactl ocaml oniguruma openjpeg openldap openssh p11-kit pango patch patchelf pcre
+    pcre2 perl php pixman pkg-config pngquant popt postgresql powershell procps-ng proj prometheus
+    protobuf-c pv re2c readline restic ripgrep rsync rust sassc sbt scons sed shellcheck snappy
+    socat sqlite sshpass strace subversion swig tar terraform texinfo tmux traefik tree tzdata
+    unixodbc unzip util-linux valgrind vim virtualenv wget which xxhash xz yaml-cpp zeromq zip
+    zlib zsh zstd
 """
 _X11_NAMES: Final = """
     fixesproto inputproto kbproto libice libsm libxau libxdmcp libxext libxfixes libxi libxrender
     libxt libxtst renderproto util-macros xextproto xproto
 """
+# The base system of every host provides these.
+BASE_SYSTEM_NAMES: Final = frozenset({"glibc", "iana-etc", "linux-headers", "nss-myhostname"})
 # Each value lists conda-forge packages. The first one gets the version that a plan asks for.
 EQUIVALENTS: Final = {
     **{name: name for name in _SAME_NAMES.split()},
     **{name: f"xorg-{name}" for name in _X11_NAMES.split()},
-    # The base system of every host provides these.
-    **dict.fromkeys(("glibc", "iana-etc", "linux-headers", "nss-myhostname"), ""),
+    **dict.fromkeys(BASE_SYSTEM_NAMES - {"glibc"}, ""),
     **dict.fromkeys(("busybox", "busybox-static"), "bash coreutils gawk grep sed"),
     "acl": "libacl",
     "apr": "libapr",
@@ -52,6 +60,7 @@ EQUIVALENTS: Final = {
     "db": "libdb",
     "gcc": "gxx/9,10-13",
     "gcc-libs": "libgcc libstdcxx",
+    "glibc": "libxcrypt",  # Distributions have moved crypt() out of glibc, but `core` has not.
     "jq-static": "jq",
     "libossp-uuid": "ossuuid",
     "libpthread-stubs": "pthread-stubs",
@@ -85,7 +94,7 @@ VERSIONED_NAMES: Final = {
 }
 # The versions of these packages say nothing about those of their equivalents.
 UNRELATED_VERSIONS: Final = frozenset(
-    {"bundler", "busybox", "busybox-static", "cacerts", "gcc-libs"}
+    {"bundler", "busybox", "busybox-static", "cacerts", "gcc-libs", "glibc"}
 )
 # The first number identifies the series of these packages, and the first two that of all others.
 ONE_NUMBER_SERIES: Final = frozenset({"erlang", "gxx", "nodejs", "openjdk"})

@@ -23,7 +23,7 @@ from hart.archive.members import moved, service_of
 from hart.file_list import UNLISTED, WRITTEN_AT_INSTALL
 from hart.ident import Ident
 from hart.installed.added_files import get_latest_mtime_ns
-from hart.installed.relocation import list_relocations, replace_prefix
+from hart.installed.relocation import list_relocations, move_installed_data
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import DEFAULT_ROOT
@@ -113,9 +113,9 @@ class ExportSet:
                     status = entry.stat(follow_symlinks=False)
                     data = None
                     if name in rooms:
-                        data = replace_prefix(
+                        data = move_installed_data(
                             Path(entry.path).read_bytes(),
-                            str(package.path),
+                            package.path,
                             f"/{package_dir}",
                             is_binary=rooms[name] > 0,
                         )

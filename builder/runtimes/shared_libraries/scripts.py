@@ -35,7 +35,9 @@ def parse_command(hook: str, prefix: str) -> str:
     """Return the program that a hook's last line executes, or "" if it is not certain."""
     last_line = hook.replace("\\\n", " ").rstrip().rpartition("\n")[2]
     match = EXEC_LINE.match(PACKAGE_PATH.sub(lambda _: prefix, last_line))
-    program = re.sub(r"[\"']", "", match[1]) if match else ""
+    if not match or any(match[1].count(quote) % 2 for quote in "\"'"):  # The path has a space.
+        return ""
+    program = re.sub(r"[\"']", "", match[1])
     if not LITERAL_PROGRAM.fullmatch(program):
         return ""
     return program if "/" in program or not SETS_PATH.search(hook) else ""

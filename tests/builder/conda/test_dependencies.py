@@ -8,6 +8,8 @@ import pytest
 
 from builder.conda.core.environment import SUBDIRS
 from builder.conda.lock import read_lock
+from builder.execution.deps import read_signer
+from builder.outputs.attestations.core.advisory import parse_purl
 from builder.outputs.export.packages import select_packages
 from builder.steps.pin import pin
 from hart.evidence.bundle import beside
@@ -19,6 +21,7 @@ from hart.target import host_target
 from steadlib.errors import (
     ConflictError,
     NotFoundError,
+    PlanError,
     TrustError,
     UnavailableError,
     UsageError,
@@ -190,14 +193,63 @@ def test_a_revoked_key_causes_one_new_release(workshop, plan):
     assert build_environment(workshop, plan) == second
 
 
-def test_a_copy_in_the_depot_with_an_unknown_key_is_refused(mirror, workshop, plan, tmp_path):
+def test_a_copy_in_the_depot_with_an_unknown_key_is_not_used(mirror, workshop, plan, tmp_path):
     workshop.keys.store_pair(key_of("acme", "20260103000000"))
     first = build_environment(workshop, plan)
     other = mirror.create_workshop(tmp_path / "other")
     with Simulator() as depot:
         depot.add(get_artifact(workshop, first))
-        with pytest.raises(TrustError):
-            other.build(plan, depot_url=depot.url)
+        assert build_environment(other, plan, depot_url=depot.url).ident != first.ident
+
+
+def test_a_new_key_signs_its_own_release(workshop, plan):
+    build_environment(workshop, plan)
+    workshop.keys.store_pair(key := key_of("acme", "20260103000000"))
+    assert read_signer(build_environment(workshop, plan)) == key.key
+
+
+def test_a_deleted_archive_is_built_again(workshop, plan):
+    artifact = get_artifact(workshop, build_environment(workshop, plan))
+    content = artifact.read_bytes()
+    artifact.unlink()
+    workshop.build(plan)
+    assert artifact.read_bytes() == content
+
+
+def test_a_yanked_package_is_named(workshop, plan, capsys):
+    package = build_environment(workshop, plan)
+    with Simulator() as depot:
+        record = depot.add(get_artifact(workshop, package))
+        for record.yanked in (None, "unsafe"):
+            capsys.readouterr()
+            workshop.build(plan, depot_url=depot.url)
+            assert (str(package.ident) in capsys.readouterr().err) == bool(record.yanked)
+
+
+def test_build_tools_follow_the_version_of_the_runtime(mirror, workshop):
+    mirror.add("tool", "2.0")
+    mirror.add("generator", "1.0", depends=["tool"])
+    for version in ("1.0", "2.0"):
+        text = render_plan([f"conda:tool/{version}"], ["conda:generator"], install='tool >"$out/v"')
+        app = workshop.install(workshop.build(workshop.plan(text)))
+        assert (app.path / "v").read_text().startswith(version)
+
+
+def test_a_template_cannot_refer_to_a_build_dependency(workshop):
+    plan = workshop.plan(render_plan([], ["conda:tool"]), config__a='{{pkgPathFor "conda:tool"}}')
+    with pytest.raises(PlanError):
+        workshop.build(plan)
+
+
+def test_the_password_of_a_mirror_is_not_shown(workshop, plan):
+    with pytest.raises(UsageError) as caught:
+        workshop.build(plan, environ={"CONDA_CHANNEL_ALIAS": "http://user:secret@127.0.0.1:1"})
+    assert "secret" not in str(caught.value)
+
+
+def test_the_audit_does_not_count_packages_without_advisories_as_checked():
+    assert not parse_purl("pkg:conda/openssl@3.0.0").has_advisories
+    assert parse_purl("pkg:conda/nodejs@22.1.0").ecosystem == "Bitnami"
 
 
 def test_deployers_who_share_a_depot_get_separate_releases(workshop, plan):

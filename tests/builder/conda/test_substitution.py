@@ -3,7 +3,8 @@
 import pytest
 
 from builder.conda.lock import read_lock
-from steadlib.errors import NotFoundError
+from builder.steps.pin import pin
+from steadlib.errors import NotFoundError, UnavailableError
 from tests.builder.conda.mirror import render_plan
 from tests.depot.simulator import Simulator, key_of
 
@@ -25,11 +26,12 @@ do_install() {
 def test_a_habitat_plan_finds_the_replacements_by_their_core_names(mirror, workshop, capsys):
     for version in ("18.1", "22.1"):
         mirror.add("nodejs", version, files={"bin/node": "#!/bin/sh\n"})
+    mirror.add("libxcrypt", "4.4")
     mirror.add("sed", "4.9", files={"share/sed": ""})
     hook = '#!/bin/sh\nexec {{pkgPathFor "core/node18"}}/bin/node\n'
     app = workshop.install(workshop.build(workshop.plan(PLAN_SH, file="plan.sh", hooks__run=hook)))
     (node,), (sed,) = app.metadata.deps, app.metadata.build_deps
-    assert node.version.startswith("18.1")
+    assert read_lock(workshop.base / "plan/conda.lock")[1].versions["nodejs"] == "18.1"
     paths = [
         workshop.root.package(node),
         workshop.root.package(node) / "bin/node",
@@ -88,3 +90,24 @@ def test_an_unknown_name_gets_suggestions(workshop):
     with pytest.raises(NotFoundError) as caught:
         workshop.build(workshop.plan(render_plan(["core/imagemagic"])))
     assert caught.value.data["suggestions"] == ["core/imagemagick", "conda:imagemagic"]
+
+
+def test_without_the_depot_only_locked_replacements_are_used(mirror, workshop):
+    for name in ("jq", "zip"):
+        mirror.add(name, "1.0")
+    plan = workshop.plan(render_plan(["core/jq"]))
+    workshop.build(plan)
+    workshop.build(plan, depot_url="http://127.0.0.1:1")
+    with pytest.raises(UnavailableError):
+        workshop.build(
+            workshop.plan(render_plan(["core/jq", "core/zip"])), depot_url="http://127.0.0.1:1"
+        )
+
+
+def test_pin_follows_the_plan_and_keeps_the_replacements(mirror, workshop):
+    mirror.add("jq", "1.7")
+    mirror.add("tool", "2.0")
+    workshop.build(workshop.plan(render_plan(["core/jq", "conda:tool/1"])))
+    plan = workshop.plan(render_plan(["core/jq", "conda:tool/2"]))
+    pin(plan, cache=workshop.root.sources, environ=mirror.environ, allow_private=False, say=print)
+    assert read_lock(plan / "conda.lock")[0].versions == {"jq": "1.7", "tool": "2.0"}

@@ -27,6 +27,17 @@ ECOSYSTEMS: Final = {
     "npm": "npm",
     "pypi": "PyPI",
 }
+# conda-forge publishes no advisories. Bitnami's list covers these packages, under these names.
+CONDA_NAMES: Final = {
+    **{
+        name: name
+        for name in ("etcd", "haproxy", "memcached", "nginx", "php", "postgresql", "python", "ruby")
+    },
+    "nodejs": "node",
+    "openjdk": "java",
+    "rabbitmq-server": "rabbitmq",
+    "redis-server": "redis",
+}
 DISTRIBUTIONS: Final = {  # Keyed by the ID field of os-release.
     "almalinux": "AlmaLinux",
     "chainguard": "Chainguard",
@@ -73,7 +84,7 @@ class ComponentQuery:
     @property
     def has_advisories(self) -> bool:
         """Whether advisories for the component's distribution are published in the OSV format."""
-        return (
+        return self.ecosystem != "conda" and (
             not self.purl.startswith(DISTRIBUTION_PURL_PREFIXES)
             or self.ecosystem in DISTRIBUTIONS.values()
         )
@@ -95,6 +106,8 @@ def parse_purl(purl: str) -> ComponentQuery | None:
         )
     if kind == "maven":
         name = name.replace("/", ":")
+    elif kind == "conda" and name in CONDA_NAMES:
+        kind, name = "bitnami", CONDA_NAMES[name]
     elif kind == "generic":
         name = name.rpartition("/")[2]
     return ComponentQuery(base_purl, ECOSYSTEMS.get(kind, kind), name, version)

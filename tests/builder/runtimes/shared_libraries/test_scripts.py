@@ -36,3 +36,7 @@ def test_the_interpreter_is_read_as_the_kernel_reads_it(script: str, program: st
 )
 def test_a_command_is_reported_only_if_it_is_certain(hook: str, program: str) -> None:
     assert parse_command(hook, "/p") == program
+
+
+def test_a_quoted_path_with_a_space_is_not_cut_short():
+    assert parse_command('exec "{{pkg.path}}/My App/run"', "/p") == ""
