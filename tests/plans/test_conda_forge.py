@@ -97,10 +97,10 @@ def test_ffmpeg_encodes_a_video(host):
 def test_rabbitmq_queues_a_message(host):
     package = host.deploy("broker", 'deps = ["conda:rabbitmq-server"]')
     script = """
-        export RABBITMQ_MNESIA_BASE=/tmp/data RABBITMQ_LOG_BASE=/tmp/log RABBITMQ_PID_FILE=/tmp/pid
+        export RABBITMQ_MNESIA_BASE=/tmp/data RABBITMQ_LOG_BASE=/tmp/log
         echo cookie >.erlang.cookie; chmod 400 .erlang.cookie
         rabbitmq-server >&2 &
-        rabbitmqctl wait --timeout 300 /tmp/pid >&2
+        for _ in $(seq 20); do rabbitmqctl await_startup >&2 && break; done
         rabbitmqctl eval '
             {new, Q} = rabbit_amqqueue:declare(
                 rabbit_misc:r(<<"/">>, queue, <<"q">>), true, false, [], none, <<"guest">>),

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from builder.execution.deps import resolve
 from depot import routes
 from depot.client import artifacts, install
 from depot.client.api import Depot
@@ -18,6 +21,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from hart.target import host_target
+from tests.builder.workshop import Workshop
 from tests.depot.conformance.artifacts import KEY, RELEASE, Artifact, artifact, ident
 from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
 from tests.hart.building import metadata, write_tree
@@ -146,3 +150,14 @@ async def test_a_host_installs_an_update(tmp_path: Path, changed: bool) -> None:
         assert {path.name for path in tree.root.artifacts.iterdir()} == {
             each.archive_name(host_target()) for each in ([OLD, NEW] if changed else [OLD])
         }
+
+
+@pytest.mark.asyncio
+async def test_a_build_downloads_the_archive_of_an_updated_dependency(tmp_path: Path) -> None:
+    workshop = Workshop(tmp_path / "builder")
+    workshop.keys.store(KEY.public)
+    async with published(tmp_path) as depot:
+        options = replace(workshop.options, depot_url=depot.url)
+        for release in (OLD, NEW):
+            await asyncio.to_thread(resolve, [], [release], options, host_target(), print)
+    assert (workshop.root.artifacts / NEW.archive_name(host_target())).is_file()
