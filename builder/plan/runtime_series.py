@@ -21,12 +21,16 @@ DEFAULT_SERIES: Final = {
     "nodejs": "24",
     "openjdk": "21",
     "pnpm": "10",
+    "postgresql": "18",
     "python": "3.13",
+    "redis-server": "8.8",
     "rust": "1.96",
     "yarn": "1",
 }
 # Maps the included plans of runtimes to their conda-forge packages.
 RUNTIME_PACKAGES: Final = {"java": "openjdk", "node": "nodejs", "python": "python"}
+# The same for databases. Their series must be able to load the backups of Debian's servers.
+DATABASE_PACKAGES: Final = {"postgresql": "postgresql", "redis": "redis-server"}
 # The first number identifies the series of these programs, and the first two that of all others.
 ONE_NUMBER_SERIES: Final = frozenset(
     {"erlang", "gcc", "gxx", "java", "libpq", "node", "nodejs", "openjdk", "openssl", "postgresql"}

@@ -115,7 +115,8 @@ def run_restore(
         data_rules.reject_split_data(project, package)
         staged = restore.stage_backup(hosts, options, backup, deployment.release, package)
         confirm_plan(
-            describe_other_changes(hosts, staged, package, deployment), yes=hosts.assume_yes
+            [*staged.version_changes, *describe_other_changes(hosts, staged, package, deployment)],
+            yes=hosts.assume_yes,
         )
         abandoned_hosts.reset_listed(hosts)
         ring.read_ring_keys(hosts)  # This raises an error if the hosts are in different rings.

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from hart.ident import Ident
+from hart.installed.database_releases import find_release_for_data
 from hart.installed.tree import InstalledPackage
 from hart.runtime.file_ownership import change_owner, is_ownership_current, read_recorded_owners
 from hart.runtime.service_dir import is_directory, make_directories
@@ -363,15 +364,15 @@ class Preparation(ServicePart):
     def _choose_ident(self) -> Ident:
         """Return the ident of the release to run.
 
-        Prefer the recorded release, then the newest installed one, and otherwise let the depot
-        resolve the spec's ident.
+        Prefer the recorded release, then the newest installed one that opens the data, and
+        otherwise let the depot resolve the spec's ident.
         """
         spec, service = self._service.spec, self._service
         choice = release_choice.keep_matching_choice(spec, service.records.current.choice)
         if choice is not None:
             return choice.release
-        installed = [package.ident for package in service.host.installed_packages.list(spec.ident)]
-        return release_choice.choose_initial_release(spec, installed) or spec.ident
+        package = find_release_for_data(service.host.installed_packages, spec.ident, spec.name)
+        return package.ident if package else spec.ident
 
     async def _install_package(self) -> InstalledPackage:
         """Return the package to run, installing it from the depot if necessary."""

@@ -6,6 +6,7 @@ Such a plan has `conda:NAME/%version%` in its `deps`. The whole list is solved t
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,8 +21,13 @@ from hart.toml import loads
 PROGRAM_DEPENDENCY: Final = re.compile(rf'"{CONDA_PREFIX}([\w.-]+)/%version%"')
 
 
-def solve_program(template: str, requirement: str | None, context: FetchContext) -> Program | None:
-    """Return the newest matching program of a plan, or None if it is not from conda-forge."""
+def solve_program(
+    template: str, requirement: str | None, context: FetchContext, held: Sequence[str] = ()
+) -> Program | None:
+    """Return the newest matching program of a plan, or None if it is not from conda-forge.
+
+    `held` lists further dependencies that restrict the solution.
+    """
     match = PROGRAM_DEPENDENCY.search(template)
     if match is None:
         return None
@@ -32,7 +38,7 @@ def solve_program(template: str, requirement: str | None, context: FetchContext)
         deps = loads(text, thing=name)["package"]["deps"]
         return tuple(sorted(entry for entry in deps if entry.startswith(CONDA_PREFIX)))
 
-    request = Request(context.target, "deps", list_requires(requirement))
+    request = Request(context.target, "deps", (*list_requires(requirement), *held))
     [environment] = choose_environments([request], [], context)
     version = environment.versions[name]
     return Program(

@@ -18,8 +18,8 @@ from typing import Final
 from builder.conda.refresh import describe_updates
 from builder.execution.options import Options
 from builder.plan.accepted_version import INCLUDED_ORIGIN, parse_version, satisfies
-from builder.plan.runtime_series import ONE_NUMBER_SERIES
-from builder.runtimes.included import provide
+from builder.plan.runtime_series import DATABASE_PACKAGES, ONE_NUMBER_SERIES, get_series
+from builder.runtimes.included import database_updates, provide
 from builder.runtimes.included.conda_program import solve_program
 from builder.runtimes.included.versions import (
     Program,
@@ -28,6 +28,7 @@ from builder.runtimes.included.versions import (
 from builder.source import deb
 from builder.source.scheme import FetchContext
 from hart.ident import Ident
+from steadlib.errors import NotFoundError
 
 DEBS_PATTERN: Final = re.compile(rf"(?m)^{provide.DEBS_COMMENT}(.*)$")
 LIBRARY_DIRS: Final = (f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}", "/usr/lib64")
@@ -56,11 +57,50 @@ class Update:
 def find_update(release: BundledRelease, options: Options) -> Update | None:
     """Return the update for a release of an included package, or None if it is current.
 
-    Raise NotFoundError or UnavailableError if this machine cannot build the package's series.
+    Raise NotFoundError or UnavailableError if this machine cannot build the package's series, and
+    ConflictError if a database's only update would change its collation library.
     """
     ident = release.ident
     context = provide.build_fetch_context(options, provide.PLANS / ident.name)
-    program = choose_newest_program(ident, release.requirement, context)
+    if ident.name not in DATABASE_PACKAGES:
+        return _compare(
+            release, choose_newest_program(ident, release.requirement, context), options
+        )
+    if f'"conda:{DATABASE_PACKAGES[ident.name]}/' not in release.manifest:
+        return _find_debian_update(release, context, options)
+    newest = choose_newest_program(ident, release.requirement, context)
+    held = database_updates.list_held_packages(release.conda_files)
+    assert newest.environment is not None
+    if not held or held == database_updates.list_held_packages(newest.environment.files):
+        return _compare(release, newest, options)
+    program = choose_newest_program(ident, release.requirement, context, held)
+    update = _compare(release, program, options)
+    if update is None and parse_version(newest.version) > parse_version(str(ident.version)):
+        raise database_updates.build_collation_error(ident, newest)
+    return update
+
+
+def _find_debian_update(
+    release: BundledRelease, context: FetchContext, options: Options
+) -> Update | None:
+    """Update a database from Debian, because conda-forge's has other libraries and patches."""
+    ident = release.ident
+    series = get_series(ident.name, str(ident.version))
+    try:
+        program = choose_program_version(Ident(INCLUDED_ORIGIN, ident.name, series), context)
+    except NotFoundError as error:
+        raise NotFoundError(
+            f"{ident.name} {series}",
+            "came from Debian or Ubuntu, and the build machine's archive does not have it",
+            next=f"build on a release that has it; or {database_updates.UPGRADE_ADVICE}",
+        ) from error
+    new_plan = provide.render_plan(ident.name, program, options)
+    database_updates.check_debian_icu(ident, release.libraries, new_plan, program)
+    return _compare(release, program, options)
+
+
+def _compare(release: BundledRelease, program: Program, options: Options) -> Update | None:
+    ident = release.ident
     version, new_version = parse_version(str(ident.version)), parse_version(program.version)
     if new_version < version:
         return None
@@ -80,22 +120,26 @@ def find_update(release: BundledRelease, options: Options) -> Update | None:
     return Update(program=program, reason=reason) if reason else None
 
 
-def choose_newest_program(ident: Ident, requirement: str | None, context: FetchContext) -> Program:
+def choose_newest_program(
+    ident: Ident, requirement: str | None, context: FetchContext, held: Sequence[str] = ()
+) -> Program:
     """Choose the newest available version that is in the release's series and that is accepted."""
     length = 1 if ident.name in ONE_NUMBER_SERIES else 2
     version = str(ident.version)
     # A plan can accept less than the series, such as "20.11" of the series "20".
     prefixes = [".".join(version.split(".")[:end]) for end in range(length, version.count(".") + 1)]
     for prefix in prefixes:
-        program = _choose_program(ident.name, prefix, context)
+        program = _choose_program(ident.name, prefix, context, held)
         if satisfies(program.version, requirement):
             return program
-    return _choose_program(ident.name, version, context)
+    return _choose_program(ident.name, version, context, held)
 
 
-def _choose_program(name: str, version: str, context: FetchContext) -> Program:
+def _choose_program(
+    name: str, version: str, context: FetchContext, held: Sequence[str] = ()
+) -> Program:
     template = (context.plan_dir / "plan.toml").read_text("utf-8")
-    if program := solve_program(template, version, context):
+    if program := solve_program(template, version, context, held):
         return program
     return choose_program_version(Ident(INCLUDED_ORIGIN, name, version), context)
 

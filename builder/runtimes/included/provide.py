@@ -24,7 +24,7 @@ from builder.execution.deps import install, is_revoked, try_install
 from builder.execution.options import Options
 from builder.plan.accepted_version import INCLUDED_ORIGIN, satisfies
 from builder.plan.plan_toml import read_plan
-from builder.plan.runtime_series import RUNTIME_PACKAGES, choose_versions
+from builder.plan.runtime_series import DATABASE_PACKAGES, RUNTIME_PACKAGES, choose_versions
 from builder.plan.source import Scheme
 from builder.runtimes.included import pip
 from builder.runtimes.included.conda_program import solve_program
@@ -53,8 +53,9 @@ PLAN_ALIASES: Final = {
     "postgres": "postgresql",
     "valkey": "redis",
 }
+CONDA_PACKAGES: Final = RUNTIME_PACKAGES | DATABASE_PACKAGES
 # Scripts from other directories that the steps of an included plan need.
-SCRIPTS: Final = dict.fromkeys(RUNTIME_PACKAGES, (Path(__file__).with_name("launchers.sh"),))
+SCRIPTS: Final = dict.fromkeys(CONDA_PACKAGES, (Path(__file__).with_name("launchers.sh"),))
 
 
 class BuildFunction(Protocol):
@@ -258,7 +259,7 @@ def choose_version(dependency: Ident, options: Options, report: Callable[[str], 
     """
     context = build_fetch_context(options, PLANS / dependency.name)
     template = (context.plan_dir / "plan.toml").read_text("utf-8")
-    requirement = choose_versions(RUNTIME_PACKAGES.get(dependency.name, ""), dependency.version)
+    requirement = choose_versions(CONDA_PACKAGES.get(dependency.name, ""), dependency.version)
     if program := solve_program(template, requirement, replace(context, report=report)):
         return program
     if dependency.name in PROGRAMS:
@@ -337,7 +338,10 @@ def write_temporary_plan(name: str, program: Program, options: Options) -> Itera
 def render_plan(name: str, program: Program, options: Options) -> str:
     """Return the text of an included plan, with comments that list its Debian packages."""
     file = PLANS / name / "plan.toml"
-    text = fill_placeholders(file.read_text("utf-8"), program)
+    text = file.read_text("utf-8")
+    if name in DATABASE_PACKAGES and program.environment is None:
+        text = file.with_name("debian.toml").read_text("utf-8") + text[text.index("\n[service]") :]
+    text = fill_placeholders(text, program)
     for source in read_plan(text, thing=str(file)).sources:
         for pin in source.pins:
             if pin.scheme is Scheme.DEB:

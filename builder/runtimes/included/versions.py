@@ -120,6 +120,7 @@ NEVER_MATCHES: Final = re.compile(r"(?!)")
 DEBIAN_PACKAGES: Final = {
     "mariadb": "mariadb-server-core",
     "memcached": "memcached",
+    # New servers come from conda-forge, but existing ones are updated from Debian.
     "postgresql": "postgresql",
     "redis": "redis-server",
 }

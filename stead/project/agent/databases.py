@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from hart.ident import Ident
+from hart.installed.database_releases import find_release_for_data
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledPackage, InstalledTree
 from stead.project.agent.control import send
@@ -54,9 +55,11 @@ def find_package(name: str, fallback_ident: str = "") -> InstalledPackage:
     """Return the package that a service runs, or `fallback_ident` if the service is not loaded."""
     running = ident_of(read_table(ROOT.sup / "running" / f"{name}.toml").get("release"))
     configured = ident_of(read_table(ROOT.sup / "specs" / f"{name}.spec").get("ident"))
+    tree = InstalledTree(ROOT)
     if configured is None:
-        return InstalledTree(ROOT).get(Ident.parse(fallback_ident))
-    return InstalledTree(ROOT).get(running or configured)
+        return tree.get(Ident.parse(fallback_ident))
+    ident = running or configured
+    return find_release_for_data(tree, ident, name) or tree.get(ident)
 
 
 def find_account(name: str, package: InstalledPackage, *, isolate: bool = False) -> Account:

@@ -152,3 +152,4 @@ class StagedBackup(BackupSettings, kw_only=True):
 
     kinds: list[str] = []
     differences: list[str] = []
+    version_changes: list[str] = []  # The databases that get another major version.

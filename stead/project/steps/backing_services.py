@@ -6,6 +6,9 @@ service as a bind (a named dependency) in its plan, or else receives DATABASE_UR
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import GetDatabasePassword, LoadNeeds
@@ -14,6 +17,7 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import packages, settings
 from stead.project.steps.build import Builder
 from steadlib.cli.console import warn
+from steadlib.errors import ServiceError, SteadError
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService
 
 READY_TIMEOUT_S = 300
@@ -26,7 +30,45 @@ def install(hosts: Hosts, builder: Builder | None, package: Package) -> None:
     for kind in desired_state.list_needed_services(project, package):
         if f"{project.service}-{kind}" not in host.services and builder is not None:
             host.say(f"{BACKING_SERVICES[kind].title} will run on this host and serve all hosts")
-            packages.copy_from_builder(hosts, builder, builder.build_package(kind), [host])
+            if not copy_from_former_host(hosts, f"{project.service}-{kind}"):
+                packages.copy_from_builder(hosts, builder, builder.build_package(kind), [host])
+
+
+def copy_from_former_host(hosts: Hosts, name: str) -> bool:
+    """Give the data host the release of a server that moves there, and return whether it has it."""
+    for former in hosts.connected:
+        if (row := former.services.get(name)) is None or not row.release:
+            continue
+        try:
+            inventories = packages.fetch_inventories(hosts.connected)
+            packages.distribute_release(hosts, row.release, inventories, [hosts.data_host])
+        except SteadError as error:
+            warn(f"{name} gets a new release, because {row.release} cannot be copied: {error}")
+        else:
+            return True
+    return False
+
+
+def switch_release(host: Host, name: str, release: str) -> None:
+    """Restart a server with a release that is not the newest one, and revert if that fails."""
+
+    def load(target: str) -> None:
+        options = LoadOptions(name=name)
+        host.send(LoadService(target, options, force=True, wait_s=READY_TIMEOUT_S))
+        # Remove the pin again. A request with options keeps the running release.
+        family = str(Ident.parse(target).family)
+        host.send(
+            LoadService(family, options, force=True, has_options=True, wait_s=READY_TIMEOUT_S)
+        )
+
+    previous = host.services[name].release
+    try:
+        load(release)
+    except ServiceError:
+        if previous:
+            with suppress(ServiceError):  # Report the original error.
+                load(previous)
+        raise
 
 
 def start_stopped(hosts: Hosts, package: Package) -> None:

@@ -69,7 +69,7 @@ def copy_from_hosts(hosts: Hosts, required_release: str) -> None:
     deployed_releases = [deployment.release for deployment in hosts.project_record.deployments]
     for release in dict.fromkeys([*deployed_releases, required_release]):
         try:
-            distribute_release(hosts, release, inventories)
+            distribute_release(hosts, release, inventories, hosts.configured)
         except NotFoundError as error:
             if release == required_release:
                 raise NotFoundError(
@@ -78,19 +78,21 @@ def copy_from_hosts(hosts: Hosts, required_release: str) -> None:
             warn(f"new hosts cannot roll back to {release}: {error}")
 
 
-def distribute_release(hosts: Hosts, release: str, inventories: Mapping[Host, Inventory]) -> None:
-    """Copy a release to the hosts that lack it, and its archive to the archive holders."""
+def distribute_release(
+    hosts: Hosts, release: str, inventories: Mapping[Host, Inventory], receivers: Sequence[Host]
+) -> None:
+    """Copy a release to the receivers that lack it, and its archive to the archive holders."""
     file_prefix = release.replace("/", "-")
     source_hosts = [
         host
         for host, inventory in inventories.items()
         if any(name.startswith(f"{file_prefix}-") for name in inventory.packages)
     ]
-    targets = [host for host in hosts.configured if release not in inventories[host].installed]
+    targets = [host for host in receivers if release not in inventories[host].installed]
     targets += [
         host
         for host in list_archive_holders(hosts)
-        if source_hosts and host not in (*source_hosts, *targets)
+        if source_hosts and host in receivers and host not in (*source_hosts, *targets)
     ]
     if not targets:
         return

@@ -20,10 +20,10 @@ from stead.project.agent_protocol.replies import IncludedPackage, PackageUpdate
 from stead.project.hosts import Hosts
 from stead.project.local_state import get_state_dir
 from stead.project.steps import connect, install, packages
-from stead.project.steps.backing_services import READY_TIMEOUT_S
+from stead.project.steps.backing_services import READY_TIMEOUT_S, switch_release
 from stead.project.steps.build import Builder, find_conda_lock
 from steadlib.cli.console import say, warn
-from steadlib.errors import ErrorCode, ServiceError, SteadError
+from steadlib.errors import ErrorCode, SteadError
 from steadlib.files import make_dirs, write_atomic
 from supervisor.base import clock
 from supervisor.model.messages.service import LoadOptions, LoadService
@@ -92,15 +92,12 @@ def restart_server(hosts: Hosts, builder: Builder, name: str, release: str) -> N
     # A service that is loaded again starts the newest installed release.
     installed = map(Ident.parse, host.call(GetInventory()).installed)
     newest = max((ident for ident in installed if ident.family == family), key=ident_key)
-    if str(newest) != release:
-        raise ServiceError(
-            name,
-            f"would start {newest} instead of {release}, and might not open its data",
-            next=f"on {host.label}: stead svc load {release} --name {name} --force",
-        )
     host.say(f"restarting {name} with {format_package(release)}")
-    options = LoadOptions(name=name)
-    host.send(LoadService(ident=str(family), options=options, force=True, wait_s=READY_TIMEOUT_S))
+    if str(newest) == release:
+        options = LoadOptions(name=name)
+        host.send(LoadService(str(family), options, force=True, wait_s=READY_TIMEOUT_S))
+    else:
+        switch_release(host, name, release)
     host.refresh_services()
 
 

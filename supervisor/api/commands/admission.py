@@ -21,6 +21,7 @@ from enum import StrEnum
 from typing import Final, Protocol, TypeVar
 
 from hart.ident import Ident
+from hart.installed.database_releases import find_release_for_data
 from hart.installed.tree import InstalledPackage
 from hart.runtime.hook_timeouts import update_timeouts
 from hart.runtime.processes import update_instances
@@ -137,7 +138,7 @@ def build_already_loaded_error(
     The error names the current release. If a newer release is installed, it explains how to start
     that release.
     """
-    newest = host.installed_packages.find(requested_ident)
+    newest = find_release_for_data(host.installed_packages, requested_ident, existing_spec.name)
     hint = (
         "use --force to update it, run `stead svc unload` first, or use --name to load another "
         "instance"
@@ -311,7 +312,7 @@ async def admit(
     `config_version`.
     """
     check_policy(spec, say)
-    package = host.installed_packages.find(requested_ident)
+    package = find_release_for_data(host.installed_packages, requested_ident, spec.name)
     if package is None:
         say(f"{requested_ident} is not installed: searching channel {spec.channel}")
         package = await host.depots.install(

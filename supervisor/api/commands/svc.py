@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 
 from hart.ident import Ident
+from hart.installed.database_releases import find_release_for_data
 from hart.installed.tree import InstalledPackage
 from hart.runtime.processes import SECOND_RUN_LOG, get_process_name
 from hart.version import ident_key
@@ -293,7 +294,7 @@ def suggest_newer_release(host: Host, spec: ServiceSpec, release: Ident) -> str:
     Loading a service keeps its current release if only options change or if its releases are
     managed by rollouts.
     """
-    newest = host.installed_packages.find(spec.ident)
+    newest = find_release_for_data(host.installed_packages, spec.ident, spec.name)
     if newest is None or ident_key(newest.ident) <= ident_key(release):
         return ""
     rollout = host.rollouts.get_rollout(spec.service_group)

@@ -63,13 +63,6 @@ class ReleaseVerdict:
     reason: str
 
 
-def choose_initial_release(spec: ServiceSpec, installed: list[Ident]) -> Ident | None:
-    """Choose the initial release, which is the newest installed match for the ident."""
-    return max(
-        (ident for ident in installed if ident.satisfies(spec.ident)), key=ident_key, default=None
-    )
-
-
 def needs_ring(spec: ServiceSpec) -> bool:
     """Return whether the first start has to wait until the state of the ring is known."""
     return spec.strategy is Strategy.ROLLING and not spec.ident.is_full

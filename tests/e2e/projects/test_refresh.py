@@ -45,9 +45,9 @@ def test_only_outdated_runtimes_and_databases_are_rebuilt(ann: Laptop, hosts: La
     second = list_releases(ann)
     assert {name for name in first if first[name] != second[name]} == {"greeter"}
 
-    # The database was built from an older version of one of Debian's libraries.
-    manifest = f"/hab/pkgs/greeter/postgresql/{first['greeter-postgresql']}/MANIFEST"
-    hosts.feed(host, f"sed -i '/^# Debian packages/s/libssl[^ ]*/&~old/' {manifest}", b"")
+    # The database was built with an older version of one of its libraries.
+    contents = "/hab/pkgs/greeter/conda-postgresql/*/*/CONDA_PACKAGES"
+    hosts.feed(host, f"sed -i 's,/openssl-,&0.,' {contents}", b"")
     data_id = "stat -c %i.%W /hab/svc/greeter-postgresql/data/pgdata/PG_VERSION"
     data_before = hosts.run(host, data_id).stdout
     assert list_outdated(ann) == ["postgresql"]
@@ -55,4 +55,6 @@ def test_only_outdated_runtimes_and_databases_are_rebuilt(ann: Laptop, hosts: La
     third = list_releases(ann)
     assert {name for name in second if second[name] != third[name]} == {"greeter-postgresql"}
     assert hosts.run(host, data_id).stdout == data_before != ""
+    # The new release shares the dependency that was edited above.
+    hosts.feed(host, f"sed -i 's,/openssl-0[.],/openssl-,' {contents}", b"")
     assert list_outdated(ann) == []

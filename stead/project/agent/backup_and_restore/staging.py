@@ -30,7 +30,7 @@ from stead.project.agent.backup_and_restore.backups import (
 from stead.project.agent.backup_and_restore.restic import Repository
 from stead.project.agent.channel import Channel
 from stead.project.agent.data_directory import DataDirectory, chown_tree
-from stead.project.agent.database_backups import sqlite
+from stead.project.agent.database_backups import sqlite, versions
 from stead.project.agent.programs import DiskGuard, ProgramRunner
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol.operations import DiscardStaged, FindBackup, StageBackup
@@ -166,6 +166,11 @@ class StagingArea:
                 package = databases.find_package(name, packages[name])
                 account = databases.find_account(name, package, isolate=settings.is_isolated)
                 chown_tree(data, account)
+                if name == f"{self.service}-redis":  # Older backups have no dump of Redis.
+                    runner = databases.create_program_runner(
+                        name, package, data, DiskGuard(data), isolate=settings.is_isolated
+                    )
+                    settings.version_changes += versions.adopt_data(runner, package, data)
         return differences
 
     def _download_directory(
@@ -206,6 +211,7 @@ class StagingArea:
                 runner, copies_dir / kind, BACKING_SERVICES[kind].account, dump
             )
         differences += server.load(runner, dump, compare=is_whole_server)
+        settings.version_changes += versions.adopt_data(runner, package, dump)
         shutil.rmtree(dump)
         return differences
 

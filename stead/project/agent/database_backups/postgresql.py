@@ -21,6 +21,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Final
 
+from hart.installed.database_releases import COLLATION_FILE
 from stead.project.agent.database_backups.contents import (
     ColumnOrders,
     find_differences,
@@ -75,10 +76,11 @@ TRIAL_SERVER_SETTINGS: Final = (
     "logging_collector=off",
     "max_worker_processes=0",
 )
-# The files that PostgreSQL itself keeps at the top of its data directory.
+# The files that PostgreSQL or its package keeps at the top of its data directory.
 OWN_FILE: Final = re.compile(
     r"PG_VERSION|postmaster\..*|postgresql(\.auto)?\.conf|pg_(hba|ident)\.conf|\.s\.PGSQL\..*"
     r"|.*\.signal|backup_(label|manifest).*|tablespace_map.*|current_logfiles|core(\.\d+)?"
+    rf"|{COLLATION_FILE}"
 )
 PATH_SETTING: Final = re.compile(r"^(\w+_file) = '(/.*)'$", re.MULTILINE)
 WRITE_PRIVATE_FILE: Final = ("sh", "-c", 'umask 077 && cat > "$1"', "sh")

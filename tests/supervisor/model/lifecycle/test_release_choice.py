@@ -10,7 +10,6 @@ from hart.ident import Ident
 from supervisor.model.lifecycle.release_choice import (
     ChannelHead,
     ReleaseChoice,
-    choose_initial_release,
     decide,
     expire_quarantine,
     find_available_update,
@@ -75,10 +74,6 @@ def test_a_recorded_release_stays_until_the_spec_names_something_else() -> None:
     """A crash or a reboot never upgrades."""
     assert keep_matching_choice(SPEC, RUNS_2) is RUNS_2
     assert keep_matching_choice(replace(SPEC, ident=Ident("t", "web", "2.0")), RUNS_2) is None
-    assert choose_initial_release(
-        SPEC, [release(1), release(3), Ident("t", "other", "9", "20270101000000"), release(2)]
-    ) == release(3)
-    assert choose_initial_release(SPEC, []) is None
 
 
 def test_who_changes_options_changes_no_release() -> None:

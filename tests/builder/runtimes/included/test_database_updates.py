@@ -1,0 +1,57 @@
+"""The updates of a database keep its source, its series and its collation library."""
+
+from dataclasses import replace
+
+import pytest
+
+from builder.runtimes.included import provide
+from builder.runtimes.included.outdated import BundledRelease, find_update
+from builder.runtimes.included.versions import Program
+from builder.source import deb
+from hart.ident import Ident
+from steadlib.errors import ConflictError
+from tests.builder.conda.mirror import Mirror
+from tests.builder.workshop import Workshop
+
+
+def describe(program, options):
+    return BundledRelease(
+        ident=Ident("acme", "postgresql", program.version, "20260101000000"),
+        built_at=0,
+        requirement=None,
+        manifest=provide.render_plan("postgresql", program, options),
+        libraries=[],
+        conda_files=program.environment.files if program.environment else (),
+    )
+
+
+@pytest.mark.slow
+def test_an_update_that_needs_another_icu_is_reported_but_not_built(tmp_path):
+    with Mirror() as mirror:
+        for version in ("78.1", "80.1"):
+            mirror.add("icu", version)
+        for version in ("18.1", "19.0"):
+            mirror.add("postgresql", version, depends=["icu 78.*"])
+        options = mirror.create_workshop(tmp_path).options
+        program = provide.choose_version(Ident("included", "postgresql"), options, print)
+        release = describe(program, options)
+        assert (program.version, find_update(release, options)) == ("18.1", None)
+        mirror.add("postgresql", "18.2", depends=["icu 78.*"])
+        mirror.add("postgresql", "18.3", depends=["icu 80.*"])
+        program = find_update(release, options).program
+        assert program.environment.versions == {"icu": "78.1", "postgresql": "18.2"}
+        with pytest.raises(ConflictError):
+            find_update(describe(program, options), options)
+
+
+def test_a_server_from_debian_keeps_debian_and_its_icu(tmp_path, monkeypatch):
+    options = Workshop(tmp_path).options
+    archive = [deb.BinaryPackage("libicu72", "72.1-3")]
+    monkeypatch.setattr(deb, "list_packages", lambda *_: archive)
+    monkeypatch.setattr(deb, "query_version", lambda *_: "15")
+    release = replace(describe(Program(version="15"), options), libraries=["libicuuc.so.72"])
+    archive[0] = deb.BinaryPackage("libicu72", "72.1-4")
+    assert find_update(release, options).program == Program(version="15")
+    archive[0] = deb.BinaryPackage("libicu76", "76.1-1")
+    with pytest.raises(ConflictError):
+        find_update(release, options)

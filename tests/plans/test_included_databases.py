@@ -1,0 +1,161 @@
+"""Real servers from Debian and from conda-forge share a host, and restore each other's backups."""
+
+import os
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from builder.build import build
+from builder.execution.reporter import Reporter
+from builder.runtimes.included import provide
+from builder.runtimes.included.versions import choose_program_version
+from hart.archive.package_format import PackageFormat
+from hart.ident import Ident
+from hart.installed.tree import InstalledTree
+from stead.project.agent import databases
+from stead.project.agent.database_backups import postgresql, redis, versions
+from stead.project.agent.programs import DiskGuard, ProgramRunner
+from tests.builder.workshop import Workshop
+from tests.e2e.story import stead
+from tests.paths import PROJECT
+from tests.plans.another_user import another_user
+from tests.ports import free_port
+from tests.supervisor.real_supervisor import supervised
+from tests.waiting import until
+
+pytestmark = [
+    pytest.mark.network,
+    pytest.mark.timeout(1200),
+    pytest.mark.skipif(not shutil.which("apt-get"), reason="apt-get not found on PATH"),
+]
+QUERIES = {
+    "postgresql": (*postgresql.PSQL, "-Upostgres", "-dapp", "-cSELECT count(*) FROM shop.orders"),
+    "redis": ("redis-cli", "GET", "orders"),
+}
+
+
+class UnprivilegedRunner(ProgramRunner):
+    """A runner whose programs have the same user as the test's supervisor."""
+
+    def try_run(self, *argv, **files):
+        return super().try_run(*another_user(), *argv, **files)
+
+    def serve(self, argv, **options):
+        return super().serve([*another_user(), *argv], **options)
+
+
+def build_servers(workshop, kind):
+    """Install a server as a refresh builds it from Debian, and as a new project gets it."""
+    options = replace(
+        workshop.options, environ=dict(os.environ), formats=(PackageFormat.STEAD,), compression=1
+    )
+    dependency = Ident("included", kind)
+    for program in (
+        choose_program_version(dependency, provide.build_fetch_context(options, provide.PLANS)),
+        provide.choose_version(dependency, options, print),
+    ):
+        ident = provide.build_and_install(
+            Ident("acme", kind),
+            program,
+            options,
+            print,
+            lambda *args: build(*args, Reporter()).ident,
+        )
+        yield InstalledTree(workshop.root).get(ident)
+
+
+def create_runner(root, name, package):
+    data = root.service(name) / "data"
+    data.mkdir(parents=True)
+    port = free_port()
+    root.user_config(name).parent.mkdir(parents=True)
+    root.user_config(name).write_text(f"port = {port}\n")
+    env = {"PATH": os.defpath, "PGHOST": "/proc/self/cwd/pgdata", "PGPORT": str(port)}
+    return UnprivilegedRunner(
+        service=name,
+        account=databases.find_account(name, package),
+        directory=data,
+        guard=DiskGuard(data),
+        env=env | InstalledTree(root).environment(package, env),
+    )
+
+
+def query(runner, program, *arguments, **files):
+    return runner.run(program, "-p", runner.env["PGPORT"], *arguments, **files).strip()
+
+
+def fill(runner, kind):
+    if kind == "redis":
+        query(runner, "redis-cli", "SET", "orders", "1000")
+        return
+    var = runner.directory.with_name("var")
+    (var / "slow").mkdir()
+    contents = (PROJECT / "tests/e2e/projects/server_contents/postgresql.sql").read_text()
+    (var / "fill.sql").write_text(
+        "CREATE ROLE app; CREATE DATABASE app OWNER app;\n\\connect app\n"
+        'CREATE EXTENSION pgcrypto; CREATE EXTENSION "uuid-ossp";\n'
+        'CREATE TABLE names (name text COLLATE "de-x-icu" PRIMARY KEY, note xml NOT NULL);\n'
+        + contents.replace("/hab/svc/greeter-postgresql/var", str(var))
+    )
+    query(runner, *postgresql.PSQL, "-Upostgres", source=var / "fill.sql")
+
+
+@pytest.mark.parametrize("kind", QUERIES)
+def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, monkeypatch, kind):
+    workshop = Workshop(tmp_path)
+    root, server = workshop.root, databases.SERVERS[kind]
+    for module in (databases, postgresql, redis):
+        monkeypatch.setattr(module, "ROOT", root)
+    monkeypatch.setattr(databases, "can_switch_user", lambda: False)
+    debian, conda = build_servers(workshop, kind)
+    is_upgrade = debian.ident.version.split(".")[0] != conda.ident.version.split(".")[0]
+    with supervised(root, "--http-disable", within=another_user()) as host:
+
+        def load(name, ident=f"acme/{kind}"):
+            return run_svc(root, "load", str(ident), f"--name={name}", "--wait=120")
+
+        def assert_refused(name):
+            run_svc(root, "unload", name)
+            before = read_data(root, name)
+            run_svc(root, "load", str(conda.ident), f"--name={name}")
+            until(
+                "the refusal",
+                lambda: "next:" in run_svc(root, "logs", name, "--hook=init", check=False),
+            )
+            run_svc(root, "unload", name)
+            assert read_data(root, name) == before
+
+        source = create_runner(root, "old", debian)
+        load("old", debian.ident)
+        fill(source, kind)
+        if is_upgrade:
+            assert_refused("old")
+            load("old")
+        for name, changes_version in (("upgraded", is_upgrade), ("restored", False)):
+            (dump := tmp_path / name).mkdir()
+            assert server.dump(source, dump) == []
+            source = create_runner(root, name, conda)
+            assert server.load(source, dump, compare=True) == []
+            assert bool(versions.adopt_data(source, conda, dump)) == changes_version
+            load(name)
+            assert host.row(name)["release"] == str(conda.ident)
+            assert query(source, *QUERIES[kind]) == "1000"
+        create_runner(root, "new", conda)
+        load("new")
+        run_svc(root, "restart", "new")
+        if kind == "postgresql":
+            collation = root.service("new") / "data/pgdata/STEAD_COLLATION"
+            assert collation.read_text().startswith("libicu")
+            collation.write_text("libicui18n.so.1\n")
+            assert_refused("new")
+
+
+def read_data(root, name):
+    return {path: path.stat().st_mtime_ns for path in (root.service(name) / "data").rglob("*")}
+
+
+def run_svc(root, *arguments, check=True):
+    result = stead("svc", *arguments, env={"STEAD_ROOT": str(root.path)})
+    assert result.code == 0 or not check, result.err
+    return result.out

@@ -1,0 +1,111 @@
+"""A database keeps its major version and collation library when a newer server is installed."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from hart.ident import Ident
+from hart.installed.database_releases import find_release_for_data
+from hart.installed.tree import InstalledTree
+from hart.root import Root
+from stead.project.steps.backing_services import switch_release
+from steadlib.errors import ServiceError
+from tests.supervisor.real_supervisor import lay_package
+from tests.supervisor.simulated_programs import Program
+from tests.supervisor.simulated_supervisor import simulated
+
+RELEASE = "20260101000000"
+SNAPSHOT = "REDIS0010?\tredis-ver\x067.0.15"
+
+
+def install(root, name, version, collation=None):
+    """Install a server, which is from conda-forge unless `collation` is None."""
+    files = {}
+    if collation is not None:
+        dependency = f"{lay_package(root, f'me/conda-{name}/1/{RELEASE}')}\n"
+        files = {"DEPS": dependency, "TDEPS": dependency, "STEAD_COLLATION": collation}
+    return str(lay_package(root, f"me/{name}/{version}/{RELEASE}", files=files))
+
+
+def write_data(root, files):
+    (root.service("db") / "data/pgdata").mkdir(parents=True)
+    for name, text in files.items():
+        (root.service("db") / "data" / name).write_text(f"{text}\n")
+
+
+@pytest.mark.parametrize(
+    ("ident", "files", "expected"),
+    [
+        ("postgresql", {}, "18.7"),
+        ("postgresql", {"pgdata/PG_VERSION": 15}, "15"),
+        ("postgresql", {"pgdata/PG_VERSION": 18, "pgdata/STEAD_COLLATION": "78"}, "18.6"),
+        ("postgresql", {"pgdata/PG_VERSION": 14}, "18.7"),
+        ("postgresql/18.4", {"pgdata/PG_VERSION": 15}, "18.4"),
+        ("redis", {}, "8.8.0"),
+        ("redis", {"dump.rdb": SNAPSHOT}, "7.0.15"),
+        ("redis", {"dump.rdb": SNAPSHOT, "convert-to-8": ""}, "8.8.0"),
+        ("web", {}, None),
+    ],
+)
+def test_the_newest_release_that_opens_the_data_is_chosen(tmp_path, ident, files, expected):
+    root = Root(tmp_path)
+    for entry in {"15": None, "15.18": "libc", "18.4": "78", "18.6": "78", "18.7": "80"}.items():
+        install(root, "postgresql", *entry)
+    install(root, "redis", "7.0.15")
+    install(root, "redis", "8.8.0", "")
+    write_data(root, files)
+    package = find_release_for_data(InstalledTree(root), Ident.parse(f"me/{ident}"), "db")
+    assert (package and package.ident.version) == expected
+
+
+def test_other_packages_of_the_same_name_get_their_newest_release(tmp_path):
+    root = Root(tmp_path)
+    install(root, "redis", "7.0.15")
+    newest = install(root, "redis", "8.0.2")
+    write_data(root, {"dump.rdb": SNAPSHOT})
+    package = find_release_for_data(InstalledTree(root), Ident("me", "redis"), "db")
+    assert str(package.ident) == newest
+
+
+def test_no_command_moves_a_server_to_the_version_of_its_neighbor(tmp_path):
+    root = Root(tmp_path)
+    old, new = install(root, "postgresql", "15"), install(root, "postgresql", "18.6", "78")
+    write_data(root, {"pgdata/PG_VERSION": 15})
+    load = "load me/postgresql --wait 60 --name"
+    with simulated(root) as host:
+        for commands in (
+            [f"{load} db"],
+            [f"{load} staging", "restart db"],
+            ["stop db", "start db"],
+            [f"{load} db --force"],
+            ["unload db", f"{load} db"],
+        ):
+            for command in commands:
+                assert host.stead("svc", *command.split()).returncode == 0
+            assert host.row("db")["release"] == old
+        assert host.row("staging")["release"] == new
+
+
+def test_a_refresh_starts_its_own_release_and_reverts_a_broken_one(tmp_path):
+    root = Root(tmp_path)
+    old, new, broken, _ = (install(root, "mariadb", v) for v in ("10.1", "10.2", "10.3", "11"))
+    (root.package(Ident.parse(broken)) / "hooks/init").write_text("#!/bin/sh\n")
+    with simulated(root) as supervisor:
+        supervisor.ask("load", ident=old, wait_s=60)
+        host = SimpleNamespace(
+            services={"mariadb": SimpleNamespace(release=old)},
+            send=lambda request: supervisor.ask(
+                "load",
+                **{
+                    key: getattr(request, key)
+                    for key in ("ident", "force", "has_options", "wait_s")
+                },
+            ),
+        )
+        supervisor.does("mariadb", "init", Program(code=1))
+        with pytest.raises(ServiceError):
+            switch_release(host, "mariadb", broken)
+        assert supervisor.row("mariadb")["release"] == old
+        switch_release(host, "mariadb", new)
+        row = supervisor.row("mariadb")
+        assert (row["release"], row["ident"], row["state"]) == (new, "me/mariadb", "ready")
