@@ -154,6 +154,7 @@ def test_files_that_the_source_names_exist() -> None:
         and file.parent.name not in ("lock", "packaged_python")
         for name in re.findall(r"(?<![\w.])[a-z_]+(?:/[a-z_]+)*\.py\b", file.read_text())
     }
+    known += "/os.py\n/_manylinux.py\n"  # These are in the library of a packaged Python.
     assert [each for each in sorted(named) if f"/{each[0]}\n" not in known] == []
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import shutil
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -47,6 +48,7 @@ MANYLINUX_MODULE: Final = f"""\
 def manylinux_compatible(major, minor, arch):
     return (major, minor) <= ({OLDEST_GLIBC.replace(".", ", ")})
 """
+GCC_SPECS: Final = re.compile(r"lib/gcc/[^/]+/(?P<major>\d+)[^/]*/specs")
 UNCHECKED_BYTECODE: Final = (1).to_bytes(4, "little") + bytes(8)  # The flags and hash of PEP 552.
 
 
@@ -99,8 +101,7 @@ def link_environment(
             if (tree / target).exists() and not os.path.lexists(link_path := tree / name):
                 link_path.parent.mkdir(exist_ok=True)
                 link_path.symlink_to(os.path.relpath(tree / target, link_path.parent))
-        for module in tree.glob("lib/python3*/os.py"):
-            module.with_name("_manylinux.py").write_text(MANYLINUX_MODULE)
+        _configure_build_tools(tree, prefix, relocations)
         _keep_valid_bytecode(tree, {relocation.path for relocation in relocations})
         relocations = [entry for entry in relocations if (tree / entry.path).is_file()]
         (tree / RELOCATIONS_NAME).write_bytes(render_relocations(relocations))
@@ -153,6 +154,17 @@ def _read_link_records(tree: Path) -> list[Relocation]:
                 is_binary = entry.get("file_mode") == "binary"
                 relocations.append(Relocation(name, len(placeholder) if is_binary else 0))
     return relocations
+
+
+def _configure_build_tools(tree: Path, prefix: str, relocations: Sequence[Relocation]) -> None:
+    """Keep the build machine out of pip's and GCC's output, whatever options a step passes."""
+    for module in tree.glob("lib/python3*/os.py"):
+        module.with_name("_manylinux.py").write_text(MANYLINUX_MODULE)
+    for relocation in relocations:
+        if (match := GCC_SPECS.fullmatch(relocation.path)) and int(match["major"]) >= 8:
+            # Debug information would name the compiler's headers, and tie a package to its root.
+            with (tree / relocation.path).open("a") as specs:
+                specs.write(f"\n*cc1_options:\n+ -ffile-prefix-map={prefix}=conda\n\n")
 
 
 def _remove_outside_links(tree: Path) -> None:

@@ -121,4 +121,6 @@ def choose_for_c(application: Application, *tools: str) -> Toolchain:
     # By default, CMake requires a C++ compiler even for C.
     needs_cxx = "cmake" in tools or any(path.endswith(CXX_SUFFIXES) for path in application.files)
     compiler = "gxx" if needs_cxx else "gcc"
-    return Toolchain(_format_all(compiler, "make", "pkg-config", *tools), _format_all(*libraries))
+    # Many makefiles ignore CFLAGS and LDFLAGS, but the compiler searches its own package.
+    build_deps = _format_all(compiler, "make", "pkg-config", *tools, *libraries)
+    return Toolchain(build_deps, _format_all(*libraries))

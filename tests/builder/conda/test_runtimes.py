@@ -1,12 +1,15 @@
 """Language runtimes from conda-forge: in locks, in cross-builds and in a project's updates."""
 
+import os
 import runpy
+import subprocess
 
 import pytest
 
 from builder.conda.core.environment import SUBDIRS
 from builder.conda.lock import parse_lock
 from hart.installed.tree import InstalledTree
+from hart.root import Root
 from stead.project.agent.included_packages import find_conda_packages
 from stead.project.agent.workers.build import check_conda_lock
 from stead.project.agent_protocol.operations import CheckPackages
@@ -79,3 +82,17 @@ def test_a_project_is_outdated_until_it_runs_the_newest_of_its_series(mirror, wo
     assert [entry.ident for entry in check(running)] == [update.ident]
     assert check(deploy()) == []
     assert lock.read_text() == update.conda_lock
+
+
+@pytest.mark.network
+@pytest.mark.timeout(900)
+def test_a_makefile_that_ignores_the_flags_builds_for_any_root(workshop, tmp_path) -> None:
+    source = "#include <stdio.h>\n#include <zlib.h>\nint main() { fputs(zError(1), stdout); }\n"
+    makefile = "tool: a.c\n\tcc -g -o tool a.c -lz\n"
+    application = workshop.plan(makefile, name="tool", file="Makefile", a_dot_c=source)
+    built = workshop.build(application, environ=dict(os.environ))
+    tree = InstalledTree(Root(tmp_path / "other"))
+    tree.install(next(workshop.root.artifacts.glob("acme-conda-zlib-*.hart")), workshop.keys.public)
+    package = tree.install(built.path, workshop.keys.public)
+    assert not (package.path / "host-libraries").exists()
+    assert subprocess.check_output([package.path / "bin/tool"]) == b"stream end"

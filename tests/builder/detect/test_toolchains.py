@@ -33,7 +33,7 @@ COMPILER = "gxx make pkg-config"
         (GO, "", "go-nocgo"),
         (GO | {"c.go": 'package main\nimport "C"\n'}, "", "go-cgo"),
         (RUST | {"Cargo.lock": 'name = "openssl-sys"\n'}, "openssl", "rust gcc"),
-        (MAKE, "zlib", "gcc make pkg-config"),
+        (MAKE, "zlib", "gcc make pkg-config zlib"),
     ],
 )
 def test_a_plan_has_what_its_build_needs(tmp_path, files, deps, build_deps) -> None:
