@@ -92,10 +92,9 @@ def ensure_origin_key(demo: Demo) -> str:
 def build_both(demo: Demo) -> tuple[str, str]:
     """Build redis and the guestbook, and return their idents."""
     demo.step(
-        "Build redis from source",
-        "The source is downloaded, verified against its pinned SHA-256 and compiled. This takes a "
-        "minute on two idle cores, longer under load. Later runs reuse the result from "
-        ".demo/build.",
+        "Package redis",
+        "Redis comes from conda-forge, and each file is verified against the SHA-256 in the plan's "
+        "lock file. Later runs reuse the result from .demo/build.",
     )
     redis = build(demo, PROJECT / "plans" / "redis")
 

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(900)]
 def environment(home: Path) -> dict[str, str]:
     """What a login shell would have, and how this host reaches its package indexes."""
     kept = re.compile(
-        r"PIP_|UV_|NPM_|npm_|SSL_|REQUESTS_|https?_proxy|no_proxy|HTTPS?_PROXY|NO_PROXY"
+        r"CONDA_|PIP_|UV_|NPM_|npm_|SSL_|REQUESTS_|https?_proxy|no_proxy|HTTPS?_PROXY|NO_PROXY"
     )
     passed = {name: value for name, value in os.environ.items() if kept.match(name)}
     path = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -67,7 +67,7 @@ def test_the_demo_checks_every_claim_and_builds_nothing_twice(
             claims.add(re.findall(r"All (\d+) claims checked", done.stdout)[0])
             assert not running_under(home), "left running"
             artifacts = list((clone / ".demo/build/cache/artifacts").glob("*.hart"))
-            assert len(artifacts) == 6, f"{run} built {artifacts}"
+            assert len(artifacts) == 7, f"{run} built {artifacts}"
         assert len(claims) == 1
     finally:
         shutil.rmtree(home)

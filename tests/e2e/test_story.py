@@ -3,7 +3,6 @@ order works.
 """
 
 import os
-import re
 import socket
 import stat
 from collections.abc import Iterator
@@ -32,18 +31,13 @@ def test_an_origin_key_is_made_with_safe_modes(story: Story) -> None:
     assert stat.S_IMODE(secret.stat().st_mode) == 0o400
 
 
-def test_redis_is_compiled_from_its_pinned_source(story: Story) -> None:
-    """The artifact verifies, and its server was linked on this machine: it is a program, not a
-    download.
-    """
+def test_redis_is_packaged_from_its_lock(story: Story) -> None:
+    """The artifact verifies, and depends on the locked server."""
     done = story.ok("pkg", "verify", story.redis["artifact"], env=story.build_env)
-    assert "tale/redis/7.0.15" in done.out + done.err
+    assert "tale/redis/7.2.11" in done.out + done.err
     info = story.ok("pkg", "info", story.redis["artifact"], "--json", env=story.build_env).data
     assert info["is_a_service"] is True
-    logs = list(Path(story.redis["logs"]).glob("*build*"))
-    assert any(re.search(r"LINK.*redis-server", log.read_text(errors="replace")) for log in logs), (
-        logs
-    )
+    assert "tale/conda-redis-server/7.2.11-" in str(info)
 
 
 def test_the_web_application_carries_its_dependencies(story: Story) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from hart.archive.package_format import PackageFormat
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
@@ -42,7 +43,8 @@ def package(base: Path) -> tuple[Path, KeyCache]:
     shutil.copytree(PROJECT / "plans/postgresql", folder)
     (base / "postgresql/hooks/pre-stop").write_text("#!/bin/sh\nsleep 2\n")
     plan = tomllib.loads((folder / "plan.toml").read_text())
-    del plan["source"], plan["steps"]
+    del plan["package"]["deps"]
+    (folder / "conda.lock").unlink()
     plan["package"]["version"] = PROGRAMS.parent.name
     plan["steps"] = {"install": 'cp -R "$plan_dir/bin" "$out"'}
     (folder / "plan.toml").write_text(dumps(plan))
@@ -237,3 +239,33 @@ def test_a_former_leader_with_changes_of_its_own_keeps_them_and_is_not_ready(
         group.data(0).rename(group.data(0).with_name("former"))
         group.hosts[0].ask("start", name="postgresql")
         group.until_all_have(1)
+
+
+@needs_postgresql
+@pytest.mark.network
+def test_the_server_from_conda_forge_opens_existing_data(tmp_path: Path) -> None:
+    """Earlier packages compiled PostgreSQL 15, and recorded no collation library."""
+    if PROGRAMS.parent.name != "15":
+        pytest.skip("this host's PostgreSQL is not version 15")
+    artifact, keys = package(tmp_path)
+    workshop = Workshop(tmp_path)
+    root, port = workshop.root, free_port()
+    InstalledTree(root).install(artifact, keys.public)
+    root.user_config("postgresql").parent.mkdir(parents=True)
+    root.user_config("postgresql").write_text(f'port = {port}\naccounts.shop.password = "one"\n')
+    psql = [PROGRAMS / "psql", "-XAtq", f"postgresql://shop:one@127.0.0.1:{port}/shop", "-c"]
+    with supervised(root, "--http-disable", within=another_user()) as host:
+        host.ask("load", ident="acme/postgresql", wait_s=120)
+        fill = "CREATE TABLE names (name text PRIMARY KEY); INSERT INTO names VALUES ('ä'), ('B')"
+        subprocess.run([*psql, fill], check=True)
+        built = workshop.build(
+            PROJECT / "plans/postgresql",
+            environ=dict(os.environ),
+            formats=(PackageFormat.STEAD,),
+            compression=1,
+        )
+        workshop.install(built)
+        host.ask("load", ident="acme/postgresql", force=True, wait_s=120)
+        assert host.row("postgresql")["release"] == str(built.ident)
+        read = "SET enable_seqscan = off; SELECT name FROM names WHERE name > 'a'"
+        assert subprocess.check_output([*psql, read], text=True) == "ä\n"
