@@ -1,0 +1,30 @@
+"""A database that moves to another host keeps its release."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from stead.project.agent_protocol.replies import Inventory
+from stead.project.steps import backing_services, packages
+
+RELEASE = "shop/postgresql/15/20260101000000"
+ARCHIVE = "shop-postgresql-15-20260101000000-x86_64-linux.hart"
+
+
+@pytest.mark.parametrize("archives", [[ARCHIVE], []])
+def test_a_server_is_built_only_if_the_former_host_lacks_its_package(monkeypatch, archives):
+    former = Mock(services={"shop-postgresql": Mock(release=RELEASE)})
+    new, other = Mock(services={}), Mock(services={})
+    for host, names in ((former, archives), (new, []), (other, [])):
+        host.call.return_value = Inventory(installed=[], packages=names, keys=[], projects=[])
+    project = Mock(service="shop", database="postgresql", depot_url="")
+    hosts = Mock(
+        project=project, data_host=new, configured=[new, other], connected=[new, other, former]
+    )
+    builder, copies = Mock(), []
+    for name in ("copy_artifacts", "copy_from_builder"):
+        monkeypatch.setattr(
+            packages, name, lambda _, source, *rest: copies.append((source, rest[-1]))
+        )
+    backing_services.install(hosts, builder, Mock(binds=[]))
+    assert copies == [(former if archives else builder, [new])]
