@@ -116,8 +116,13 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     """Fixtures too are made in the namespace of the test that asks for them first."""
     isolation = item.config.stash[ISOLATION]
-    if isolation is None or item.get_closest_marker("network"):
+    if isolation is None:
         return (yield)
+    if item.get_closest_marker("network"):
+        from tests.conda_solver import solving_outside  # py-rattler is slow to import.
+
+        with solving_outside(isolation):
+            return (yield)
     with isolation.entered():
         return (yield)
 
