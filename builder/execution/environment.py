@@ -148,7 +148,7 @@ def build_environment(
     )
     if deps.aliases and cflags:
         # Debug information would name the dependencies' headers, and tie the package to this root.
-        cflags += f" -ffile-prefix-map={paths.prefix.parents[3]}=pkgs"
+        cflags += f" -ffile-prefix-map={paths.prefix.parents[3]}/=pkgs/"
     if any(dep.metadata.has_relocations for dep in (*deps.run_closure, *deps.build)):
         # setuptools and configure scripts drop their own optimization if these variables are set.
         optimized_flags = f"-O2 {cflags}".strip()
