@@ -9,6 +9,7 @@ import asyncio
 import difflib
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import product
 from typing import Final
 
 import rattler
@@ -48,16 +49,21 @@ USUAL_NAMES: Final = {
 
 
 def solve(
-    request: Request, context: FetchContext, preferred: Collection[LockedPackage] = ()
+    request: Request,
+    context: FetchContext,
+    preferred: Collection[LockedPackage] = (),
+    runtimes: Collection[LockedPackage] = (),
 ) -> Environment:
     """Choose the newest packages that satisfy a request, but keep `preferred` ones if possible.
+
+    Packages that need one of the `runtimes` are downgraded if that lets them use its version.
 
     Raise NotFoundError for an unknown package, version or target, and ConflictError if the packages
     cannot be combined.
     """
     context.report(f"solving {request} for {request.target} and glibc {OLDEST_GLIBC}")
     with _translate_index_errors():
-        records = asyncio.run(_Index(context).solve(request, preferred))
+        records = asyncio.run(_Index(context).solve(request, preferred, runtimes))
     times_s = (record.timestamp.timestamp() for record in records if record.timestamp)
     return Environment(
         target=request.target,
@@ -110,7 +116,10 @@ class _Index:
         )
 
     async def solve(
-        self, request: Request, preferred: Collection[LockedPackage]
+        self,
+        request: Request,
+        preferred: Collection[LockedPackage],
+        runtimes: Collection[LockedPackage],
     ) -> list[rattler.RepoDataRecord]:
         files = {package.file_name for package in preferred}
         candidates = await self._query([package.name for package in preferred], request.target)
@@ -121,7 +130,12 @@ class _Index:
             for name, version in VIRTUAL_PACKAGES.items()
         ]
         explanation = ""
-        for specs in iter_spec_lists(request):
+        # The sysroot decides which glibc a compiler's output needs.
+        sysroots = [f"sysroot_{name} <={OLDEST_GLIBC}" for name in SUBDIRS.values()]
+        same_versions = tuple(f"{package.name} =={package.version}" for package in runtimes)
+        for specs, constraints in product(
+            iter_spec_lists(request), dict.fromkeys((same_versions, ()))
+        ):
             try:
                 return await rattler.solve(
                     self._channels,
@@ -130,8 +144,7 @@ class _Index:
                     platforms=_list_subdirs(request.target),
                     locked_packages=[record for record in candidates if record.file_name in files],
                     virtual_packages=virtual_packages,
-                    # The sysroot decides which glibc a compiler's output needs.
-                    constraints=[f"sysroot_{name} <={OLDEST_GLIBC}" for name in SUBDIRS.values()],
+                    constraints=[*sysroots, *constraints],
                     channel_relations="disabled",
                 )
             except exceptions.SolverError as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from pathlib import Path
+from typing import Final
 
 from builder.conda.core.environment import Environment, Request, list_changes, list_requests
 from builder.conda.lock import read_lock, write_lock
@@ -12,6 +13,9 @@ from builder.plan.model import Plan
 from builder.source.scheme import FetchContext
 from hart.target import Target
 from steadlib.files import translate_os_errors
+
+# What a build tool installs or compiles with one of these works only with the same version.
+INTERPRETERS: Final = frozenset({"erlang", "nodejs", "openjdk", "perl", "php", "python", "ruby"})
 
 
 def choose_environments(
@@ -39,7 +43,13 @@ def choose_environments(
 
         sources = runtime if upgrade else [*same_list, *runtime]
         preferred = {package.name: package for entry in sources for package in entry.packages}
-        environment = solve(request, context, preferred.values())
+        interpreters = [
+            package
+            for entry in runtime
+            for package in entry.requested_packages
+            if package.name in INTERPRETERS
+        ]
+        environment = solve(request, context, preferred.values(), interpreters)
         if same_list:
             for change in list_changes(unchanged or same_list[0], environment):
                 context.report(f"  {change}")

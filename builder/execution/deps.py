@@ -62,6 +62,11 @@ class ResolvedDependencies:
         return tuple(dict.fromkeys(package.ident for package in everything))
 
     @property
+    def conda_tools(self) -> list[InstalledPackage]:
+        """The packages from conda-forge that only the build uses."""
+        return [package for package in self.build if package.metadata.has_relocations]
+
+    @property
     def direct(self) -> tuple[InstalledPackage, ...]:
         return (*self.build, *self.run)
 

@@ -103,8 +103,9 @@ def list_step_variables(deps: ResolvedDependencies) -> list[Mapping[str, str]]:
 
     Build tools from conda-forge come first in PATH, so JAVA_HOME and the like must name them too.
     """
-    tools = [package for package in deps.build if package.metadata.has_relocations]
-    return [dep.metadata.runtime_environment for dep in select_native([*deps.direct, *tools])]
+    return [
+        dep.metadata.runtime_environment for dep in select_native([*deps.direct, *deps.conda_tools])
+    ]
 
 
 def build_search_path(own_dirs: Sequence[Path], deps: ResolvedDependencies, host: str) -> str:

@@ -44,6 +44,7 @@ from builder.runtimes.shared_libraries.needed_c_library import (
 )
 from builder.runtimes.shared_libraries.programs import MACHINES
 from builder.source.file_copy import copy_file
+from builder.steps.hook_shell import correct_hook_shells
 from builder.steps.secret_removal.private_files import remove_private_files
 from builder.steps.secret_removal.redact_copies import redact_copies
 from builder.steps.step_cache import StepCache
@@ -115,6 +116,8 @@ def prepare_tree(session: Session, tree: Path, report: Callable[[str], None]) ->
     # A plan.sh build has already copied these files in a separate step.
     if not session.plan_location.is_shell:
         add_plan_files(session, tree, report)
+    elif session.dependencies.aliases:  # Habitat's own packages also run on hosts without Bash.
+        correct_hook_shells(tree, session.reporter.note)
     remove_secrets(session, tree)
     if session.plan.service is not None:
         link_data(tree, session.plan.service.data, session.root.service(session.plan.name))
@@ -156,7 +159,9 @@ def pack_tree(
         {name: data for name, data in render(initial_metadata).items() if name not in METAFILES},
     )
     resolve_template_aliases(tree, session.dependencies)
-    scanner = FileScanner(tree, session.ident, list_build_paths(session), MACHINES[session.target])
+    tool_paths = [os.fsencode(tool.path) for tool in session.dependencies.conda_tools]
+    paths = [*tool_paths, *list_build_paths(session)]
+    scanner = FileScanner(tree, session.ident, paths, MACHINES[session.target])
     # `finalize_metadata` sets these two while the tree is being packed.
     relocatable = False
     contents = None
@@ -167,6 +172,11 @@ def pack_tree(
         scan = scanner.finish(
             skip=METAFILES, service=service_of(session.ident, str(session.root.path))
         )
+        for names in filter(None, scan.files_by_build_path[: len(tool_paths)]):
+            report(
+                f"{WARNING_PREFIX}these files refer to build_deps, which hosts do not get: "
+                f"{', '.join(names[:5])}; next: move what they need at run time to deps"
+            )
         relocatable = has_relocations or is_relocatable(
             session.root.path, scan.files_by_build_path, report
         )

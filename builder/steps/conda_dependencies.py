@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import cast
 
 from builder.conda.core.environment import Environment, adapt_to_cross_build, list_requests
-from builder.conda.core.habitat_names import suggest_dependencies
+from builder.conda.core.habitat_names import CORE_ORIGIN, suggest_dependencies
 from builder.conda.lock import read_lock, write_lock
 from builder.conda.substitution import add_original_names, apply_substitutions, choose_substitutions
 from builder.conda.update import choose_environments, is_same_list
@@ -44,16 +44,25 @@ def resolve_with_conda(
             plan.build_deps, plan.deps, options, options.target, reporter.note_once, known=known
         )
     except NotFoundError as error:
-        unpublished = map(Ident.parse, cast("list[str]", error.data.get("unpublished", [])))
-        if suggestions := [name for ident in unpublished for name in suggest_dependencies(ident)]:
-            error.data["suggestions"] = suggestions
-            error.next = f"try {' or '.join(suggestions)} in the plan; or {error.next}"
+        _add_suggestions(error)
         raise
     if plan.conda_deps or plan.conda_build_deps:
         resolved = add_conda_dependencies(
             resolved, plan, lock_path, options, reporter, is_running=is_running
         )
     return add_original_names(resolved, substitutions, reporter.note_once)
+
+
+def _add_suggestions(error: NotFoundError) -> None:
+    unpublished = [*map(Ident.parse, cast("list[str]", error.data.get("unpublished", [])))]
+    advice = []
+    if suggestions := [name for ident in unpublished for name in suggest_dependencies(ident)]:
+        error.data["suggestions"] = suggestions
+        advice.append(f"check whether {' or '.join(suggestions)} is the software that you need")
+    if names := [ident.name for ident in unpublished if ident.origin == CORE_ORIGIN]:
+        error.cause += "; Stead knows no replacement in conda-forge"
+        advice.append(f"build {' and '.join(names)} from habitat-sh/core-plans first")
+    error.next = "; or ".join([*advice, error.next])
 
 
 def add_conda_dependencies(

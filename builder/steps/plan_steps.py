@@ -162,7 +162,10 @@ def build_step_error(session: Session, step: str, exit_status: ExitStatus, log: 
         elif "network" in session.denied_access:
             cause = f"tried to use the network, and {cause}"
             advice = "declare the download as a [[source]], or set network = true under [build]; "
-    if not advice and (missing_library := diagnose_missing_library(lines)):
+    has_gcc = any((tool.path / "bin/gcc").exists() for tool in session.dependencies.conda_tools)
+    if not advice and (
+        missing_library := diagnose_missing_library(lines, has_conda_compiler=has_gcc)
+    ):
         cause, remedy = missing_library
         advice = f"{remedy}; "
     if session.target != host_target() and (

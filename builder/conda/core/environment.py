@@ -145,6 +145,10 @@ def list_requests(
 ) -> list[Request]:
     """Return a plan's requests, with the one for its runtime dependencies first."""
     deps, build_deps = list(deps), list(build_deps)
+    if any(dependency.name == "python" for dependency in deps):
+        # A virtual environment links to the Python that has created it, so hosts need that one.
+        deps += [tool for tool in build_deps if tool.name == "virtualenv"]
+        build_deps = [tool for tool in build_deps if tool.name != "virtualenv"]
     libraries = {RUNTIME_LIBRARIES.get(tool.name) for tool in build_deps}
     libraries -= {dependency.name for dependency in deps}
     deps += [CondaDependency(name) for name in libraries if name]

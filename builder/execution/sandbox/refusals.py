@@ -41,6 +41,10 @@ STANDARD_DIRECTORIES: Final = (
     "/srv",
     "/var",
 )
+# Every sandbox has these devices, although they are not among its mounts.
+SANDBOX_DEVICE: Final = re.compile(
+    r"/dev/(?:std(?:in|out|err)|fd(?:/\d+)?|null|zero|full|u?random|tty|shm)"
+)
 # Captures the path in a shell test such as `[ -f /etc/app.conf ]` or `test -d /opt/sdk`.
 FILE_TEST: Final = re.compile(
     r"""(?:\[\[?|\btest|&&|\|\||!)\s+-[a-hkprsuwxLOGNS]\s+["']?(/[^\s"';\])$`]+)"""
@@ -120,6 +124,8 @@ def is_hidden(path: str, mounts: Iterable[Mount], exists_on_host: Callable[[str]
     This includes files in directories such as /tmp, which the sandbox replaces with its own.
     """
     path = strip_wildcards(path)
+    if SANDBOX_DEVICE.fullmatch(path):
+        return False
     mount = find_mount(path, mounts)
     if mount is None or is_mask(mount):
         return exists_on_host(path)  # Nothing is mounted there, or only an empty placeholder.

@@ -179,6 +179,12 @@ pkg_path_for() {
   return 1
 }
 
+# Many plans use `hab pkg path` in place of pkg_path_for.
+hab() {
+  if [[ $# == 3 && "$1 $2" == "pkg path" ]] && pkg_path_for "$3" 2>/dev/null; then return 0; fi
+  command hab "$@"
+}
+
 pkg_interpreter_for() {
   local path interpreter
   path=$(pkg_path_for "$1") || return 1

@@ -19,6 +19,7 @@ from hart.package import read_artifact
 from hart.root import Root
 from hart.target import host_target
 from steadlib.errors import (
+    BuildError,
     ConflictError,
     NotFoundError,
     PlanError,
@@ -322,3 +323,20 @@ def test_a_cached_file_does_not_pass_for_another_version(workshop, plan):
     lock.write_text(lock.read_text().replace(f"{NATIVE}/tool-1.0", f"{NATIVE}/tool-1.1"))
     with pytest.raises(TrustError):
         workshop.build(plan)
+
+
+def test_a_file_that_refers_to_a_build_tool_is_named(workshop, capsys):
+    install = 'ln -s "$(command -v tool)" "$out/dangling"'
+    workshop.build(workshop.plan(render_plan(["conda:tool"], install=install)))
+    assert "dangling" not in capsys.readouterr().err
+    workshop.build(workshop.plan(render_plan([], ["conda:tool"], install=install)))
+    assert "dangling" in capsys.readouterr().err
+
+
+def test_a_missing_header_names_the_conda_package(mirror, workshop):
+    mirror.add(
+        "cc", "1", files={"bin/gcc": "#!/bin/sh\necho 'fatal error: ffi.h: No such file'; exit 1"}
+    )
+    with pytest.raises(BuildError) as caught:
+        workshop.build(workshop.plan(render_plan([], ["conda:cc"], install="gcc")))
+    assert "conda:libffi" in caught.value.next

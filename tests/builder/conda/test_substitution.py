@@ -17,7 +17,7 @@ pkg_build_deps=(core/sed)
 do_build() { :; }
 do_install() {
   test -d "$(pkg_path_for glibc)/lib"
-  { pkg_path_for core/node18; pkg_interpreter_for node18 bin/node
+  { hab pkg path core/node18; pkg_interpreter_for node18 bin/node
     pkg_path_for sed; } >"$pkg_prefix/paths"
 }
 """
@@ -111,3 +111,25 @@ def test_pin_follows_the_plan_and_keeps_the_replacements(mirror, workshop):
     plan = workshop.plan(render_plan(["core/jq", "conda:tool/2"]))
     pin(plan, cache=workshop.root.sources, environ=mirror.environ, allow_private=False, say=print)
     assert read_lock(plan / "conda.lock")[0].versions == {"jq": "1.7", "tool": "2.0"}
+
+
+def test_an_older_tool_is_chosen_if_the_newest_needs_another_interpreter(mirror, workshop):
+    for version in ("2.7", "3.15"):
+        mirror.add("python", version)
+        mirror.add("scons", version, depends=[f"python {version}.*"])
+    mirror.add("pip", "1")
+    plan = workshop.plan(render_plan(["core/python2"], ["core/scons"]))
+    workshop.build(plan)
+    assert [entry.versions["python"] for entry in read_lock(plan / "conda.lock")] == ["2.7", "2.7"]
+
+
+def test_only_hooks_with_bash_syntax_get_bash(workshop):
+    text = (
+        "pkg_name=a\npkg_version=1\npkg_deps=(conda:tool)\ndo_build() { :; }\ndo_install() { :; }\n"
+    )
+    plan = workshop.plan(
+        text, file="plan.sh", hooks__run="#!/bin/sh -e\nsource a\n", hooks__init="#!/bin/sh\n. a\n"
+    )
+    hooks = workshop.install(workshop.build(plan)).path / "hooks"
+    assert (hooks / "run").read_text() == "#!/bin/bash -e\nsource a\n"
+    assert (hooks / "init").read_text() == "#!/bin/sh\n. a\n"

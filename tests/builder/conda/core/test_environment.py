@@ -56,3 +56,13 @@ def test_only_the_core_origin_is_mapped():
     for name in EQUIVALENTS:
         assert find_equivalents(Ident("core", name)) is not None
         assert find_equivalents(Ident("acme", name)) is None
+
+
+def test_virtualenv_runs_on_the_python_that_hosts_get():
+    python, virtualenv, target = (
+        CondaDependency("python"),
+        CondaDependency("virtualenv"),
+        Target.X86_64_LINUX,
+    )
+    (request,) = list_requests([python], [virtualenv], target=target, build_target=target)
+    assert request.dependencies == [python, virtualenv]
