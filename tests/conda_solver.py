@@ -27,11 +27,11 @@ def solving_outside(isolation):
         yield
 
 
-def solve_in_child(request, context, preferred=()):
+def solve_in_child(request, context, preferred=(), runtimes=()):
     context = replace(context, environ=dict(context.environ), report=str)
     output = subprocess.check_output(
         [sys.executable, "-m", __name__],
-        input=pickle.dumps((request, context, list(preferred))),
+        input=pickle.dumps((request, context, list(preferred), list(runtimes))),
         cwd=Path(__file__).parents[1],
     )
     error_type, result = pickle.loads(output)

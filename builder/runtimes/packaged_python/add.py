@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from builder.runtimes.packaged_python import c_library
-from builder.runtimes.packaged_python.patchelf import PATCHELF, extract_patchelf
-from builder.source.fetch import fetch_source
+from builder.runtimes.packaged_python.patchelf import extract_patchelf, fetch_patchelf
 from builder.source.file_copy import copy_with_status
 from builder.source.lock_files import interpreter
 from builder.source.scheme import FetchContext
@@ -53,7 +52,7 @@ def add_interpreter(
             f"the plan requires Python {version}, which is not on PATH",
             next=f"install python{version}, or change the python setting in the plan",
         )
-    patchelf = fetch_source(PATCHELF, context, report)
+    patchelf = fetch_patchelf(context, report)
     executable = Path(python.program).resolve()
     # The cached copy depends on the interpreter, on patchelf and on the code that makes the copy.
     scripts = COPY_SCRIPT.read_text() + Path(c_library.__file__).read_text()

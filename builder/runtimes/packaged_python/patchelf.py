@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 import zipfile
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from builder.conda.tools import link_tools
+from builder.plan.conda_dependency import CondaDependency
+from builder.plan.runtime_series import DEFAULT_SERIES
 from builder.plan.source import Pin, Scheme, Source
+from builder.source.fetch import CachedSource, fetch_source
+from builder.source.scheme import FetchContext
+from steadlib.errors import NotFoundError
 from steadlib.files import translate_os_errors
 
 PATCHELF: Final = Source(
@@ -18,6 +25,16 @@ PATCHELF: Final = Source(
         )
     )
 )
+
+
+def fetch_patchelf(context: FetchContext, report: Callable[[str], None]) -> CachedSource:
+    """Return the wheel. A machine without pip downloads it with the pip of conda-forge."""
+    try:
+        return fetch_source(PATCHELF, context, report)
+    except NotFoundError:
+        python = CondaDependency("python", DEFAULT_SERIES["python"])
+        with link_tools([python], context) as context_with_pip:
+            return fetch_source(PATCHELF, context_with_pip, report)
 
 
 def extract_patchelf(wheel: Path, destination: Path) -> None:

@@ -23,7 +23,7 @@ from builder.execution.environment import HOST_PATH
 from builder.execution.reporter import Tee
 from builder.inputs.host_files import LINKER_CACHE
 from builder.runtimes.packaged_python.c_library import lower_symbol_versions
-from builder.runtimes.packaged_python.patchelf import PATCHELF, extract_patchelf
+from builder.runtimes.packaged_python.patchelf import extract_patchelf, fetch_patchelf
 from builder.runtimes.shared_libraries.installed_view import InstalledView
 from builder.runtimes.shared_libraries.loader import expand_search_dirs
 from builder.runtimes.shared_libraries.missing import (
@@ -32,7 +32,6 @@ from builder.runtimes.shared_libraries.missing import (
     collect_missing_libraries,
 )
 from builder.runtimes.shared_libraries.programs import iter_elf_files
-from builder.source.fetch import fetch_source
 from hart.metafiles import Metadata
 from steadlib.errors import BuildError, UnavailableError
 from steadlib.files import make_dirs, translate_os_errors, write_atomic
@@ -139,7 +138,7 @@ def obtain_patchelf(session: Session, log: Tee) -> str:
         return host_patchelf
     destination = session.directory.support_dir / "patchelf"
     try:
-        wheel = fetch_source(PATCHELF, session.fetch_context, log.line)
+        wheel = fetch_patchelf(session.fetch_context, log.line)
     except UnavailableError as error:
         raise UnavailableError(
             error.thing,
