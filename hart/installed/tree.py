@@ -45,6 +45,7 @@ from hart.installed.c_library import (
     require_glibc,
     require_glibcxx,
 )
+from hart.installed.database_data import select_releases_for_data
 from hart.installed.garbage import Kept, dependants
 from hart.installed.payload import unpack
 from hart.installed.pins import find_running_releases, restorable_releases, supervisor_pins
@@ -387,14 +388,15 @@ class InstalledTree:
     ) -> garbage.RemovalPlan:
         """Plan an automatic removal of the given releases.
 
-        A release is skipped if another package, the supervisor or a running process needs it, or if
-        it contains files added after installation. While a pinned release is damaged, its
-        dependencies are unknown, so only other releases of the same package can be removed.
+        A release is skipped if another package, the supervisor, a running process or a database's
+        data needs it, or if it contains files added after installation. While a pinned release is
+        damaged, its dependencies are unknown, so only other releases of that package are removed.
         """
         if not idents:
             return garbage.RemovalPlan((), ())
         dependencies = _map_dependencies(self.list())
         pins = {*pinned, *supervisor_pins(self.root, list(dependencies))}
+        pins |= select_releases_for_data(self.root, dependencies)
         damaged = (pins & self.list_directories()) - dependencies.keys()
         targets = [
             ident

@@ -21,7 +21,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Final
 
-from hart.installed.database_releases import COLLATION_FILE
+from hart.installed.database_data import COLLATION_FILE
 from stead.project.agent.database_backups.contents import (
     ColumnOrders,
     find_differences,

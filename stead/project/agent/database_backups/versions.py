@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from hart.installed.database_releases import (
+from hart.installed.database_data import (
     COLLATION_FILE,
     REDIS_CONSENT_PREFIX,
     get_major_version,

@@ -109,3 +109,19 @@ def test_a_refresh_starts_its_own_release_and_reverts_a_broken_one(tmp_path):
         switch_release(host, "mariadb", new)
         row = supervisor.row("mariadb")
         assert (row["release"], row["ident"], row["state"]) == (new, "me/mariadb", "ready")
+
+
+def test_a_cleanup_keeps_the_releases_that_open_an_unloaded_server_s_data(tmp_path):
+    root = Root(tmp_path)
+    needed = {install(root, "postgresql", "15"), install(root, "redis", "7.0.15")}
+    install(root, "postgresql", "18.6", "78")
+    install(root, "redis", "7.0.9")
+    for path in root.pkgs.glob("*/*/*/*/IDENT"):
+        path.touch()  # Newer files would count as added, which also keeps a release.
+    write_data(root, {"pgdata/PG_VERSION": 15, "dump.rdb": SNAPSHOT})
+    tree = InstalledTree(root)
+    tree.remove_unused(tree.list_directories())
+    assert set(map(str, tree.list_directories())) == needed
+    root.service("db").rename(tmp_path / "purged")
+    tree.remove_unused(tree.list_directories())
+    assert not tree.list_directories()
