@@ -1,6 +1,9 @@
 """Included plans that take their program from conda-forge."""
 
+import shutil
 import subprocess
+import tomllib
+from pathlib import Path
 
 import pytest
 
@@ -78,3 +81,33 @@ def test_an_installed_runtime_is_reused_until_it_is_yanked(workshop) -> None:
         assert build() == first
         stored.yanked = "unsafe"
         assert build() != first
+
+
+def test_python_trusts_the_host_s_certificates_unless_others_are_configured(tmp_path) -> None:
+    with Mirror() as mirror:
+        files = {"bin/python3": '#!/bin/sh\nprintf %s "$SSL_CERT_FILE"', "include/python3/a.h": "/"}
+        mirror.add("python", "3.13.1", files=files)
+        mirror.add("pip", "25.0")
+        workshop = mirror.create_workshop(tmp_path)
+        workshop.build(workshop.plan(render_plan(["included/python"])))
+    python = InstalledTree(workshop.root).get(Ident("acme", "python")).path / "bin/python3"
+    assert Path(subprocess.check_output([python], env={}, text=True)).is_file()
+    assert subprocess.check_output([python], env={"SSL_CERT_FILE": "own"}) == b"own"
+
+
+@pytest.mark.parametrize(
+    ("name", "programs"),
+    [("redis", ["redis-server", "redis-cli"]), ("postgresql", ["postgres", "psql", "pg_dump"])],
+)
+def test_the_programs_of_a_ready_made_database_can_be_linked(tmp_path, name, programs) -> None:
+    plan = shutil.copytree(Path(__file__).parents[4] / "plans" / name, tmp_path / name)
+    (plan / "conda.lock").unlink()
+    [dependency] = tomllib.loads((plan / "plan.toml").read_text())["package"]["deps"]
+    with Mirror() as mirror:
+        files = {f"bin/{program}": f'#!/bin/sh\necho {program} "$@"' for program in programs}
+        mirror.add(*dependency.removeprefix("conda:").split("/"), files=files)
+        workshop = mirror.create_workshop(tmp_path)
+        package = workshop.install(workshop.build(plan))
+    for program in programs:
+        (link := tmp_path / program).symlink_to(package.path / "bin" / program)
+        assert subprocess.check_output([link, "a  b"], text=True) == f"{program} a  b\n"
