@@ -499,13 +499,13 @@ def render_backup_comment(requirements: Sequence[ServiceRequirement]) -> str:
         return ""
     return (
         "# A rollback does not undo this step. To back up the database first, add "
-        '"included/postgresql" to deps and run this before the last line:\n'
+        '"conda:postgresql/MAJOR_VERSION" to deps and run this before the last line:\n'
         "# pg_dump --format=custom --file={{sh pkg.svc_data_path}}/before-{{pkg.release}}.dump "
         f'"postgresql://${{{variable}#*://}}"\n'
     )
 
 
-# The functions below adapt connection settings to the included PostgreSQL, which has no TLS.
+# The functions below adapt connection settings to the included PostgreSQL, which has TLS off.
 # Go's drivers (lib/pq, Bun) require TLS by default, so they get `sslmode=disable`. Other drivers
 # connect without TLS by default, and some of them reject that parameter (SQLAlchemy with asyncpg or
 # pg8000). For those drivers, the settings that demand TLS are removed and nothing is added.
