@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from aiohttp import web
+from aiohttp.abc import AbstractStreamWriter
 
 from depot import routes
 from depot.server.database.catalog import PUBLIC
@@ -45,7 +46,7 @@ async def download_patch(context: RequestContext) -> web.StreamResponse:
         if old_release.visibility == new_release.visibility == PUBLIC
         else routes.NO_CACHE
     )
-    response = web.FileResponse(
+    response = _SentOnceResponse(
         patch, headers={"Content-Type": routes.OCTET_STREAM, "Cache-Control": cache_control}
     )
     async with asyncio.timeout(
@@ -53,6 +54,13 @@ async def download_patch(context: RequestContext) -> web.StreamResponse:
     ):
         await response.prepare(context.request)
     return response
+
+
+class _SentOnceResponse(web.FileResponse):
+    """A file that its handler sends. aiohttp would send it again after the handler returns."""
+
+    async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter | None:
+        return None if self.prepared else await super().prepare(request)
 
 
 def _parse_since(context: RequestContext) -> Ident:

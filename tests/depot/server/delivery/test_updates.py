@@ -7,8 +7,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
+from aiohttp import web
 
 from builder.execution.deps import resolve
 from depot import routes
@@ -161,3 +163,12 @@ async def test_a_build_downloads_the_archive_of_an_updated_dependency(tmp_path: 
         for release in (OLD, NEW):
             await asyncio.to_thread(resolve, [], [release], options, host_target(), print)
     assert (workshop.root.artifacts / NEW.archive_name(host_target())).is_file()
+
+
+@pytest.mark.asyncio
+async def test_an_update_is_sent_once_per_request(tmp_path: Path) -> None:
+    prepare = web.FileResponse.prepare
+    with patch.object(web.FileResponse, "prepare", autospec=True, side_effect=prepare) as send:
+        async with published(tmp_path) as depot:
+            assert (await ask(depot)).status == 200
+    assert send.call_count == 1
