@@ -28,7 +28,8 @@ from builder.plan.lock_kinds import KINDS, kind_of
 from builder.plan.model import Plan
 from builder.plan.pinned_text import use_lock
 from builder.plan.plan_toml import read_plan
-from builder.plan.runtime_series import RUNTIME_PACKAGES, choose_versions
+from builder.plan.runtime_series import RUNTIME_PACKAGES
+from builder.runtimes.included.provide import choose_conda_versions
 from builder.source.hashes import add_missing_hashes
 from builder.source.lock_files import maven
 from builder.source.scheme import FetchContext
@@ -147,7 +148,8 @@ def add_lock(
     if not old_lock and not plan.folders:
         return None, text  # The plan does not package an application directory.
     tools = select_tools(
-        map(str, (*plan.deps, *plan.conda_deps, *plan.build_deps, *plan.conda_build_deps))
+        fetch_context,
+        map(str, (*plan.deps, *plan.conda_deps, *plan.build_deps, *plan.conda_build_deps)),
     )
     lock = create_lock(application, fetch_context, old_lock, tools=tools)
     if lock is None:
@@ -194,7 +196,7 @@ def find_lock_writer(file: str) -> Callable[[Path, FetchContext], Path] | None:
     return getattr(module, "pin", None)
 
 
-def select_tools(dependencies: Iterable[str]) -> list[CondaDependency]:
+def select_tools(context: FetchContext, dependencies: Iterable[str]) -> list[CondaDependency]:
     """Return the conda-forge packages with which to lock. The first one of each name wins."""
     tools: dict[str, CondaDependency] = {}
     for text in dependencies:
@@ -204,7 +206,7 @@ def select_tools(dependencies: Iterable[str]) -> list[CondaDependency]:
             continue
         ident = Ident.parse(text)
         if ident.origin == INCLUDED_ORIGIN and (name := RUNTIME_PACKAGES.get(ident.name)):
-            tools.setdefault(name, CondaDependency(name, choose_versions(name, ident.version)))
+            tools.setdefault(name, CondaDependency(name, choose_conda_versions(ident, context)))
     return [tool for tool in tools.values() if tool.name not in C_COMPILERS]
 
 
@@ -229,7 +231,9 @@ def create_lock(
     if file is None:
         return None
     if tools is None:
-        tools = select_tools((*detected.deps, *detected.toolchain.tools) if detected else ())
+        tools = select_tools(
+            fetch_context, (*detected.deps, *detected.toolchain.tools) if detected else ()
+        )
     # All members of a workspace share one lock file.
     if detected is not None and detected.workspace is not None and detected.workspace.file:
         application = Path(os.path.normpath(application / detected.workspace.path_to_root))

@@ -28,7 +28,12 @@ from builder.plan.runtime_series import DATABASE_PACKAGES, RUNTIME_PACKAGES, cho
 from builder.plan.source import Scheme
 from builder.runtimes.included import pip
 from builder.runtimes.included.conda_program import solve_program
-from builder.runtimes.included.versions import PROGRAMS, Program, choose_program_version
+from builder.runtimes.included.versions import (
+    PROGRAMS,
+    Program,
+    choose_program_version,
+    find_series_on_path,
+)
 from builder.source import deb
 from builder.source.hashes import add_missing_hashes
 from builder.source.scheme import FetchContext
@@ -259,7 +264,7 @@ def choose_version(dependency: Ident, options: Options, report: Callable[[str], 
     """
     context = build_fetch_context(options, PLANS / dependency.name)
     template = (context.plan_dir / "plan.toml").read_text("utf-8")
-    requirement = choose_versions(CONDA_PACKAGES.get(dependency.name, ""), dependency.version)
+    requirement = choose_conda_versions(dependency, context)
     if program := solve_program(template, requirement, replace(context, report=report)):
         return program
     if dependency.name in PROGRAMS:
@@ -274,6 +279,14 @@ def choose_version(dependency: Ident, options: Options, report: Callable[[str], 
             next=f"use {dependency.family}",
         )
     return Program(version=plan.version)
+
+
+def choose_conda_versions(dependency: Ident, context: FetchContext) -> str | None:
+    """Return the versions to request from conda-forge, in order of preference."""
+    requirement = choose_versions(CONDA_PACKAGES.get(dependency.name, ""), dependency.version)
+    if series := find_series_on_path(dependency, context):
+        requirement = ",".join(dict.fromkeys(f"{series},{requirement}".split(",")))
+    return requirement
 
 
 def build_fetch_context(options: Options, directory: Path) -> FetchContext:

@@ -9,6 +9,7 @@ own commands would run comes first, so that build steps and services use the sam
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
@@ -22,6 +23,7 @@ from builder.plan.accepted_version import (
     satisfies_alternative,
     split_alternatives,
 )
+from builder.plan.runtime_series import get_series
 from builder.source import deb
 from builder.source.scheme import FetchContext
 from hart.ident import Ident
@@ -30,6 +32,7 @@ from steadlib.errors import NotFoundError, UnavailableError
 from steadlib.linux.program import run_program
 
 QUERY_TIMEOUT_S: Final = 30.0  # The timeout allows for a cold start on a busy machine.
+RUNTIME_COMMANDS: Final = {"java": "jlink", "node": "node", "python": "python3"}
 VERSION_PATTERN: Final = re.compile(r"\d+(?:\.\d+)+")  # For example, 3.12.1.
 
 
@@ -141,6 +144,23 @@ PROGRAMS: Final[Mapping[str, ProgramKind]] = {
         for name, package in DEBIAN_PACKAGES.items()
     },
 }
+
+
+def find_series_on_path(dependency: Ident, context: FetchContext) -> str | None:
+    """Return the series of this machine's runtime, if the dependency prefers no other.
+
+    Without a lock file, that is the series which the application is known to work with.
+    """
+    command = RUNTIME_COMMANDS.get(dependency.name)
+    file = command and shutil.which(command, path=context.environ.get("PATH") or HOST_PATH)
+    if not file:
+        return None
+    result = run_program([file, "--version"], timeout_s=QUERY_TIMEOUT_S)
+    if not result.ok or not (version := VERSION_PATTERN.search(result.text)):
+        return None
+    series = get_series(dependency.name, version[0])
+    preferred = split_alternatives(dependency.version)[0]
+    return series if satisfies_alternative(f"{series}.999", preferred) else None
 
 
 def choose_program_version(dependency: Ident, context: FetchContext) -> Program:

@@ -3,11 +3,14 @@
 import os
 import runpy
 import subprocess
+from dataclasses import replace
 
 import pytest
 
 from builder.conda.core.environment import SUBDIRS
 from builder.conda.lock import parse_lock
+from builder.runtimes.included.provide import choose_version
+from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from stead.project.agent.included_packages import find_conda_packages
@@ -96,3 +99,22 @@ def test_a_makefile_that_ignores_the_flags_builds_for_any_root(workshop, tmp_pat
     package = tree.install(built.path, workshop.keys.public)
     assert not (package.path / "host-libraries").exists()
     assert subprocess.check_output([package.path / "bin/tool"]) == b"stream end"
+
+
+@pytest.mark.parametrize(
+    ("requirement", "version"),
+    [
+        (None, "20.9.0"),
+        ("18+", "20.9.0"),
+        ("22+", "24.1.0"),
+        ("24,18+", "24.1.0"),
+        ("20.1.0", "20.1.0"),
+    ],
+)
+def test_an_included_runtime_keeps_the_series_on_path(mirror, workshop, requirement, version):
+    for entry in ("20.1.0", "20.9.0", "24.1.0"):
+        mirror.add("nodejs", entry)
+    tools = workshop.plan("#!/bin/sh\necho v20.1.0\n", file="node")
+    (tools / "node").chmod(0o755)
+    options = replace(workshop.options, environ=mirror.environ | {"PATH": str(tools)})
+    assert choose_version(Ident("included", "node", requirement), options, print).version == version
