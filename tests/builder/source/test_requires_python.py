@@ -23,13 +23,13 @@ UV = (
     [
         (
             PIP.format(wanted="Django==6.0"),
-            "Django 6.0: requires Python >=3.12, but python3 on PATH is 3.11.2",
+            "Django 6.0: requires Python >=3.12, but the build uses 3.11.2",
         ),
         (
             PIP.format(wanted="Django>=6"),
-            "Django 6.1: requires Python >=3.13, but python3 on PATH is 3.11.2",
+            "Django 6.1: requires Python >=3.13, but the build uses 3.11.2",
         ),
-        (UV, "django 6.0: requires Python >=3.12, but python3 on PATH is 3.11.2"),
+        (UV, "django 6.0: requires Python >=3.12, but the build uses 3.11.2"),
     ],
 )
 def test_the_needed_python_is_named(output: str, message: str) -> None:
