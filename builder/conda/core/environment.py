@@ -44,6 +44,8 @@ RUNTIME_LIBRARIES: Final = {
     "gxx": "libstdcxx",
 }
 RUST_TOOLCHAIN: Final = frozenset({"cmake", "gcc", "pkg-config", "rust"})
+# Users rarely ask for these libraries themselves, so they do not give a package its name.
+IMPLIED_NAMES: Final = frozenset({*RUNTIME_LIBRARIES.values(), "libgcc", "libxcrypt"})
 FILE_PATTERN: Final = r"\A[\w-]+/[\w.-]+-[\w.+!]+-[\w.+]+\.(conda|tar\.bz2)\Z"
 
 Role = Literal["deps", "build_deps"]
@@ -127,12 +129,14 @@ class Environment(Struct, frozen=True, forbid_unknown_fields=True):
 
     def derive_ident(self, origin: str) -> Ident:
         requested = self.requested_packages
-        names = "-".join(package.name for package in requested).replace(".", "_")
+        names = "-".join(package.name for package in requested)
         lines = [f"{LINK_FORMAT} {self.target} {self.role} {names}"]
         lines += [f"{package.file} {package.sha256} {package.license}" for package in self.packages]
         digest = hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]
-        version = re.sub(r"[^\w.]", "_", requested[0].version)
-        name = f"{NAME_PREFIX}{names}"[:NAME_MAX].rstrip("-")
+        shown = [package for package in requested if package.name not in IMPLIED_NAMES] or requested
+        version = re.sub(r"[^\w.]", "_", shown[0].version)
+        label = "-".join(package.name for package in shown).replace(".", "_")
+        name = f"{NAME_PREFIX}{label}"[:NAME_MAX].rstrip("-")
         return Ident(origin, name, f"{version}-{digest}", self.release)
 
 

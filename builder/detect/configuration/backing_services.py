@@ -440,7 +440,7 @@ def report_image_programs(application: Application, suffixes: Sequence[str]) -> 
     if missing := sorted(packages & called):
         message = (
             f"calls {', '.join(missing)}, which the package does not include: "
-            "install the required programs on each host"
+            "add each one to deps, as conda:NAME"
         )
         yield Finding(what=message, file="Dockerfile")
 

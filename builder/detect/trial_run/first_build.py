@@ -72,6 +72,8 @@ RUN_DURATION_S: Final = 4.0  # How long to run a program that isn't expected to 
 def correct_plan_from_trial(session: Session) -> Session:
     """Return the session with its plan corrected to match the program's observed behavior."""
     marker = MARKER.match(session.plan_text)
+    if marker is not None and session.sandbox is None:
+        session.reporter.note("skipping the trial run of the application, which needs the sandbox")
     if (
         marker is None
         or session.sandbox is None

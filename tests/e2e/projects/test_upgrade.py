@@ -14,8 +14,10 @@ from pathlib import Path
 
 import pytest
 
+from builder.plan.runtime_series import DEFAULT_SERIES
 from tests.e2e.projects.test_release import install
 from tests.e2e.projects.test_restore import MARIADB, REDIS, create
+from tests.release_builds import build_released
 from tests.released.releases import HERE
 from tests.released.stored import extract
 from tests.released.test_stored_project import RECORDINGS
@@ -204,3 +206,29 @@ def test_old_backups_of_mariadb_and_redis_restore_on_a_new_host(
     ann.stead("backup")
     assert hosts.run(new_host, mariadb, "SELECT note FROM notes").stdout == "saved\n"
     assert hosts.run(new_host, REDIS, "GET note\n").stdout == "cached\n"
+
+
+def test_a_database_from_debian_keeps_its_version_until_the_user_upgrades_it(
+    ann: Laptop, hosts: Lab
+) -> None:
+    (host,) = hosts.boot(1)
+    old = OldLaptop(hosts, build_released("89ebd8b4"), ann.home)
+    old.create("greeter", 'healthy-for = "1s"\n').stead(
+        "up", f"--host={host}", "--database=postgresql"
+    )
+    old.commit()
+    run_sql(old, host, "CREATE TABLE orders AS SELECT 'tea' AS item")
+    query = "SHOW server_version; SELECT item FROM orders"
+    before = run_sql(old, host, query)
+    ann.folder = old.folder
+    for command in ("up --refresh --yes", "down --yes", "up --yes"):
+        ann.stead(*command.split())
+    assert run_sql(ann, host, query) == before
+
+    # These are the steps of the guide "Upgrade a database".
+    ann.stead("down", "--yes")
+    ann.stead("backup")
+    assert hosts.run(host, "stead svc unload greeter-postgresql").returncode == 0
+    ann.stead("restore", "--yes")
+    version, item = run_sql(ann, host, query)
+    assert (version.partition(".")[0], item) == (DEFAULT_SERIES["postgresql"], "tea")
