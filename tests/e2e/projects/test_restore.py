@@ -197,12 +197,14 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
     assert (done.stdout + done.stderr).split() == ["1000", "2", "3", "cached"]
     assert ann.json("status")["problems"] == []
 
-    # pg_restore cannot build this index, because it runs with an empty search path.
+    # pg_restore cannot build this index, because it runs with an empty search path. So does
+    # CREATE INDEX since PostgreSQL 17, so the function loses its schema only afterwards.
     function = (
-        "CREATE FUNCTION public.f(text) RETURNS real IMMUTABLE LANGUAGE sql AS 'SELECT "
-        "similarity($1, $1)'"
+        "CREATE OR REPLACE FUNCTION public.f(text) RETURNS real IMMUTABLE LANGUAGE sql AS 'SELECT "
+        "{}similarity($1, $1)'"
     )
-    assert query(hosts, new, f"{function}; CREATE INDEX unloadable ON orders (f(note))") == ""
+    index = "CREATE INDEX unloadable ON orders (f(note))"
+    assert query(hosts, new, f"{function.format('public.')}; {index}; {function.format('')}") == ""
     assert "its restore test failed" in ann.stead("backup", code=11)
     assert "unloadable is missing" in ann.stead("restore", "--yes", code=11)
     ann.stead("restore", "--yes", "--partial")
