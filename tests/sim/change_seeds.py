@@ -95,6 +95,8 @@ def run_seed(seed: int, members: int = MEMBERS, end_s: float = END_S) -> Run:
         if seed % 4 == 3:
             fleet.world.after(5.0, faults.lose)
             faults.meddle()
+        if seed % 3 == 1:
+            faults.elect(Random(seed))
         if fleet.policy.alarms:
             fleet.world.after(0.0, faults.alarm)
         fleet.run(SUFFER_S)
@@ -139,6 +141,12 @@ class RolloutFaults:
         world = self.fleet.world
         world.after(world.chance.uniform(0, 5), self.propose)
         world.after(world.chance.uniform(1, 10), self.something)
+
+    def elect(self, dice: Random) -> None:
+        """Move the leadership to random members until the faults end."""
+        if not self.over:
+            self.fleet.leader = dice.choice(sorted(self.fleet.hosts))
+            self.fleet.world.after(dice.uniform(1, 20), lambda: self.elect(dice))
 
     def reboot(self) -> None:
         """Reboot hosts in addition to the other faults, with separate random numbers."""

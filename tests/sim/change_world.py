@@ -186,6 +186,7 @@ class Host:
             else "",
             membership_epoch=self.membership_epoch,
             should_run=self.wanted,
+            is_leader=fleet.leader == self.name,
             out_of_rotation=self.out_of_rotation,
             turn_blocked_reason=fleet.frozen
             or (
@@ -552,6 +553,7 @@ class Fleet:
         self.natures: dict[tuple[Ident | None, int | None], Nature] = {}
         self.refusals: dict[tuple[str, Ident | None], str] = {}
         self.frozen = ""
+        self.leader = ""
         self.alarms: dict[str, Alarm] = {}  # of CloudWatch
         self.cloudwatch_trouble = ""
         self.depot_up = True

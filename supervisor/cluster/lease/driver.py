@@ -401,15 +401,7 @@ class Leases(HostPart):
         if self.own_member_id not in at_risk or self.token(group) is None:
             self._kept_at_risk.discard(group)
             return ""
-        candidates = find_successors(
-            self.own_member_id,
-            electorate,
-            self.snapshots(electorate, group),
-            self.orders(group),
-            at_risk=at_risk,
-            eligible=self.eligible_members(group),
-        )
-        if candidates:
+        if self._find_successors(group, electorate):
             self._kept_at_risk.discard(group)
             return read_risk_reason(self.host.records, self.own_member_id)
         if group not in self._kept_at_risk:
@@ -420,6 +412,30 @@ class Leases(HostPart):
             )
             self.host.journal.write("lease", group.service, message, group=str(group))
         return ""
+
+    def step_down(self, group: ServiceGroup, reason: str) -> float | None:
+        """Release this host's lease if another elector can lead now.
+
+        Return the time by which a successor should have been elected, or None if the lease is kept.
+        """
+        electorate = self.electorate(group)
+        if not electorate or not self.token(group) or not self._find_successors(group, electorate):
+            return None
+        lease = self.local_electors[group].lease
+        lease.release(reason, clock.now())
+        self._update_lease(group)
+        self.update_leaders()
+        return lease.cooldown_until
+
+    def _find_successors(self, group: ServiceGroup, electorate: Electorate) -> list[MemberId]:
+        return find_successors(
+            self.own_member_id,
+            electorate,
+            self.snapshots(electorate, group),
+            self.orders(group),
+            at_risk=hosts_at_risk(self.host.records, electorate.members),
+            eligible=self.eligible_members(group),
+        )
 
     def eligible_members(self, group: ServiceGroup) -> list[MemberId]:
         """Return the group's reachable members whose services could lead now."""

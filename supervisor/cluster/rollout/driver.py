@@ -332,6 +332,11 @@ class RolloutDriver(HostPart):
         may_delay = decision.action is RolloutAction.BEGIN and not is_urgent
         if may_delay and (delay_reason := self._find_delay_reason(member.group)):
             return RolloutDecision(RolloutAction.WAIT, delay_reason)
+        if is_due and member.service:
+            state = member.local_state
+            destination = state.target if decision.action is RolloutAction.BEGIN else state.base
+            if wait_reason := member.step_down.advance(member.service, destination):
+                return RolloutDecision(RolloutAction.WAIT, wait_reason)
         return decision
 
     def _withdraw(self, member: LocalMember) -> None:

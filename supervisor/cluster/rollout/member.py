@@ -35,6 +35,7 @@ from supervisor.cluster.rollout.core.transitions import differs_only_in_reason
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.preparation import RolloutPreparation
+from supervisor.cluster.rollout.step_down import LeaderStepDown
 from supervisor.gossip.messages import MemberId
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.lifecycle.health_counter import PASSING_RESULTS
@@ -87,6 +88,7 @@ class LocalMember:
         self._reason_due_at = 0.0  # When to publish a pending new reason, or 0 if there is none.
         self._restarts_base = self._has_lost_overlap()
         self._gate: TrafficGate | None = None
+        self.step_down = LeaderStepDown(observed.leases)
 
     def _has_lost_overlap(self) -> bool:
         """Return whether both processes were lost during a zero-downtime update.
@@ -363,6 +365,8 @@ class LocalMember:
             is_checking_traffic=gate is not None and gate.is_checking,
             traffic_wait=gate.wait_reason if gate is not None else "",
             has_served=has_served,
+            is_failing=service is not None and service.machine.outage is not None,
+            is_leader=service is not None and self.step_down.is_leader(service),
             serving_peers=frozenset() if has_served else self._find_serving_peers(),
             is_restarting_base=self._restarts_base,
             passed_checks=self.count_passed_checks(),
@@ -537,6 +541,7 @@ class LocalMember:
         if local_state.report.step is not self.local_state.report.step:
             self._restart_deadline(clock.now())
             self.forget_observations()
+            self.step_down.reset()
             self._restarts_base = False
             if self._gate is not None:
                 is_rolling_back = local_state.report.step in ACTIVE_STEPS

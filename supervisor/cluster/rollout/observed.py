@@ -54,7 +54,7 @@ class ObservedRollouts:
     """All rollouts in this host's copy of the ring, even of groups it does not run."""
 
     def __init__(self, host: HostResources, leases: Leadership) -> None:
-        self._leases = leases
+        self.leases = leases
         self.host = host
         self.own_member_id = bytes.fromhex(host.sys.member_id)
         # Each rollout's last observed progress and when it arrived.
@@ -250,7 +250,7 @@ class ObservedRollouts:
 
     def polling_member(self, members: Sequence[GroupMember]) -> str:
         """Return the ID of the member that polls the depot and AWS, or "" if none can."""
-        leader = self._leases.leader(members[0].group) if members else None
+        leader = self.leases.leader(members[0].group) if members else None
         leader_id, _ = leader or ("", 0)
         at_risk_ids = {member_id.hex() for member_id in self._at_risk.find_in(self.host.records)}
         return choose_polling_member(members, leader_id, at_risk_ids)

@@ -513,12 +513,14 @@ class Proposer:
     ) -> list[RolloutCandidate]:
         """Return the group's known members, including a stranded service on this host."""
         members = self._sync.census.members(group)
+        leader_id, _ = self.observed.leases.leader(group) or ("", 0)
         candidates = [
             RolloutCandidate(
                 id=bytes.fromhex(member.sys.member_id),
                 name=name,
                 zone=member.sys.zone,
                 serving=member.serving,
+                is_leader=member.sys.member_id == leader_id,
                 health=member.host_health,
                 membership_epoch=member.membership_epoch,
                 running_state=RolloutTarget(

@@ -258,7 +258,7 @@ class Lease:
             )
             return
         if self._is_holding and (reason := self._find_release_reason(orders, now)):
-            self._release(reason, now)
+            self.release(reason, now)
         self._vote(now, snapshots, alive)
         self._advance_proposer(now, snapshots, orders, alive)
         # Run both roles again, so that this member votes on the request that it has just made and
@@ -297,7 +297,8 @@ class Lease:
             0, self._fraction_to_s(JITTER_FRACTION)
         )
 
-    def _release(self, reason: str, now: float) -> None:
+    def release(self, reason: str, now: float) -> None:
+        """Give up the held lease, and do not request it again for one lease duration."""
         self.held_until = 0.0
         self.state = replace(self.state, phase=Phase.RELEASE)
         self.status_reason = f"lease released: {reason}"

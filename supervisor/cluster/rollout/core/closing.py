@@ -50,6 +50,8 @@ def build_revision(
                 rollout = rollout.with_member_skipped(member, reason, absent=True)
             return rollout
         case RolloutAction.REORDER if decision.member is not None:
+            if decision.position is not None:
+                return rollout.with_member_at(decision.member, decision.position)
             at_rest = [entry.id for entry in rollout.roster if progress.is_at_rest(entry)]
             return rollout.with_member_first(decision.member, at_rest, decision.reason)
         case _:

@@ -47,8 +47,11 @@ In both directions:
 
 - A member that fails while running anything but the base returns to the base immediately, in any
   phase, without waiting for other members.
-- A member that has never served withdraws instead of failing if another member can verify the
-  target, because the fault may lie with its host.
+- A member that has never served, or was already failing with the base, withdraws instead of failing
+  if another member can verify the target, because the fault may lie with its host. A failure with
+  the base after the turn excuses nothing, because the target may have damaged the member's data.
+- A serving leader switches after all other members. If its position is in the way, it writes a
+  revision with another order.
 - A member that reboots during its turn, before the new instance has received requests, starts the
   base first. It then repeats the switch with a warm-up.
 - A member finishes its current step before it follows a newer document. Only a rollback command or
@@ -94,6 +97,7 @@ from supervisor.cluster.rollout.core.progress import (
     is_initialized,
     is_prepared,
     is_unprepared,
+    was_failing,
 )
 from supervisor.cluster.rollout.core.steps import (
     ACTIVE_STEPS,
@@ -144,7 +148,7 @@ class RolloutAction(StrEnum):
     SKIP = "skip"  # Record that the rollout continues without a member.
     ALARM = "alarm"  # Record that an alarm fired.
     PAUSE = "pause"  # Record that the rollout is paused.
-    REORDER = "reorder"  # Record that a member moves to the front.
+    REORDER = "reorder"  # Record that a member moves to the front or to `position`.
     HAND_OVER = "hand over"  # Replace a roster that has no members left with the current members.
     # Propose the desired state again, because this member serves a different state and needs a
     # turn.
@@ -161,8 +165,8 @@ BLAMING_ACTIONS: Final = frozenset(
 class RolloutDecision:
     """An action, its reason and its arguments.
 
-    `member` is the member to skip or move to the front, and `also_skipped` lists further members to
-    skip with their reasons. `state` is the state to prepare. `out_of_rotation` means that the
+    `member` is the member to skip or to move, and `also_skipped` lists further members to skip
+    with their reasons. `state` is the state to prepare. `out_of_rotation` means that the
     service receives no traffic in the meantime. `result` is the result to close the rollout with;
     a handover uses it only if no member can take over.
     """
@@ -170,6 +174,7 @@ class RolloutDecision:
     action: RolloutAction
     reason: str
     member: MemberId | None = None
+    position: int | None = None
     also_skipped: tuple[tuple[MemberId, str], ...] = ()
     result: Result = Result.OPEN
     state: RolloutTarget | None = None
@@ -239,6 +244,8 @@ class MemberInputs:
     has_migration_hooks: bool = False
     started_release: Ident | None = None  # The release of the newest process, if it is running.
     has_served: bool = True  # Whether the service has ever been healthy on this host, in any state.
+    is_failing: bool = False  # Whether the service has stopped working and has not recovered.
+    is_leader: bool = False
     # The group's other serving members. This is empty once the service has been healthy here.
     serving_peers: frozenset[MemberId] = frozenset()
     # Whether the old and the new instance were both lost, as in a reboot, while the old one was
@@ -290,7 +297,7 @@ def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDeci
             RolloutAction.WITHDRAW_AFTER_ABSENCE, "the rollout continued without this host"
         )
     if step in ACTIVE_STEPS:
-        return _discount_never_served(_decide_active_step(rollout, me, view), rollout, me, view)
+        return _discount_broken_member(_decide_active_step(rollout, me, view), rollout, me, view)
     if rollout is None:
         return RolloutDecision(RolloutAction.WAIT, "there has been no rollout")
     if not rollout.open:
@@ -317,24 +324,34 @@ def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDeci
             me.spec_mismatch_reason or "the service was stopped or unloaded on this host",
         )
     progress = RolloutProgress(rollout, me.id, me.local_state, view)
-    return _discount_never_served(_decide_in_roster(progress, position, me), rollout, me, view)
+    return _discount_broken_member(_decide_in_roster(progress, position, me), rollout, me, view)
 
 
-def _discount_never_served(
+def _discount_broken_member(
     decision: RolloutDecision, rollout: Rollout | None, me: MemberInputs, view: View
 ) -> RolloutDecision:
     """Replace a failure with a withdrawal if it is no evidence against the target."""
-    has_served = me.has_served or me.serving or not me.local_state.report.never_served
-    if has_served or decision.action not in BLAMING_ACTIONS or rollout is None or not rollout.open:
+    if me.serving or decision.action not in BLAMING_ACTIONS or rollout is None or not rollout.open:
         return decision
+    report = me.local_state.report
     progress = RolloutProgress(rollout, me.id, me.local_state, view)
+    verifiers = progress.where(can_verify_target)
+    if report.never_served and not me.has_served:
+        cause = "has never served"
+    elif report.fails_with_base and report.step is RolloutStep.SWITCHING:
+        cause = "was already failing"
+        # A broken member relies only on later broken ones, so that they cannot all withdraw.
+        up_to_me = positions_before((rollout.position_of(me.id) or 0) + 1)
+        verifiers &= ~(progress.where(was_failing) & up_to_me)
+    else:
+        return decision
     # A serving member outside the roster takes over if all members of the roster withdraw.
     reported = {entry.id for entry in rollout.roster if progress.report(entry) is not None}
-    if not progress.where(can_verify_target) and me.serving_peers <= reported:
+    if not verifiers and me.serving_peers <= reported:
         return decision
     return RolloutDecision(
         RolloutAction.WITHDRAW,
-        f"this host has never served, so its failure does not count: {decision.reason}",
+        f"this host {cause}, so its failure does not count: {decision.reason}",
     )
 
 
@@ -346,9 +363,34 @@ def _decide_in_roster(
         decision = _decide_rollback(progress, position, me)
     else:
         decision = _decide_forward(progress, position, me)
+    is_due = decision.action in (RolloutAction.BEGIN, RolloutAction.REVERT)
+    if is_due and me.is_leader and me.carries_load:
+        decision = _yield_to_followers(progress, position, me.id) or decision
     if decision.action is RolloutAction.WAIT:
         return _decide_for_group(progress, me, decision)
     return decision
+
+
+def _yield_to_followers(
+    progress: RolloutProgress, position: int, leader: MemberId
+) -> RolloutDecision | None:
+    """Return how the leader lets the other members switch first, or None if it may switch."""
+    reachable = progress.where(RolloutProgress.is_reachable)
+    if progress.is_rolling_back:  # Members revert from last to first.
+        pending = progress.where_not(RolloutProgress.is_settled) & ~progress.blocked_positions
+        behind, last_position = positions_before(position), 0
+    else:
+        pending = progress.where_not(RolloutProgress.is_at_rest)
+        behind, last_position = ~positions_before(position), len(progress.rollout.roster) - 1
+    pending = progress.without(leader, pending & reachable)
+    if not pending:
+        return None
+    reason = f"{progress.rollout.roster[position].name} goes last because it is the leader"
+    if not pending & behind:
+        return RolloutDecision(RolloutAction.WAIT, reason)
+    if progress.is_rolling_back and progress.where_not(has_withdrawn) & ~reachable:
+        return None  # The rollback would stall until every member has acknowledged the new order.
+    return RolloutDecision(RolloutAction.REORDER, reason, member=leader, position=last_position)
 
 
 def _left_ring_since_proposal(rollout: Rollout, position: int, me: MemberInputs) -> bool:
@@ -484,7 +526,8 @@ def _finish_rollback(me: MemberInputs) -> RolloutDecision:
         return RolloutDecision(
             final_action, report.reason or f"serving again with {local_state.base}"
         )
-    if me.active_s >= policy.deadline_s or (report.never_served and me.failure_reason):
+    was_broken = report.never_served or report.fails_with_base
+    if me.active_s >= policy.deadline_s or (was_broken and me.failure_reason):
         return RolloutDecision(
             final_action,
             f"{report.reason}; rolled back to {local_state.base}, but the service is not "

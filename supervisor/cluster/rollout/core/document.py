@@ -335,6 +335,12 @@ class Rollout:
         )
         return replace(self, roster=tuple(roster), command_reason=reason)
 
+    def with_member_at(self, member: MemberId, position: int) -> Rollout:
+        """Return this rollout with a member moved to a position in the roster."""
+        roster = [entry for entry in self.roster if entry.id != member]
+        roster.insert(position, next(entry for entry in self.roster if entry.id == member))
+        return replace(self, roster=tuple(roster))
+
     def with_result(
         self,
         result: Result,

@@ -431,6 +431,11 @@ def can_verify_target(progress: RolloutProgress, entry: RosterEntry) -> bool:
     )
 
 
+def was_failing(progress: RolloutProgress, entry: RosterEntry) -> bool:
+    """Return whether the member was already failing when the rollout reached it."""
+    return (report := progress.last_report(entry)) is not None and report.fails_with_base
+
+
 def has_target(progress: RolloutProgress, entry: RosterEntry) -> bool:
     return (
         report := progress.report(entry)

@@ -5,6 +5,7 @@ The member that writes a new rollout document is called the proposer.
   included because they may still be running, but do not count towards the group size limit.
 - Members that are not serving go first, because updating them costs no capacity. The rest follow
   zone by zone. The order within a zone is random, so that the canary is not always the same host.
+  The leader goes last.
 - The base is the group's last good state. If there is none yet, it is the state that all members
   share, or each member's own state where they differ.
 
@@ -110,6 +111,7 @@ class RolloutCandidate:
     name: str
     zone: str = ""
     serving: bool = True
+    is_leader: bool = False
     health: MemberHealth = MemberHealth.ALIVE
     membership_epoch: int = 0
     running_state: RolloutTarget = ANY_STATE
@@ -138,6 +140,7 @@ def build_roster(
     members.sort(
         key=lambda member: (
             member.serving,
+            member.is_leader,
             shuffle_key(member.zone.encode()),
             shuffle_key(member.id),
         )

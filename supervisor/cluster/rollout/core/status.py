@@ -159,6 +159,12 @@ def _describe_result(rollout: Rollout) -> str:
         f"{skipped.name} was skipped: {skipped.reason}"
         for skipped in rollout.skipped[:EXAMPLES_MAX]
     ]
+    left_out = [outcome for outcome in rollout.outcomes if outcome.step == RolloutStep.WITHDRAWN]
+    if left_out and rollout.result is Result.DONE:
+        entries = [
+            f"{host.name} ({host.reason})" if host.reason else host.name for host in left_out
+        ]
+        parts.append(f"left out {_abbreviate_names(entries)}")
     if rollout.result is Result.ABORTED:
         parts.insert(0, rollout.command_reason)
     if rollout.result is Result.FAILED:

@@ -4,7 +4,7 @@ A rollout moves each member from the base (the last good state) to the target. A
 called its turn. The report is a ring record with this key and these fields:
     member/<id>/change/<service.group>
         {mark, change, attempt, step, at, serving, failed, because, began, inherited, bad,
-         initialized, never_served, proving}
+         initialized, never_served, base_failing, proving}
 
 Some keys keep older words: "mark" is the revision ID, "change" the rollout ID, "at" the running
 state, "because" the reason, "bad" a failure from an earlier rollout, and "proving" is true during
@@ -113,6 +113,7 @@ class MemberReport:
       member's turn, and that its process is running.
     - `never_served` means that the service had never been healthy on this host before the rollout
       reached it.
+    - `fails_with_base` means that the service was already failing when the rollout reached it.
     """
 
     revision_id: RevisionId = NO_REVISION_ID
@@ -128,6 +129,7 @@ class MemberReport:
     earlier_failure: tuple[str, str] | None = None
     initialized: bool = False
     never_served: bool = False
+    fails_with_base: bool = False
     in_health_check_period: bool = False  # Whether only the health-check period remains.
 
     @property
@@ -159,6 +161,8 @@ class MemberReport:
             encoded["initialized"] = True
         if self.never_served:
             encoded["never_served"] = True
+        if self.fails_with_base:
+            encoded["base_failing"] = True
         if self.in_health_check_period:
             encoded["proving"] = True
         return encode(encoded)
@@ -207,6 +211,7 @@ class MemberReport:
             earlier_failure=_parse_failed_release(fields.get("bad")),
             initialized=fields.get("initialized") is True,
             never_served=fields.get("never_served") is True,
+            fails_with_base=fields.get("base_failing") is True,
             # Older versions do not write this key, so it is inferred from their reason.
             in_health_check_period=fields.get("proving", legacy_text.is_health_check_period(reason))
             is True,

@@ -86,6 +86,7 @@ def apply_decision(
         running_state=state.classify(me.running_state),
         serving=me.carries_load,
         in_health_check_period=False,
+        fails_with_base=step is not RolloutStep.DONE and fails_with_base(state, me),
     )
     if decision.action is RolloutAction.BEGIN:
         report = replace(report, turn_began_at=me.wall_s, never_served=has_never_served(state, me))
@@ -129,7 +130,10 @@ def acknowledge_revision(local_state: LocalState, rollout: Rollout, me: MemberIn
         report = _keep_progress(report, previous)
     elif previous.rollout_id in rollout.replaced_ids:
         report = _inherit_failure(report, local_state, rollout)
-    return replace(new_state, report=report)
+    # A broken member may be restarting to catch up with the previous rollout.
+    report = replace(report, fails_with_base=previous.fails_with_base)
+    is_failing = fails_with_base(replace(new_state, report=report), me)
+    return replace(new_state, report=replace(report, fails_with_base=is_failing))
 
 
 def _keep_progress(report: MemberReport, previous: MemberReport) -> MemberReport:
@@ -167,6 +171,17 @@ def has_never_served(local_state: LocalState, me: MemberInputs) -> bool:
         me.running_state
     )
     return local_state.report.never_served and not (runs_base and me.has_served)
+
+
+def fails_with_base(local_state: LocalState, me: MemberInputs) -> bool:
+    """Return whether the service is failing before its turn, or was when its turn began."""
+    report = local_state.report
+    if report.step in ACTIVE_STEPS:
+        return report.fails_with_base
+    awaits_turn = report.step in (RolloutStep.PREPARING, RolloutStep.PREPARED)
+    if awaits_turn and not local_state.base.matches(me.running_state):
+        return False
+    return (awaits_turn and me.is_failing) or (report.fails_with_base and not me.serving)
 
 
 def find_failed_release(
@@ -212,6 +227,7 @@ def refresh_report(
     report = replace(
         report,
         never_served=has_never_served(local_state, me),
+        fails_with_base=fails_with_base(local_state, me),
         in_health_check_period=in_health_check,
         running_state=local_state.classify(me.running_state),
         serving=me.carries_load,

@@ -1,0 +1,78 @@
+"""A member that already fails with the old state is no evidence against the new one."""
+
+import pytest
+
+from supervisor.cluster.rollout.core.document import Result
+from supervisor.model.spec.spec import ServiceGroup
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_service import CRASHES
+from tests.supervisor.simulated_programs import fails
+
+pytestmark = pytest.mark.simulation
+GROUP = ServiceGroup("web", "default")
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/web/1")
+        fleet.load("t/web", strategy="rolling")
+        fleet.add_hosts(3)
+        fleet.until_serving()
+        fleet.wait(15)
+        yield fleet
+
+
+def break_hosts(fleet, hosts):
+    for host in hosts:
+        host.does("web", "run", fails(1))
+        host.exit("web", code=1)
+    fleet.wait(10)
+
+
+def get_rollout(fleet):
+    return fleet.hosts[0].inside.rollouts.get_rollout(GROUP)
+
+
+def finish_rollout(fleet):
+    fleet.until("the rollout ends", lambda: get_rollout(fleet) and not get_rollout(fleet).open)
+    return get_rollout(fleet)
+
+
+@pytest.mark.parametrize("kind", ["release", "word"])
+def test_a_good_change_succeeds_and_names_the_members_left_out(fleet, kind):
+    healthy, *broken = fleet.hosts
+    break_hosts(fleet, broken)
+    value = fleet.publish("t/web/2") if kind == "release" else "new"
+    if kind == "word":
+        healthy.ask("config apply", group=str(GROUP), body=b'word = "new"', wait_s=0)
+    rollout = finish_rollout(fleet)
+    assert (rollout.result, rollout.quarantine) == (Result.DONE, ())
+    status = healthy.ask("deploy status", group=str(GROUP))
+    for host in broken:
+        assert host.name in status["because"]
+        host.holder.forget_told("web", "run")
+    fleet.until_serving(**{kind: value})
+
+
+@pytest.mark.parametrize("broken_count", [1, 3])
+def test_a_bad_release_is_still_rolled_back(fleet, broken_count):
+    break_hosts(fleet, fleet.hosts[:broken_count])
+    release = fleet.publish("t/web/2", CRASHES)
+    rollout = finish_rollout(fleet)
+    assert rollout.result is Result.ROLLED_BACK
+    assert [str(entry.release) for entry in rollout.quarantine] == [release]
+
+
+@pytest.mark.parametrize("position", [0, 2])
+def test_a_fix_succeeds_if_it_repairs_one_of_the_broken_members(fleet, position):
+    break_hosts(fleet, fleet.hosts)
+    release = fleet.publish("t/web/2")
+    fleet.step_until("the rollout begins", lambda: get_rollout(fleet))
+    name = get_rollout(fleet).roster[position].name
+    host = next(host for host in fleet.hosts if host.name == name)
+    records = host.inside.services["web"].records
+    fleet.step_until("it switches", lambda: str(records.current.choice.release) == release)
+    host.holder.forget_told("web", "run")
+    assert finish_rollout(fleet).result is Result.DONE
+    assert host.serves(release=release)
