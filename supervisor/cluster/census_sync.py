@@ -138,7 +138,7 @@ class CensusSync(HostPart):
         return tuple(
             member
             for service in self._host.services.values()
-            if (member := service.published.last_member) is not None
+            if (member := service.published.last_member or service.published.inactive_member)
         )
 
     # Publishing to the ring

@@ -17,12 +17,14 @@ from hart.installed.tree import InstalledPackage
 from steadlib.linux.account import Account
 from supervisor.base.journal.writer import Level
 from supervisor.model.groups.census import (
+    Census,
     ConfigReport,
     FileReport,
     GroupMember,
     ServiceFailure,
     TurnReport,
 )
+from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.lifecycle.events import Event, ServiceEvent, ServiceHealth
 from supervisor.model.lifecycle.job_runs import Run
 from supervisor.model.lifecycle.last_good import LocalRollback
@@ -124,7 +126,7 @@ class RestartTurn(Protocol):
     def is_reserved(self) -> bool: ...
     @property
     def wait_reason(self) -> str: ...
-    def request(self, cause: str) -> bool: ...
+    def request(self, cause: str, *, is_failover: bool = False) -> bool: ...
     def cancel_request(self) -> None: ...
 
 
@@ -206,7 +208,16 @@ class Configuration(Protocol):
     def is_applied(self) -> bool: ...
     @property
     def lacks_strict_bind(self) -> bool: ...
+    @property
+    def next_document(self) -> ConfigDocument | None: ...
     def render(self, prepared: PreparedRelease, *, waiting: bool) -> Rendering: ...
+    def render_dry_run(
+        self,
+        prepared: PreparedRelease,
+        document: ConfigDocument | None,
+        *,
+        census: Census | None = None,
+    ) -> Rendering: ...
     def write_files(self, prepared: PreparedRelease, rendering: Rendering) -> None: ...
     def record_render_error(self, error: Exception) -> None: ...
 
@@ -232,6 +243,8 @@ class StartPreparation(Protocol):
 
     blocked_reason: str
     is_waiting: bool
+
+    def find_package(self) -> InstalledPackage | None: ...
 
 
 class FileChanges(Protocol):
@@ -295,6 +308,7 @@ class ServicePort(Protocol):
     current_operation: ServiceTask
     rollout_check_period_s: float | None
     is_unloading: bool
+    out_of_rotation_reason: str
 
     def use_run(self, run: ServiceRun) -> None: ...
     def end_warm_up(self) -> None: ...

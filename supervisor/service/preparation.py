@@ -158,6 +158,7 @@ class Preparation(ServicePart):
         await service.host.depots.run_install_hooks(
             package, service.spec.hook_timeouts.get("install")
         )
+        service.published.update()  # Its peers can list the service once it has a release.
         self._require_dependencies()
         self.require_leader()
         prepared = cached or self._prepare_and_cache_release(package, read_at)
@@ -268,7 +269,11 @@ class Preparation(ServicePart):
     @property
     def is_release_missing(self) -> bool:
         """Whether the release that the spec requires has yet to be installed."""
-        return self._service.host.installed_packages.find(self._choose_ident()) is None
+        return self.find_package() is None
+
+    def find_package(self) -> InstalledPackage | None:
+        """Return the release that the next start would run, if it is installed."""
+        return self._service.host.installed_packages.find(self._choose_ident())
 
     @property
     def is_fetching(self) -> bool:

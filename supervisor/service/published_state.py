@@ -6,17 +6,19 @@ carries the status of the channel, the set of releases from which the group rece
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from zlib import crc32
 
 from hart.ident import Ident
+from steadlib.errors import SteadError
 from steadlib.limits import CRASH_LOOP_FAILURES
 from supervisor.base import clock
 from supervisor.model.groups.census import GroupMember, stamp_state_change
 from supervisor.model.groups.web_table import TrafficSplit
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
 from supervisor.model.template_rendering.disclosure import public_exports
-from supervisor.model.template_rendering.rendering import build_own_member
+from supervisor.model.template_rendering.rendering import build_own_member, read_exports
 from supervisor.service.interfaces import ServicePort
 
 
@@ -30,6 +32,9 @@ class PublishedState:
     def __init__(self, service: ServicePort) -> None:
         self._service = service
         self.last_member: GroupMember | None = None  # The entry that was last published.
+        self.inactive_member: GroupMember | None = None  # What is published in its absence.
+        # It runs while the service is restarting, and limits how long its clients wait for it.
+        self._restart_timer: asyncio.TimerHandle | None = None
         self.channel_head = ""
         self.hold_reason = ""
         self.depot_unreachable = False
@@ -73,7 +78,12 @@ class PublishedState:
         service, machine, run = self._service, self._service.machine, self._service.run
         if machine.serving:
             run.record_startup_time(machine.up_since)
+        self._track_restart()
         member = self.member
+        inactive_member = self._build_inactive_member() if member is None else None
+        if inactive_member != self.inactive_member:
+            self.inactive_member = inactive_member
+            service.host.sync.service_changed(immediately=False)
         if member is not None:
             now = clock.wall()
             state_since = now - (clock.now() - machine.state_since)  # Convert to a Unix time.
@@ -90,6 +100,46 @@ class PublishedState:
             save = service.records.save_later if has_crashed else service.records.save
             save(serving=is_serving)
         service.host.sync.service_changed(immediately=has_stopped_serving and not has_crashed)
+
+    def _track_restart(self) -> None:
+        """Note when a serving member begins to restart, and when it has recovered or failed to."""
+        service, machine = self._service, self._service.machine
+        is_expected_back = (
+            not service.serving
+            and machine.is_expected_to_serve
+            and not service.out_of_rotation_reason
+        )
+        if not is_expected_back and self._restart_timer is not None:
+            self._restart_timer.cancel()
+            self._restart_timer = None
+        elif is_expected_back and self.last_member is not None and self.last_member.serving:
+            self._restart_timer = asyncio.get_running_loop().call_later(
+                service.spec.policy.deadline_s, self._end_overdue_restart
+            )
+
+    def _end_overdue_restart(self) -> None:
+        self._restart_timer = None
+        self.update()
+
+    def _build_inactive_member(self) -> GroupMember | None:
+        """Describe a loaded service that is stopped or has yet to render its files."""
+        service, host, spec = self._service, self._service.host, self._service.spec
+        if service.is_unloading or spec.is_job:
+            return None
+        try:
+            if (package := service.preparation.find_package()) is None:
+                return None
+            exports = read_exports(host, spec, package, service.configuration.next_document)
+        except (SteadError, OSError):
+            return self.inactive_member  # The start reports the error.
+        return GroupMember(
+            group=spec.service_group,
+            pkg=package.ident,
+            sys=host.sys,
+            exports=exports,
+            state=str(service.machine.state),
+            is_inactive=True,
+        )
 
     @property
     def member(self) -> GroupMember | None:
@@ -119,6 +169,7 @@ class PublishedState:
         return replace(
             member,
             serving=service.serving,
+            is_restarting=self._restart_timer is not None,
             state=str(state),
             # A checksum of the start ID, by which other hosts notice a restart.
             instance_id=crc32(run.process.start_id.encode()) if state is ServiceState.READY else 0,

@@ -267,8 +267,8 @@ def describe_status(service: Service, *, brief: bool = False) -> str:
         parts += list_conflicts(service)
     if not brief:
         parts += quote_log_lines(service.start_log.displayed_lines)
-    if service.turn.wait_reason:
-        parts.append(service.turn.wait_reason)
+    if wait_reason := service.turn.wait_reason or service.reconfiguration.delay.wait_reason:
+        parts.append(wait_reason)
     if service.unhealthy_restarter.no_restart_reason:
         parts.append(service.unhealthy_restarter.no_restart_reason)
     if not brief:

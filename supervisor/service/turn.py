@@ -32,6 +32,7 @@ class Turn(ServicePart):
         step = TurnStep.ACTIVE if record.holds_turn else TurnStep.IDLE
         self._state = TurnState(report=TurnReport(record.turn_round, step), began_at=clock.now())
         self._cause = ""  # The reason why the service wants a turn, or "" if it wants none.
+        self._failover_since = inf
         self._reserved_until = -inf
         self._created_at = self._reason_changed_at = clock.now()
         self._members: tuple[GroupMember, ...] = ()  # The group at the last decision.
@@ -60,9 +61,16 @@ class Turn(ServicePart):
         waited_s = clock.now() - self._reason_changed_at
         return bool(self.wait_reason) and waited_s >= self._service.spec.policy.progress_s
 
-    def request(self, cause: str) -> bool:
-        """Return whether the service may restart now. If not, it is rerendered when it may."""
+    def request(self, cause: str, *, is_failover: bool = False) -> bool:
+        """Return whether the service may restart now. If not, it is rerendered when it may.
+
+        `is_failover` is true if the restart replaces a member that is gone.
+        """
         if self._needs_turn:
+            if not self._cause:
+                self._failover_since = inf
+            if is_failover:
+                self._failover_since = min(self._failover_since, clock.now())
             self._cause = cause
             self._decide()
         if self._may_restart:
@@ -166,6 +174,7 @@ class Turn(ServicePart):
             policy=service.spec.policy,
             now=clock.now(),
             wants_turn=self._wants_turn,
+            failover_since=self._failover_since if self._cause else inf,
             is_reserved=self.is_reserved,
             is_healthy=is_healthy or is_stopped,
             has_failed=service.machine.outage is not None or bool(service.failing_processes),

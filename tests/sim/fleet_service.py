@@ -34,6 +34,13 @@ LIBRARY: Final[Mapping[str, str]] = {"hooks/run": ""}  # This package is not a s
 CRASHES: Final[Mapping[str, str]] = {
     "config/service.json": CONFIG.replace("{{toJson cfg.crash}}", "true")
 }
+PEERS: Final = "{{#eachAlive svc.members}}{{sys.ip}} {{/eachAlive}}"
+
+
+def extend_config(**templates: str) -> dict[str, str]:
+    """Return the files of a service that also renders these templates, and restarts for them."""
+    members = "".join(f'"{key}": "{template}", ' for key, template in templates.items())
+    return {"config/service.json": "{" + members + CONFIG.removeprefix("{")}
 
 
 @dataclass(slots=True, kw_only=True)

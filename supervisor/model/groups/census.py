@@ -6,6 +6,8 @@ A ring is a cluster of supervisors, and a service group is a set of instances of
 - A bind, which is a service's dependency on another group, uses only serving members on hosts that
   are alive or suspect, and sees only their exported values. A member is serving if it is ready and
   passes its health check, if it has one.
+- A member is inactive if it is loaded, but is stopped or has yet to render its files. Only
+  templates see such a member.
 - Members on an unreachable host remain in the census, marked as unreachable, until the ring forgets
   the host.
 - Members are sorted by ID, so all hosts agree on which member is first.
@@ -18,7 +20,7 @@ ring. This module performs no I/O.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -188,6 +190,8 @@ class GroupMember:
     failure: ServiceFailure | None = None
     turn: TurnReport | None = None  # None for older versions of Stead, which take no turns.
     awaits_balancer: bool = False  # True if it is ready, but a load balancer sends it no requests.
+    is_inactive: bool = False
+    is_restarting: bool = False  # True if it has just served, and is expected to serve again soon.
     # A cache of the member's template data, used by template_rendering/core/context.py.
     template_data_cache: dict[bool | None, Any] = field(
         default_factory=dict, init=False, repr=False, compare=False
@@ -207,6 +211,7 @@ class GroupMember:
             self.sys,
             self.exports,
             self.serving,
+            self.is_restarting,
             self.incarnation,
             self.host_health,
         )
@@ -263,6 +268,8 @@ class Census:
 
     groups: Mapping[str, tuple[GroupMember, ...]] = field(default_factory=dict)
     visible_states: Mapping[str, tuple[object, ...]] = field(default_factory=dict)
+    # The inactive members by group. They are not in `groups`.
+    inactive: Mapping[str, tuple[GroupMember, ...]] = field(default_factory=dict)
     # The leader's member ID and lease token, by group.
     leaders: Mapping[str, tuple[str, int]] = field(default_factory=dict)
     # The highest round that a member of each group has published (see turns.py).
@@ -295,6 +302,14 @@ class Census:
             member
             for member in self.members(group)
             if member.serving and member.host_health in REACHABLE
+        )
+
+    def available_members(self, group: ServiceGroup | str) -> tuple[GroupMember, ...]:
+        """Return the members that serve or are restarting, and whose hosts are reachable."""
+        return tuple(
+            member
+            for member in self.members(group)
+            if (member.serving or member.is_restarting) and member.host_health in REACHABLE
         )
 
     def visible_state(self, group: ServiceGroup | str) -> tuple[object, ...]:
@@ -380,13 +395,30 @@ def _apply_member_changes(
         start = bisect_left(members, member_id, key=get_member_id)
         exists = start < len(members) and members[start].sys.member_id == member_id
         end = start + 1 if exists else start
-        if member is None:
+        if member is None or member.is_inactive:
             del members[start:end]
             del template_states[start:end]
         else:
             members[start:end] = [member]
             template_states[start:end] = [member.template_state]
     return edited
+
+
+def _update_inactive(
+    inactive: Mapping[str, tuple[GroupMember, ...]], changes: Mapping[MemberKey, GroupMember | None]
+) -> dict[str, tuple[GroupMember, ...]]:
+    edited = {
+        name: [
+            member
+            for member in inactive.get(name, ())
+            if (name, get_member_id(member)) not in changes
+        ]
+        for name in dict.fromkeys(name for name, _ in changes)
+    }
+    for (name, _), member in changes.items():
+        if member is not None and member.is_inactive:
+            insort(edited[name], member, key=get_member_id)
+    return {name: tuple(members) for name, members in {**inactive, **edited}.items() if members}
 
 
 def update_census(census: Census, changes: Mapping[MemberKey, GroupMember | None]) -> Census:
@@ -397,7 +429,8 @@ def update_census(census: Census, changes: Mapping[MemberKey, GroupMember | None
     edited = _apply_member_changes(census, changes)
     groups = dict(census.groups)
     states = dict(census.visible_states)
-    has_changed = False
+    inactive = _update_inactive(census.inactive, changes)
+    has_changed = inactive != census.inactive
     for name, (members, template_states) in edited.items():
         group = tuple(members)
         if group != census.members(name):
@@ -415,6 +448,7 @@ def update_census(census: Census, changes: Mapping[MemberKey, GroupMember | None
         if member is not None and member.turn is not None and member.is_reachable:
             rounds[name] = max(rounds.get(name, 0), member.turn.round)
     return Census(
+        inactive=inactive,
         highest_rounds=rounds,
         rebooting=census.rebooting,
         network=census.network,

@@ -8,8 +8,8 @@ describes itself or one of its services. A host's health is its state in the rin
 - An invalid fact is skipped, counted and reported once.
 - After a host returns from an absence, its members do not count as serving until it publishes their
   facts again.
-- A rebooted host withdraws its members until their packages are prepared. They are kept in
-  `Census.rebooting` meanwhile.
+- The members of a rebooted host are inactive or withdrawn until their packages are prepared. Their
+  earlier state is kept in `Census.rebooting` meanwhile.
 - Members that this host reaches through the private network get their tunnel addresses.
 
 This module performs no I/O.
@@ -134,7 +134,8 @@ class CensusCache:
                 for key, member in superseded.items()
                 if not screen or key in old_members
             }
-            rebooting = {key: rebooting[key] for key in rebooting if key not in host_members}
+            active = {key for key, member in host_members.items() if not member.is_inactive}
+            rebooting = {key: rebooting[key] for key in rebooting if key not in active}
             if rebooting and health not in (None, MemberHealth.DEPARTED):
                 self._rebooting[host] = rebooting
         if changes:
@@ -218,6 +219,7 @@ def find_superseded(
         member
         for record, member in old_facts.values()
         if isinstance(member, GroupMember)
+        and not member.is_inactive
         and any(later.version.major > record.version.major for later in records.history(record.key))
     )
 
@@ -240,5 +242,7 @@ def apply_host_state(member: GroupMember, health: MemberHealth, *, is_stale: boo
     `is_stale` is true if the fact was published before the host's latest absence from the ring.
     """
     if is_stale:
-        return replace(member, host_health=health, serving=False, state="", health="")
+        return replace(
+            member, host_health=health, serving=False, is_restarting=False, state="", health=""
+        )
     return member if member.host_health is health else replace(member, host_health=health)

@@ -9,6 +9,8 @@ settings that it supports but older versions of Stead ignore.
 - Only configuration values that the package exports are published.
 - A fact can describe only its author, because the member ID and group are taken from its key.
 - Types and limits are validated, and an invalid fact produces a descriptive error.
+- The fact of an inactive member is wrapped in a table, so that older versions skip it. They would
+  wait for that member in rollouts. A separate key would let the member vanish between two records.
 - Unknown fields are ignored, because a newer version may add fields.
 
 The keys of a fact are shared with older versions of Stead, so some keep older names. For example,
@@ -60,6 +62,7 @@ from supervisor.model.spec.update_policy import NEWER_SETTINGS, Policy
 
 STATE_NAME_MAX: Final = 32  # The maximum length of a state name. Newer versions may add states.
 SERVICE_FACT_PREFIX: Final = "service/"  # The prefix of a service fact's name.
+INACTIVE_KEY: Final = "inactive"
 HOST_FACT_NAME: Final = "host"  # The name of the host fact.
 # In `HostVersion.supported_features`, this token means that the host keeps group histories and can
 # perform restores.
@@ -158,30 +161,29 @@ def encode_facts(
 def encode_service_fact(member: GroupMember) -> bytes:
     """Encode a service fact. As in all ring records, exported dates become strings."""
     report = member.config_report
-    return encode(
-        {
-            "pkg": str(member.pkg),
-            "sys": shallow_dict(member.sys),
-            "exports": to_serializable(member.exports),
-            "serving": member.serving,
-            "incarnation": member.incarnation,
-            "state": member.state,
-            "health": member.health,
-            "strategy": member.strategy,
-            "took_s": member.startup_duration_s,
-            "drains_s": member.drain_s,
-            **_encode_optional_settings(member),
-            **_encode_optional_status(member),
-            **_encode_turn(member),
-            **_encode_firewall(member),
-            "config": {
-                "revision": report.revision,
-                "in_force": report.active_revision,
-                "outcome": str(report.outcome),
-                "because": one_line(report.failure_reason, FACT_REASON_MAX),
-            },
-        }
-    )
+    fact = {
+        "pkg": str(member.pkg),
+        "sys": shallow_dict(member.sys),
+        "exports": to_serializable(member.exports),
+        "serving": member.serving,
+        "incarnation": member.incarnation,
+        "state": member.state,
+        "health": member.health,
+        "strategy": member.strategy,
+        "took_s": member.startup_duration_s,
+        "drains_s": member.drain_s,
+        **_encode_optional_settings(member),
+        **_encode_optional_status(member),
+        **_encode_turn(member),
+        **_encode_firewall(member),
+        "config": {
+            "revision": report.revision,
+            "in_force": report.active_revision,
+            "outcome": str(report.outcome),
+            "because": one_line(report.failure_reason, FACT_REASON_MAX),
+        },
+    }
+    return encode({INACTIVE_KEY: fact} if member.is_inactive else fact)
 
 
 def _encode_optional_settings(member: GroupMember) -> dict[str, object]:
@@ -234,6 +236,8 @@ def _encode_turn(member: GroupMember) -> dict[str, object]:
         values["round"] = member.turn.round
         if member.turn.step is not TurnStep.IDLE:
             values["turn"] = str(member.turn.step)
+    if member.is_restarting:
+        values["restarting"] = True
     if member.awaits_balancer:
         values["awaits_balancer"] = True
     return values
@@ -279,6 +283,8 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
     if owner is None or record.body is None:
         raise FormatError(record.key, "is not a service record")
     fact = Fields(decode(record.body, thing=record.key, limit=RING_FACT_MAX), record.key)
+    if is_inactive := INACTIVE_KEY in fact:
+        fact = fact.subtable(INACTIVE_KEY)
     report = fact.subtable("config")
     outcome = _read_short_text(report, "outcome")
     if outcome not in set(UpdateOutcome):  # A newer version may report other outcomes.
@@ -316,6 +322,8 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
         file_reports_by_name=file_reports.from_wire(fact.table.get("files")),
         turn=_parse_turn(fact),
         awaits_balancer=fact.table.get("awaits_balancer") is True,
+        is_inactive=is_inactive,
+        is_restarting=fact.table.get("restarting") is True,
         config_report=ConfigReport(
             revision=report.integer("revision"),
             active_revision=report.integer("in_force"),

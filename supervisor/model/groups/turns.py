@@ -15,6 +15,9 @@ There is no lock. Each member publishes a round number and a step (`TurnReport`)
 A stale report only overstates the count, so the limit holds in a partition. Members that are down
 for other reasons do not use up the limit as long as half of the others keep serving.
 
+A failover, which replaces a lost member in the service's files, does not wait for that half. A lost
+host looks like a partition, so both sides may then restart, and only FAILOVER_STAGGER_S parts them.
+
 A rollout orders its own turns (see rollout/core/decide.py) and has priority. Its member announces
 the step ROLLOUT, waiting members give up their places, and it begins once no other turn is left.
 
@@ -38,6 +41,7 @@ from supervisor.model.spec.update_policy import Policy
 # How long members yield to a rollout after one of its turns. This bridges the gap to its next turn,
 # in which a new round would cost one write on every member.
 ROLLOUT_GAP_S: Final = 5.0
+FAILOVER_STAGGER_S: Final = 30.0
 HELD_STEPS: Final = frozenset({TurnStep.ACTIVE, TurnStep.FAILED})
 
 
@@ -60,6 +64,7 @@ class TurnInputs:
     policy: Policy
     now: float
     wants_turn: bool = False
+    failover_since: float = inf  # The time since which it wants the turn for a failover.
     is_reserved: bool = False  # Whether it wants the turn for a reboot that has yet to begin.
     is_healthy: bool = True  # Whether it serves with its latest files, also at its load balancers.
     has_failed: bool = False
@@ -255,8 +260,19 @@ def _find_turn_blocker(state: TurnState, inputs: TurnInputs, others: Sequence[Gr
     if len(disrupted) >= limit:
         return f"{disrupted[0]}, and at most {limit} may be unavailable"
     unavailable_count = len(disrupted) + len(down)
-    if unavailable_count >= limit and 2 * unavailable_count > len(others):
-        return f"{down[0]}, and at least half of the other hosts must be serving"
+    if unavailable_count < limit or 2 * unavailable_count <= len(others):
+        return ""
+    return _find_minority_blocker(inputs, others, down[0])
+
+
+def _find_minority_blocker(inputs: TurnInputs, others: Sequence[GroupMember], outage: str) -> str:
+    """Return why a member must wait while most of the others are down, or "" if it need not."""
+    if inputs.failover_since == inf:
+        return f"{outage}, and at least half of the other hosts must be serving"
+    if inputs.now < inputs.failover_since + FAILOVER_STAGGER_S:
+        for member in others:
+            if not member.is_reachable and member.sys.member_id < inputs.member_id:
+                return f"{member.sys.hostname} is unreachable and may be restarting"
     return ""
 
 

@@ -248,6 +248,17 @@ class StateMachine:
         return self.state is ServiceState.READY and self.known_health is ServiceHealth.HEALTHY
 
     @property
+    def is_expected_to_serve(self) -> bool:
+        """Whether the service is on its way to serving, and nothing suggests that it will fail."""
+        return (
+            self.should_run
+            and not self.serving
+            and (self.state is not ServiceState.READY or self.health is ServiceHealth.UNKNOWN)
+            and self.consecutive_failures < CRASH_LOOP_FAILURES
+            and not self.missed_deadlines
+        )
+
+    @property
     def is_starting_up(self) -> bool:
         """Whether the process runs but has not been ready yet, so that a signal might kill it."""
         return self.state is ServiceState.STARTING and self.warm_up_span is None

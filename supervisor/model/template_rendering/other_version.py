@@ -35,6 +35,7 @@ MEMBERS: Final = "members"
 LEADER: Final = "leader"
 # The value of `sys.version` in the releases that do not record which version rendered the files.
 FIRST_VERSION: Final = "0.1.0"
+VERSIONS_WITHOUT_MEMBERSHIP: Final = (FIRST_VERSION, "0.2.0")  # All their files list who serves.
 
 
 class RenderedFiles(Protocol):
@@ -162,7 +163,8 @@ def compute_version_digests(
     prepared: PreparedRelease, rendering: Rendering, version: str
 ) -> dict[str, str]:
     """Return the digests that the files would have with another value of `sys.version`."""
-    files = prepared.templates.render(replace_version(rendering.context, version))
+    membership = None if version in VERSIONS_WITHOUT_MEMBERSHIP else rendering.membership
+    files = prepared.templates.render(replace_version(rendering.context, version), membership)
     return compute_file_digests(files, term=rendering.term)
 
 

@@ -66,6 +66,7 @@ from supervisor.model.spec.spec import ServiceSpec, Topology
 from supervisor.model.template_rendering.config_fallback import AcceptedConfig, apply_newest_valid
 from supervisor.model.template_rendering.core.context import TemplateData, collect_exports
 from supervisor.model.template_rendering.core.inputs import RenderInputs
+from supervisor.model.template_rendering.core.membership import select_membership_paths
 from supervisor.model.template_rendering.hook_names import balancer_kind
 from supervisor.model.template_rendering.secret_values import (
     NO_SECRETS,
@@ -208,6 +209,7 @@ class Rendering:
     files: Mapping[str, bytes]
     digests: Mapping[str, str]
     inputs: RenderInputs | None  # None unless the schema marks keys that need no restart.
+    membership: Mapping[str, Any] = field(default_factory=dict)  # See core/membership.py.
     term: int = 0  # This member's lease token as rendered, or 0 if it is not the leader.
     # Whether the templates received empty values because there is no leader.
     has_placeholder_leader: bool = False
@@ -241,6 +243,12 @@ def prepare_release(
         if metadata.schema
         else None
     )
+    processes = parse_processes(settings, new_privileges=spec.new_privileges, subject=source_name)
+    membership_paths = select_membership_paths(
+        templates.templates,
+        is_habitat_package=not metadata.strict_templates,
+        has_workers=any(process.schedule is None for process in processes.values()),
+    )
     base_env = clean_environment(host.environ, account)
     return PreparedRelease(
         package=package,
@@ -251,7 +259,7 @@ def prepare_release(
             **host.installed_packages.environment(package, base_env),
             **build_role_environment(spec.aws_role, host.root.service(spec.name)),
         },
-        templates=templates,
+        templates=replace(templates, membership_paths=membership_paths),
         probes=probes,
         plan=build_service_plan(
             spec,
@@ -273,9 +281,7 @@ def prepare_release(
         hook_timeouts=timeouts,
         data_mount=build_data_mount(host.root, spec, package),
         private_view=build_private_view(host.root, spec, package, account),
-        processes=parse_processes(
-            settings, new_privileges=spec.new_privileges, subject=source_name
-        ),
+        processes=processes,
         listen=parse_listen(settings, thing=source_name),
         receives_routes=Fields(settings, source_name).flag("routes", False),
         assets=parse_assets(settings, subject=source_name),

@@ -8,7 +8,10 @@ starts processes.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 
+from hart.config.layers import host_layers, layered
+from hart.installed.tree import InstalledPackage
 from hart.runtime.package_view import PackageView
 from steadlib.errors import InputError, TemplateError
 from supervisor.model.groups.census import Census, GroupMember, with_service_address
@@ -20,6 +23,7 @@ from supervisor.model.template_rendering.core import context
 from supervisor.model.template_rendering.core.binds import get_visible_census
 from supervisor.model.template_rendering.core.context import TemplateData
 from supervisor.model.template_rendering.core.inputs import compute_render_inputs
+from supervisor.model.template_rendering.core.membership import build_membership
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
     RenderHost,
@@ -28,6 +32,7 @@ from supervisor.model.template_rendering.release import (
     defines_web_key,
     merge_and_validate_config,
     redact_error,
+    refuse_non_finite,
 )
 from supervisor.model.template_rendering.secret_values import (
     SecretValues,
@@ -58,8 +63,20 @@ def render_release(
     """
     cfg, origins = merge_and_validate_config(host, spec, prepared, document, secrets)
     data = build_context(host, spec, prepared, cfg, census=census, binds=binds, secrets=secrets)
+    is_habitat_package = not prepared.package.metadata.strict_templates
+    get_membership = partial(
+        build_membership, census=census, binds=binds, is_habitat_package=is_habitat_package
+    )
+    membership, has_placeholder_leader = get_membership(data), False
     try:
-        data, files, has_placeholder_leader = render_files(prepared, data, was_leader=was_leader)
+        try:
+            files = prepared.templates.render(data, membership)
+        except TemplateError:
+            if not was_leader or data["svc"]["leader"] is not None:
+                raise
+            data = context.without_leader(data)
+            membership, has_placeholder_leader = get_membership(data), True
+            files = prepared.templates.render(data, membership)
     except InputError as error:
         raise redact_error(host, error, prepared, cfg, secrets) from None
     reload_keys = prepared.schema.reloads() if prepared.schema is not None else set[str]()
@@ -74,12 +91,16 @@ def render_release(
     term = data["svc"]["leader_term"] if data["svc"]["me"]["leader"] else 0
     digests = compute_file_digests(files, term=term)
     secret_paths = find_secret_files(
-        cfg, secrets, files, lambda other: prepared.templates.render({**data, "cfg": other})
+        cfg,
+        secrets,
+        files,
+        lambda other: prepared.templates.render({**data, "cfg": other}, membership),
     )
     return Rendering(
         cfg=cfg,
         origins=origins,
         context=data,
+        membership=membership,
         files=files,
         digests=digests,
         inputs=inputs,
@@ -87,19 +108,6 @@ def render_release(
         has_placeholder_leader=has_placeholder_leader,
         secret_paths=secret_paths,
     )
-
-
-def render_files(
-    prepared: PreparedRelease, data: TemplateData, *, was_leader: bool
-) -> tuple[TemplateData, dict[str, bytes], bool]:
-    """Return the context used, the files, and whether a placeholder leader was needed."""
-    try:
-        return data, prepared.templates.render(data), False
-    except TemplateError:
-        if not was_leader or data["svc"]["leader"] is not None:
-            raise
-    data = context.without_leader(data)
-    return data, prepared.templates.render(data), True
 
 
 def build_context(
@@ -176,3 +184,19 @@ def build_own_member(
         policy=spec.policy if is_rolling else None,
         web=build_web_table(spec, prepared, cfg),
     )
+
+
+def read_exports(
+    host: RenderHost, spec: ServiceSpec, package: InstalledPackage, document: ConfigDocument | None
+) -> dict[str, object]:
+    """Return the exports of a service that has not been prepared, without validating them."""
+    metadata = package.metadata
+    if not metadata.exports:
+        return {}
+    user_file = host.root.user_config(spec.name)
+    layers = host_layers(package.ident, metadata.default_config, spec.name, host.environ, user_file)
+    if document is not None:
+        layers.append(("group", document.parse_table(spec.service_group)))
+    cfg, _ = layered(layers)
+    refuse_non_finite(cfg, str(spec.service_group))
+    return context.collect_exports(metadata, cfg)

@@ -43,6 +43,7 @@ class Templates:
     templates: Mapping[str, Template]
     run_file: bytes | None
     uses_peers: bool = True  # Whether any template may read other members of the service's group.
+    membership_paths: frozenset[str] = frozenset()  # See core/membership.py.
 
     @property
     def hooks(self) -> frozenset[str]:
@@ -50,13 +51,21 @@ class Templates:
             path.removeprefix("hooks/") for path in self.templates if path.startswith("hooks/")
         )
 
-    def render(self, context: Mapping[str, object]) -> dict[str, bytes]:
+    def may_read(self, *keys: str) -> bool:
+        return any(template.may_read(*keys) for template in self.templates.values())
+
+    def render(
+        self, context: Mapping[str, object], membership: Mapping[str, object] | None = None
+    ) -> dict[str, bytes]:
         """Return the rendered files by path, or raise TemplateError or LimitError.
 
+        For the files in `membership_paths`, `membership` overrides the context.
         Nothing is written to disk.
         """
+        replaced = {**context, **(membership or {})}
         rendered = {
-            path: template.render(context).encode() for path, template in self.templates.items()
+            path: template.render(replaced if path in self.membership_paths else context).encode()
+            for path, template in self.templates.items()
         }
         run = rendered.get("hooks/run", self.run_file)
         if run is None:

@@ -54,7 +54,7 @@ def check_lock(host: ServicesHost) -> Iterator[Symptom]:
 
 
 def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:
-    """Yield a `Symptom` for each missing configuration, outdated rollout and stalled restart.
+    """Yield a `Symptom` for each missing configuration, outdated rollout and restart problem.
 
     The symptoms name no host, so that the members of a group share one incident.
     """
@@ -82,6 +82,14 @@ def check_unapplied_changes(host: ServicesHost) -> Iterator[Symptom]:
                     f"stead --on {hostname} rollout start {group} --release {service.release}"
                 ),
                 report_after_s=UNHEALTHY_DELAY_S,
+            )
+        if reason := service.reconfiguration.delay.incident_reason:
+            yield Symptom(
+                kind=IncidentKind.DEGRADED,
+                group=group,
+                topic="repeated restarts",
+                failure=ServiceFailure(reason=f"{hostname}: {reason}", since=now),
+                next_step="repair or unload the member that keeps changing; stead events shows it",
             )
         if service.turn.is_stalled:
             yield Symptom(

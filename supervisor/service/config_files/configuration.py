@@ -101,6 +101,13 @@ class ServiceConfiguration:
             )
         return ""
 
+    @property
+    def next_document(self) -> ConfigDocument | None:
+        """The configuration that the next start tries first. Raises NotFoundError if it is lost."""
+        service = self._service
+        configs, pin = service.host.group_configs, service.records.current.pin
+        return configs.candidates(service.spec.service_group, pinned_version=pin)[0]
+
     def _detect_lost_version(self) -> None:
         """Notice once that the group's history ends before the version that the service last ran.
 
@@ -233,7 +240,11 @@ class ServiceConfiguration:
         return accepted.result
 
     def render_dry_run(
-        self, prepared: PreparedRelease, document: ConfigDocument | None
+        self,
+        prepared: PreparedRelease,
+        document: ConfigDocument | None,
+        *,
+        census: Census | None = None,
     ) -> Rendering:
         """Render the files of another release or configuration as a dry run.
 
@@ -241,12 +252,13 @@ class ServiceConfiguration:
         """
         service, host, spec = self._service, self._service.host, self._service.spec
         secrets = service.secrets.get_values(starting=True)
+        census = census or host.census
         # Validate first, so that an invalid configuration is rejected regardless of the binds.
         merge_and_validate_config(host, spec, prepared, document, secrets)
         bound_members, _ = resolve_binds(
             spec,
             prepared.package.metadata,
-            host.census,
+            census,
             service.run.bound_members,
             is_waiting_to_start=False,
         )
@@ -256,7 +268,7 @@ class ServiceConfiguration:
                 spec,
                 prepared,
                 document=document,
-                census=host.census,
+                census=census,
                 binds=bound_members,
                 secrets=secrets,
             )

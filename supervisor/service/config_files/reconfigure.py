@@ -24,6 +24,7 @@ from steadlib.errors import SteadError
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
 from supervisor.model.spec.spec import Strategy
 from supervisor.model.template_rendering.core import restart_or_reload
+from supervisor.model.template_rendering.core.membership import list_member_keys
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
 from supervisor.model.template_rendering.core.timing import (
     Change,
@@ -39,6 +40,7 @@ from supervisor.model.template_rendering.other_version import (
     is_caused_by_upgrade,
 )
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
+from supervisor.service.config_files.restart_delay import RestartDelay
 from supervisor.service.interfaces import ServicePart, ServicePort
 
 
@@ -51,6 +53,7 @@ class Reconfiguration(ServicePart):
 
     def __init__(self, service: ServicePort) -> None:
         self._service = service
+        self.delay = RestartDelay(service)
         self._hook_task: asyncio.Task[None] | None = None
         self.is_hook_running = False
         self.is_hook_postponed = False  # Whether the hook waits for the process to be ready.
@@ -139,6 +142,7 @@ class Reconfiguration(ServicePart):
         if self.has_lost_leadership:
             reason = self._describe_lost_leadership(str(error))
             return ServiceEvent(event=Event.RESTART, reason=reason)
+        self.delay.cancel()
         self._release_turn_request()
         service.configuration.record_render_error(error)
         service.published.update()
@@ -156,12 +160,33 @@ class Reconfiguration(ServicePart):
     def _may_apply(self, verdict: restart_or_reload.FileVerdict, rendering: Rendering) -> bool:
         """Return whether the verdict may be carried out now, and request a turn if it needs one."""
         service = self._service
-        timing = choose_timing(self._describe_change(verdict.action, rendering))
+        change = self._describe_change(verdict.action, rendering)
+        timing = choose_timing(change)
         self.is_hook_postponed = timing is Timing.WHEN_READY
+        is_member_restart = change.stops_a_process and not change.changes_config
+        if not is_member_restart or change.changes_leader:
+            self.delay.cancel()
+        elif self.delay.postpone(verdict.reason):
+            self._release_turn_request()
+            return False
         if timing is Timing.IN_TURN:
-            return service.turn.request(verdict.reason)
-        self._release_turn_request()
-        return timing is Timing.NOW
+            may_apply = service.turn.request(
+                verdict.reason, is_failover=self._drops_a_member(rendering)
+            )
+        else:
+            self._release_turn_request()
+            may_apply = timing is Timing.NOW
+        if may_apply and is_member_restart:
+            self.delay.record_restart(verdict.reason)
+        return may_apply
+
+    def _drops_a_member(self, rendering: Rendering) -> bool:
+        """Return whether the process's files may name a member that the new files do not."""
+        prepared, previous = self._service.run.prepared, self._service.run.rendering
+        if prepared is None or previous is None:  # Another supervisor has rendered the files.
+            return not self._is_new_config(rendering)
+        dropped = list_member_keys(previous.membership) - list_member_keys(rendering.membership)
+        return any(bind or prepared.templates.uses_peers for bind, _ in dropped)
 
     def _describe_change(self, action: FileAction, rendering: Rendering) -> Change:
         service, previous = self._service, self._service.run.rendering
@@ -345,6 +370,7 @@ class Reconfiguration(ServicePart):
 
     def before_stop(self) -> None:
         """Kill the reconfigure hook, since the next process starts with the latest files."""
+        self.delay.cancel()
         if self._hook_task is not None:
             self._hook_task.cancel()
             self._hook_task = None

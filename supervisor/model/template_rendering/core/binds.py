@@ -41,7 +41,21 @@ def get_visible_census(
     if census.leaders:
         groups = (group, *(bind.group for bind in spec.binds))
         leaders = [census.leaders.get(name) for name in groups]
-    return peers, leaders, *(census.visible_state(bind.group) for bind in spec.binds)
+    inactive: list[GroupMember] = []
+    if census.inactive:
+        inactive += [
+            member for bind in spec.binds for member in census.inactive.get(bind.group, ())
+        ]
+        if with_peers:
+            inactive += [
+                peer for peer in census.inactive.get(group, ()) if peer.sys.member_id != member_id
+            ]
+    return (
+        peers,
+        leaders,
+        *(member.template_state for member in inactive),
+        *(census.visible_state(bind.group) for bind in spec.binds),
+    )
 
 
 def find_last_members(spec: ServiceSpec, census: Census) -> dict[str, tuple[GroupMember, ...]]:
@@ -60,7 +74,7 @@ def resolve_binds(
     *,
     is_waiting_to_start: bool,
 ) -> tuple[dict[str, tuple[GroupMember, ...]], str]:
-    """Return each bind's usable members, and why the service is degraded ("" if not).
+    """Return each bind's serving and restarting members, and why the service is degraded, if so.
 
     Raise NotFedError if a strict bind has neither a usable member nor previous members in
     `previous_members`. `is_waiting_to_start` is true if the service is waiting to start.
@@ -71,8 +85,13 @@ def resolve_binds(
     problems = []
     for bind in select_binds(spec, required_exports).binds:
         reason = explain_unsatisfied_bind(census, bind, required_exports[bind.name])
+        available = tuple(
+            member
+            for member in census.available_members(bind.group)
+            if member.serving or member.exports.keys() >= set(required_exports[bind.name])
+        )
         if reason is None:
-            bound[bind.name] = census.serving_members(bind.group)
+            bound[bind.name] = available
             continue
         if previous_members.get(bind.name):
             bound[bind.name] = tuple(previous_members[bind.name])
@@ -88,4 +107,6 @@ def resolve_binds(
         elif census.serving_members(bind.group):
             # Only a new release or a different bind can supply the missing exports.
             problems.append(reason)
+        elif available:
+            bound[bind.name] = available  # Otherwise, their return would restart this service.
     return bound, "; ".join(problems)

@@ -5,8 +5,9 @@ service's own group, and `bind` describes the groups that it depends on. A view 
 that represents a member or a group in templates.
 - A peer's `cfg` contains only its exports. Secret values appear only in the service's own `cfg`.
 - `members` lists the serving members. `svc.members` always includes the local member, because
-  otherwise becoming ready would change the rendered files and restart the service.
-- `all_members` lists every known member, including those on dead or departed hosts. The flags
+  otherwise becoming ready would change the rendered files and restart the service. Some files get
+  other lists (see membership.py).
+- `all_members` lists every loaded member, including those on dead or departed hosts. The flags
   `alive`, `suspect`, `confirmed` and `departed` give each host's state.
 - If a bound group loses all of its serving members, `bind.NAME.members` becomes empty at once.
   `bind.NAME.first` keeps its last value, so a service that uses a single address keeps it.
@@ -21,7 +22,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Mapping, Sequence
 from itertools import compress, count
-from operator import is_not
+from operator import is_not, itemgetter
 from typing import Any, NotRequired, TypedDict
 
 from hart.config.secret_reference import without_references
@@ -64,7 +65,7 @@ def build_template_context(
 ) -> TemplateData:
     """Build the template context for a service.
 
-    `binds` holds the serving members of each satisfied bind. Other binds are false in strict
+    `binds` holds the usable members of each satisfied bind. Other binds are false in strict
     templates and undefined in Habitat-style templates.
     """
     return {
@@ -103,7 +104,7 @@ def build_svc_view(census: Census, me: GroupMember) -> dict[str, object]:
         **NO_ELECTION,
         "me": get_member_view(me, census),
         "members": members,
-        "all_members": views,
+        "all_members": add_inactive(views, census, me.group, own_id=me.sys.member_id),
         "leader": leader,
         "leader_term": census.lease_token(me.group) or 0,
         "first": members[0],
@@ -172,19 +173,30 @@ def list_members_with_self(census: Census, me: GroupMember) -> list[GroupMember]
 def build_bind_view(bound: Sequence[GroupMember], census: Census) -> dict[str, object]:
     """Build the template data for a bind.
 
-    `bound` holds the members that were last seen serving. Only those that are still serving appear
-    in `members`.
+    `bound` holds the members that were last seen serving or restarting. Only those that are serving
+    appear in `members`.
     """
     group = bound[0].group
     serving = {member.sys.member_id for member in census.serving_members(group)}
+    members = [member for member in bound if member.sys.member_id in serving]
     return {
-        "first": get_member_view(bound[0], census),
+        "first": get_member_view((members or bound)[0], census),
         "leader": get_leader_view(census, group),
-        "members": get_member_views(
-            [member for member in bound if member.sys.member_id in serving], census
-        ),
-        "all_members": get_group_views(census, group)[0],
+        "members": get_member_views(members, census),
+        "all_members": add_inactive(get_group_views(census, group)[0], census, group),
     }
+
+
+def add_inactive(
+    views: list[dict[str, object]], census: Census, group: ServiceGroup, own_id: str = ""
+) -> list[dict[str, object]]:
+    """Return the views together with those of the group's inactive members, except `own_id`."""
+    inactive = [
+        member for member in census.inactive.get(str(group), ()) if member.sys.member_id != own_id
+    ]
+    if not inactive:
+        return views
+    return sorted([*views, *get_member_views(inactive, census)], key=itemgetter("member_id"))
 
 
 def get_leader_view(census: Census, group: ServiceGroup) -> dict[str, object] | None:

@@ -20,7 +20,7 @@ hook, a marked key causes a restart like any other.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -46,6 +46,13 @@ class FileVerdict:
 
     action: FileAction
     reason: str
+
+
+def needs_restart(path: str, all_paths: Collection[str]) -> bool:
+    """Return whether a change of other members restarts the service if it changes this file."""
+    if path.startswith("config/"):
+        return RECONFIGURE_HOOK not in all_paths
+    return path in STARTUP_HOOKS or path.startswith(f"hooks/{PROCESS_HOOK_PREFIX}")
 
 
 def choose_file_action(

@@ -30,6 +30,11 @@ class Change:
     has_workers: bool = False
     lacks_strict_bind: bool = False
 
+    @property
+    def stops_a_process(self) -> bool:
+        is_reload = self.action is FileAction.RECONFIGURE
+        return self.action is FileAction.RESTART or (is_reload and self.has_workers)
+
 
 def has_new_leader(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
     """Return whether the template data `svc` names another leader than before.
@@ -51,7 +56,6 @@ def choose_timing(change: Change) -> Timing:
         return Timing.WHEN_READY  # The process may have no signal handler yet.
     if is_restart and change.lacks_strict_bind and not change.changes_config:
         return Timing.WHEN_BOUND  # The service could not start again.
-    stops_a_process = is_restart or (is_reload and change.has_workers)
-    if stops_a_process and change.is_rolling and not change.is_applied_at_once:
+    if change.stops_a_process and change.is_rolling and not change.is_applied_at_once:
         return Timing.IN_TURN
     return Timing.NOW

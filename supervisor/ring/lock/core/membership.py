@@ -102,12 +102,13 @@ class Membership:
 
 
 def iter_service_facts(records: Records, group: str = "") -> Iterator[tuple[Record, GroupMember]]:
-    """Yield the published members of one group, or of all groups."""
+    """Yield the active members of one group, or of all groups."""
     for key in records.keys("member/"):
         is_wanted = not group or key.endswith(f"/{group}")
         if is_wanted and facts.parse_author(key) and (fact := records.get(key)) is not None:
             with suppress(InputError):
-                yield fact, facts.parse_service_fact(fact)
+                if not (member := facts.parse_service_fact(fact)).is_inactive:
+                    yield fact, member
 
 
 def list_claimed_groups(records: Records) -> set[tuple[bytes, str]]:

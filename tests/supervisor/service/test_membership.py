@@ -1,0 +1,139 @@
+"""Loaded members see each other, and the restart of one restarts no other."""
+
+from collections import Counter
+from itertools import pairwise
+
+import pytest
+
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_service import PEERS, extend_config
+from tests.supervisor.simulated_programs import fails
+
+pytestmark = pytest.mark.simulation
+LISTS_PEERS = extend_config(peers=PEERS)
+HABITAT = {"TEMPLATES": "lenient"}
+RELOADS = {"hooks/reconfigure": "#!/bin/sh\n", "config/count": "{{len svc.members}}"}
+BIND = {"binds": ["db:db.default"]}
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        fleet.publish("t/db/1")
+        yield fleet
+
+
+def start_group(fleet, files=None, size=3, **options):
+    fleet.publish("t/web/1", files)
+    hosts = fleet.add_hosts(size)
+    fleet.wait(10)
+    fleet.load("t/web", **options)
+    fleet.until_serving()
+    fleet.wait(30)
+    fleet.processes.clear()
+    return hosts
+
+
+def count_starts(fleet, service="web"):
+    return Counter(process.host for process in fleet.processes if process.service == service)
+
+
+def stop_and_start(host):
+    host.ask("stop", name="web")
+    host.wait(20)
+    host.ask("start", name="web")
+
+
+@pytest.mark.parametrize("kind", [{}, HABITAT])
+@pytest.mark.parametrize("options", [{"topology": "leader"}, BIND])
+def test_waiting_members_see_each_other_and_their_exports_at_their_first_start(
+    fleet, kind, options
+):
+    ports = "{{#each svc.members}}{{cfg.port}} {{/each}}"
+    fleet.publish("t/web/1", extend_config(ports=ports) | kind)
+    fleet.load("t/web", **options)
+    first, *_ = fleet.add_hosts(3)
+    fleet.wait(10)
+    assert not fleet.processes
+    first.stead("lease", "electorate", "web.default", "h1", "h2", "h3")
+    first.load("t/db")
+    fleet.until_serving(ports="8080 8080 8080 ")
+    assert count_starts(fleet) == {"h1": 1, "h2": 1, "h3": 1}
+
+
+@pytest.mark.parametrize(
+    "restart",
+    [
+        pytest.param(lambda host: host.ask("restart", name="web"), id="restart"),
+        pytest.param(lambda host: host.exit("web", code=1), id="crash"),
+        pytest.param(lambda host: host.restart(), id="reboot"),
+        stop_and_start,
+    ],
+)
+def test_a_restart_restarts_no_peer(fleet, restart):
+    first, *_ = start_group(fleet, LISTS_PEERS)
+    restart(first)
+    fleet.wait(60)
+    assert count_starts(fleet) == {"h1": 1}
+
+
+@pytest.mark.parametrize(
+    ("remove", "within_s"),
+    [
+        pytest.param(lambda host: host.ask("unload", name="web"), 15, id="unloaded"),
+        pytest.param(lambda host: host.power_off(), 60, id="lost"),
+        pytest.param(lambda host: host.shut_down(), 330, id="shut down"),
+    ],
+)
+def test_a_member_that_is_gone_leaves_the_lists(fleet, remove, within_s):
+    first, second = start_group(fleet, LISTS_PEERS, size=2)
+    remove(first)
+    assert fleet.wait_for(lambda: second.serves(peers="10.0.0.2 "), within_s)
+
+
+@pytest.mark.parametrize(("kind", "count"), [({}, "1"), (HABITAT, "2")])
+def test_only_stead_s_reloaded_files_omit_a_member_that_does_not_serve(fleet, kind, count):
+    first, second = start_group(fleet, RELOADS | kind, size=2)
+    first.ask("stop", name="web")
+    fleet.wait(10)
+    assert (second.root.service("web") / "config/count").read_text() == count
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("mode", ["strict", "relaxed"])
+def test_a_rollout_restarts_none_of_its_clients(fleet, size, mode):
+    fleet.load("t/db", strategy="rolling")
+    start_group(fleet, size=size, binding_mode=mode, **BIND)
+    fleet.until_serving("db", release=fleet.publish("t/db/2"))
+    fleet.wait(20)
+    assert not count_starts(fleet)
+
+
+def test_a_member_that_does_not_recover_leaves_its_clients_files(fleet):
+    fleet.load("t/db")
+    first, second = start_group(fleet, size=2, **BIND)
+    first.does("db", "run", fails(1))
+    first.ask("restart", name="db", wait_s=0)
+    assert fleet.wait_for(lambda: second.serves(db="10.0.0.2 "), 30)
+
+
+@pytest.mark.parametrize("lost", [0, 1])
+def test_the_survivor_of_two_hosts_drops_the_dead_address(fleet, lost):
+    fleet.load("t/db")
+    hosts = start_group(fleet, size=2, strategy="rolling", **BIND)
+    hosts.pop(lost).power_off()
+    assert fleet.wait_for(lambda: hosts[0].serves(db=f"{hosts[0].address[0]} "), 90)
+
+
+def test_repeated_restarts_slow_down_and_are_an_incident_until_they_cease(fleet):
+    first, second = start_group(fleet, LISTS_PEERS, size=2)
+    for _ in range(25):
+        first.ask("unload", name="web")
+        fleet.wait(5)
+        first.load("t/web")
+        fleet.wait(5)
+    starts = [process.started_at for process in fleet.processes if process.host == "h2"]
+    assert max(later - earlier for earlier, later in pairwise(starts)) >= 60
+    assert [row["event"] for row in first.ask("incident list")["incidents"]] == ["degraded"]
+    fleet.until("the incident ends", lambda: not first.ask("incident list")["incidents"])
+    assert len(second.process().config["peers"].split()) == 2
