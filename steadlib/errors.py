@@ -37,6 +37,10 @@ EXIT_BUG = 70
 class ErrorCode(StrEnum):
     """Stable codes for errors that a program must tell apart from others of their class."""
 
+    CHANGE_FAILED = auto()
+    CHANGE_ROLLED_BACK = auto()
+    CHANGE_SUPERSEDED = auto()
+    CHANGE_UNCONFIRMED = auto()
     CHANNEL_STATE_EXPIRED = auto()
     CONFIG_FAILED = auto()
     CONFIG_ROLLED_BACK = auto()

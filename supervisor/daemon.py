@@ -213,7 +213,7 @@ def handle_secret_change(host: HostResources, name: str) -> None:
     """Notify a service that an attempt to read one of its secrets has succeeded or failed."""
     if (service := host.services.get(name)) is not None:
         with service.error_boundary.guard("secret handling"):
-            service.retry_or_rerender()
+            service.on_secret_changed()
 
 
 def resolve_advertised_address(listen_address: str, host_address: str) -> str:
@@ -425,6 +425,7 @@ def create_secrets(host: HostResources) -> Secrets:
         rng=host.random_source,
         log=partial(host.journal.write, "secret"),
         changed=partial(handle_secret_change, host),
+        read_stamp=lambda name: sealed.read_stamp(host.records, name),
     )
 
 

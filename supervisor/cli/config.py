@@ -131,6 +131,11 @@ def submit_config_change(
 )
 @click.option("--generate", is_flag=True, help="With --secret, generate a random value.")
 @click.option(
+    "--revoke-old",
+    is_flag=True,
+    help="With --secret, never roll back to the previous value, because it is no longer valid.",
+)
+@click.option(
     "--for",
     "hosts",
     multiple=True,
@@ -170,6 +175,7 @@ def config_apply(
     unset: tuple[str, ...],
     secret: bool,
     generate: bool,
+    revoke_old: bool,
     hosts: tuple[str, ...],
     expect: int | None,
     **options: Any,
@@ -181,7 +187,7 @@ def config_apply(
 
     The new version is first validated against the package's schema and templates, and nothing
     changes if validation fails. It is then applied on every host. The command exits with 11 if a
-    service fails to start with the new version.
+    service fails with the new version or secret, and with 7 if a host does not confirm it in time.
 
     VERSION is needed only by scripts that assign their own version numbers. It must be greater than
     the current version.
@@ -224,13 +230,15 @@ def config_apply(
             body=sealed_secret.body,
             revision=sealed_secret.revision,
             has_default_readers=sealed_secret.has_default_readers,
+            allows_rollback=not revoke_old,
             policy=policy,
         )
         submit_config_change(secret_request, root, **options)
         return
-    if hosts or generate:
+    secret_options = {"--for": hosts, "--generate": generate, "--revoke-old": revoke_old}
+    if misplaced := [option for option, value in secret_options.items() if value]:
         raise UsageError(
-            "--for" if hosts else "--generate",
+            misplaced[0],
             "requires --secret; all other values are readable by every host in the ring",
         )
     if replace and unset:
@@ -329,7 +337,7 @@ def show_applied(result: ConfigResult, *, dry_run: bool) -> None:
     if dry_run:
         return
     if result.secret and isinstance(result.hosts, list):
-        progress = describe_secret_progress(result.services or [], result.hosts)
+        progress = describe_secret_progress(result)
         say(f"updated {result.secret} for {result.group}{progress}")
         return
     rollout = result.rollout
@@ -351,13 +359,15 @@ def show_applied(result: ConfigResult, *, dry_run: bool) -> None:
         say(line)
 
 
-def describe_secret_progress(services: list[str], hosts: list[str]) -> str:
+def describe_secret_progress(result: ConfigResult) -> str:
     """Describe which services already use a secret's new value and which hosts will follow."""
     text = ""
-    if services:
-        text += f"; in use by {', '.join(services)}"
-    if hosts:
-        text += f"; rolling out to {', '.join(hosts)}, one host at a time"
+    if result.services:
+        text += f"; in use by {', '.join(result.services)}"
+    if result.accepted:
+        text += f"; applied on {result.rendered} of {result.accepted} hosts"
+    elif result.hosts and isinstance(result.hosts, list):
+        text += f"; rolling out to {', '.join(result.hosts)}, one host at a time"
     return text
 
 

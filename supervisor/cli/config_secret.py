@@ -154,5 +154,5 @@ def secret_readers(
     for key in result.keys_to_rotate:
         warn(
             f"a removed host had access to {key}: rotate the secret, then run stead config apply "
-            f"--secret {result.group} {key}"
+            f"--secret {result.group} {key} --revoke-old"
         )

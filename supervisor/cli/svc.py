@@ -7,8 +7,9 @@ names. The list contains an error entry for each name that failed.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
+from functools import partial
 from typing import Any
 
 import click
@@ -19,7 +20,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_error, show_json, show_outcome, warn
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import SteadError, UnavailableError, UsageError
+from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
 from steadlib.limits import COMMAND_WAIT_S
 from supervisor.cli.backing_services.services import load_needs
 from supervisor.cli.backing_services.values import load_with_required_values
@@ -261,8 +262,14 @@ def stop(
     top_level_synonyms="restart reload",
 )
 @timeout_option
+@click.option(
+    "--in-turn",
+    is_flag=True,
+    help="Respect the group's --max-unavailable and --min-healthy-time. --on all implies this.",
+)
 @state_options
 def restart(
+    in_turn: bool,
     name: tuple[str, ...],
     root: str | None,
     wait_s: float | None,
@@ -279,9 +286,10 @@ def restart(
     Examples:
       stead svc restart web
       stead svc restart web-a web-b --wait 60
+      stead --on all svc restart web
     """
     return change_services(
-        RestartService,
+        partial(RestartService, in_turn=in_turn),
         name,
         root,
         as_json=as_json,
@@ -291,7 +299,7 @@ def restart(
 
 
 def change_services(
-    request_type: type[StateChange],
+    build_request: Callable[..., StateChange],
     names: tuple[str, ...],
     root: str | None,
     *,
@@ -302,7 +310,7 @@ def change_services(
     """Send a state change for each service in order, and return the highest exit code."""
     wait_s = COMMAND_WAIT_S if wait_s is None else wait_s
     requests = [
-        request_type(name=name, wait_s=wait_s, shutdown_timeout_s=timeout_s)
+        build_request(name=name, wait_s=wait_s, shutdown_timeout_s=timeout_s)
         for name in dict.fromkeys(names)
     ]
     if len(requests) == 1:
@@ -314,7 +322,8 @@ def change_services(
         try:
             row = send(root, request)
         except SteadError as error:
-            if not results and isinstance(error, UnavailableError):
+            is_timeout = error.error_code == ErrorCode.CHANGE_UNCONFIRMED
+            if not results and isinstance(error, UnavailableError) and not is_timeout:
                 raise  # The supervisor is unreachable, so every request would fail in the same way.
             show_error(error)
             exit_code = max(exit_code, error.exit_code)

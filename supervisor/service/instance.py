@@ -54,6 +54,7 @@ from supervisor.model.template_rendering.release import (
     resolve_restart_after,
 )
 from supervisor.service.auto_rollback.configuration import ConfigTrial
+from supervisor.service.auto_rollback.secrets import SecretTrial
 from supervisor.service.auto_rollback.state import StateTrial
 from supervisor.service.balancers.load_balancer import Registration
 from supervisor.service.config_files.configuration import ServiceConfiguration
@@ -136,6 +137,7 @@ class Service:
         self.turn = Turn(self)
         self.state_trial = StateTrial(self)
         self.config_trial = ConfigTrial(self)
+        self.secret_trial = SecretTrial(self)
         self.overlap = Overlap(self)  # Keeps the old instance running in a zero-downtime update.
         self.monitor = ServiceMonitor(self)
         self.port_conflict = PortConflict(self)
@@ -272,6 +274,16 @@ class Service:
             version = self.host.group_configs.current_version(self.spec.service_group)
             self.send(Event.RESTART, f"retrying now with configuration version {version}")
         self.retry_or_rerender()
+
+    def on_secret_changed(self) -> None:
+        """Apply a secret's new value, without waiting for the end of a backoff."""
+        stamps = self.secrets.stamps
+        self.secrets.update_stamps()
+        is_new = self.secrets.has_changed_secrets or self.secrets.stamps != stamps
+        if is_new and self.machine.state in BACKOFF_STATES:
+            self.send(Event.RESTART, "retrying now with a changed secret")
+        self.retry_or_rerender()
+        self.published.update()
 
     def retry_or_rerender(self) -> None:
         """Retry a blocked start, or rerender the files if the service is running."""
@@ -469,6 +481,8 @@ class Service:
             self.send(Event.RESTART, self.records.update_message)
         else:
             self.config_trial.on_failure(reason, starting=starting, hook=self.start_log.failed_hook)
+            self.secret_trial.on_failure(reason)
+            self.files.trial.on_failure(reason)
 
     # --- Releases
 

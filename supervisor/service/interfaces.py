@@ -21,6 +21,7 @@ from supervisor.model.groups.census import (
     ConfigReport,
     FileReport,
     GroupMember,
+    SecretReport,
     ServiceFailure,
     TurnReport,
 )
@@ -92,6 +93,10 @@ class GroupFiles(Protocol):
 
     @property
     def reports(self) -> Mapping[str, FileReport] | None: ...
+    @property
+    def wants_turn(self) -> bool: ...
+    @property
+    def is_settled(self) -> bool: ...
     def write(self, prepared: PreparedRelease, *, force: bool) -> bool: ...
     def refresh(self, prepared: PreparedRelease) -> None: ...
 
@@ -161,6 +166,16 @@ class ConfigTrialPort(Protocol):
     def on_failure(self, reason: str, *, starting: bool, hook: str = "") -> None: ...
 
 
+class SecretTrialPort(Protocol):
+    """The automatic rollback of a failing secret. See `SecretTrial`."""
+
+    @property
+    def reports(self) -> Mapping[str, SecretReport]: ...
+    def record_progress(self) -> None: ...
+    def on_failure(self, reason: str) -> None: ...
+    def on_rejection(self, reason: str) -> None: ...
+
+
 class Notices(Protocol):
     """The warnings about a service's data. See `DataNotices`."""
 
@@ -186,6 +201,8 @@ class ReleaseTrial(Protocol):
 
 class ServiceSecrets(Protocol):
     """The secrets in the service's rendered files. See `SecretsInUse`."""
+
+    stamps: Mapping[str, float]
 
     @property
     def has_changed_secrets(self) -> bool: ...
@@ -355,6 +372,8 @@ class ServicePort(Protocol):
     def state_trial(self) -> ReleaseTrial: ...
     @property
     def config_trial(self) -> ConfigTrialPort: ...
+    @property
+    def secret_trial(self) -> SecretTrialPort: ...
     @property
     def turn(self) -> RestartTurn: ...
     @property

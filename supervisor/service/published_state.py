@@ -79,6 +79,7 @@ class PublishedState:
         if machine.serving:
             run.record_startup_time(machine.up_since)
         self._track_restart()
+        service.secret_trial.record_progress()
         member = self.member
         inactive_member = self._build_inactive_member() if member is None else None
         if inactive_member != self.inactive_member:
@@ -190,6 +191,7 @@ class PublishedState:
             public_exports=public_exports(run.prepared, member.exports),
             failure=service.failure_reporter.get_current(),
             file_reports_by_name=service.files.reports if machine.state in UP_STATES else None,
+            secret_reports=service.secret_trial.reports,
             turn=service.turn.report,
             awaits_balancer=service.serving and bool(service.registration.wait_reason),
         )

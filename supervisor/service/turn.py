@@ -34,6 +34,7 @@ class Turn(ServicePart):
         self._cause = ""  # The reason why the service wants a turn, or "" if it wants none.
         self._failover_since = inf
         self._reserved_until = -inf
+        self._reservation_cause = ""
         self._created_at = self._reason_changed_at = clock.now()
         self._members: tuple[GroupMember, ...] = ()  # The group at the last decision.
         self._poll_task: asyncio.Task[None] | None = None
@@ -44,7 +45,7 @@ class Turn(ServicePart):
 
     @property
     def is_reserved(self) -> bool:
-        """Whether the service wants or holds a turn for a reboot of the host."""
+        """Whether the service wants or holds a turn for a reboot or an operator's restart."""
         return clock.now() < self._reserved_until
 
     @property
@@ -52,7 +53,7 @@ class Turn(ServicePart):
         """Why the service wants a turn and what it is waiting for, or "" if it is not waiting."""
         if not self._wants_turn or self.report.step in HELD_STEPS or not self._state.wait_reason:
             return ""
-        cause = self._cause or "the host is about to reboot"
+        cause = self._cause or self._reservation_cause
         return f"{cause}; waiting for a turn: {self._state.wait_reason}"
 
     @property
@@ -82,14 +83,15 @@ class Turn(ServicePart):
             self._cause = ""
             self._decide()
 
-    def reserve(self) -> bool:
-        """Request a turn for a reboot of the host, and return whether the service may stop now.
+    def reserve(self, cause: str = "the host is about to reboot") -> bool:
+        """Request a turn for a reboot or a restart, and return whether the service may stop now.
 
         The turn is kept while the service continues to run, and is still held after the reboot.
         """
         if not self._carries_load and self.report.step not in HELD_STEPS:
             return True
         self._reserved_until = clock.now() + RESERVATION_S
+        self._reservation_cause = cause
         self._update()
         return self.report.step in HELD_STEPS
 
@@ -161,6 +163,7 @@ class Turn(ServicePart):
         is_healthy = (
             service.serving
             and service.is_up_to_date
+            and service.files.is_settled
             and not service.registration.wait_reason
             and not service.reconfiguration.last_error
             and not service.starting_processes

@@ -36,7 +36,6 @@ from steadlib.errors import (
     InputError,
     NotFoundError,
     ServiceError,
-    UnavailableError,
 )
 from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.api.commands import update_view
@@ -50,6 +49,7 @@ from supervisor.api.commands.config_change import (
 )
 from supervisor.api.commands.deploy_view import resolve_config_group, wait_for_rollout
 from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.waiter import wait_for_change
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
@@ -58,6 +58,12 @@ from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout.core.document import Mode, Rollout
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.model.groups import acknowledgements
+from supervisor.model.groups.change_outcome import (
+    CONFIG_CODES,
+    ChangeOutcome,
+    ChangeState,
+    judge_tally,
+)
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, make_config_key
 from supervisor.model.groups.config_diff import diff_configs
 from supervisor.model.groups.web_routes import describe_shared_claims
@@ -92,10 +98,6 @@ from supervisor.ring.write_retry import is_stale, retry_on_stale_write
 from supervisor.service.depot.release_check import check_release
 from supervisor.service.instance import Service
 from supervisor.service.logs.query import suggest_log_command
-
-# The time allowed between a member reporting a failure and its rollback version arriving. It covers
-# one disk write and one round of gossip.
-ROLLBACK_WAIT_S = 3.0
 
 RETRY_HINT: Final = "stead config history {}; then repeat the command"
 
@@ -303,7 +305,13 @@ async def _wait_for_members(
         rollout_status = await wait_for_config_rollout(host, edit, rollout, rollout_wait_s, say)
         return structs.replace(result, rollout=rollout_status)
     if wait_s > 0:
-        tally = await wait_for_acknowledgements(host, edit.group, result.version, wait_s, say)
+        if not host.census.reachable_members(edit.group):
+            say(
+                f"no service is running in {edit.group}; the configuration will be validated when "
+                "a service starts"
+            )
+        observe = partial(observe_config, host, edit.group, result.version)
+        tally = (await wait_for_change(host, observe, wait_s, say)).tally
         return structs.replace(
             result,
             hosts=tally.host_count,
@@ -792,86 +800,30 @@ def prepare_installed_release(host: Host, spec: ServiceSpec) -> PreparedRelease:
     return prepare_release(host, spec, host.installed_packages.get(spec.ident))
 
 
-async def wait_for_acknowledgements(
-    host: Host, group: ServiceGroup, version: int, wait_s: float, say: ProgressCallback
-) -> acknowledgements.Tally:
-    """Wait for all reachable members to report on a version and return the tally.
-
-    Raise ServiceError if a service fails with the version. The message says whether the version was
-    rolled back. Raise UnavailableError if a member does not respond in time, in which case the
-    version stays in effect.
-    """
-
-    def tally() -> acknowledgements.Tally:
-        return acknowledgements.tally_acknowledgements(
-            host.census.reachable_members(group), version
-        )
-
-    if not host.census.reachable_members(group):
-        say(
-            f"no service is running in {group}; the configuration will be validated when a service "
-            "starts"
-        )
-    await host.changed.wait_until(
-        lambda: tally().is_complete or find_rollback(host, group, version) is not None, wait_s
-    )
-    results = tally()
-    rollback = find_rollback(host, group, version)
-    if results.failed and rollback is None:  # The failing member may be about to roll back.
-        await host.changed.wait_until(
-            lambda: find_rollback(host, group, version) is not None, ROLLBACK_WAIT_S
-        )
-        rollback = find_rollback(host, group, version)
-    _raise_unless_acknowledged(host, group, version, results, rollback, wait_s)
-    return results
-
-
-def _raise_unless_acknowledged(
-    host: Host,
-    group: ServiceGroup,
-    version: int,
-    results: acknowledgements.Tally,
-    rollback: ConfigDocument | None,
-    wait_s: float,
-) -> None:
-    """Raise an error if a version was rolled back, has failed, or was not confirmed in time."""
-    subject = f"configuration {version} of {group}"
-    data = {
-        "version": version,
-        "accepted": len(results.accepted),
-        "rendered": len(results.rendered),
-    }
-    if rollback is not None:
+def observe_config(host: Host, group: ServiceGroup, version: int) -> ChangeOutcome:
+    """Return the outcome of a version that is applied without a rollout."""
+    tally = acknowledgements.tally_acknowledgements(host.census.members(group), version)
+    state, reason = judge_tally(tally), str(tally)
+    hint = f"to see which hosts use this version: stead config history {group}"
+    if (rollback := find_rollback(host, group, version)) is not None:
         if rollback.failure:
-            reason, hook = rollback.failure, rollback.failed_hook
+            failure, hook = rollback.failure, rollback.failed_hook
         else:  # Older hosts describe the failure only in the document's reason.
-            reason, hook = legacy_text.parse_config_failure(rollback.reason, version)
-        hint = get_failure_hint(host, group, rollback) or suggest_log_command(group.service, hook)
-        raise ServiceError(
-            subject,
-            f"{reason}; rolled back as version {rollback.version}",
-            next=hint,
-            error_code=ErrorCode.CONFIG_ROLLED_BACK,
-            **data,
+            failure, hook = legacy_text.parse_config_failure(rollback.reason, version)
+        state, reason = (
+            ChangeState.ROLLED_BACK,
+            f"{failure}; rolled back as version {rollback.version}",
         )
-    if results.failed:
+        hint = get_failure_hint(host, group, rollback) or suggest_log_command(group.service, hook)
+    elif tally.failed:
         working_version = find_last_working_version(host, group, version)
         undo = f"stead config revert {group} {working_version}, or " if working_version else ""
-        raise ServiceError(
-            subject,
-            f"{results}; it was not rolled back",
-            next=f"{undo}apply a corrected configuration",
-            error_code=ErrorCode.CONFIG_FAILED,
-            **data,
-        )
-    if not results.is_complete:
-        raise UnavailableError(
-            subject,
-            f"{results}, after {wait_s:g} s",
-            next=f"to see which hosts use this version: stead config history {group}",
-            error_code=ErrorCode.CONFIG_UNCONFIRMED,
-            **data,
-        )
+        reason, hint = f"{tally}; it was not rolled back", f"{undo}apply a corrected configuration"
+    elif tally.superseded and host.group_configs.current_version(group) <= version:
+        state = ChangeState.PENDING  # The newer version may be a rollback that has yet to arrive.
+    data = {"version": version, "accepted": len(tally.accepted), "rendered": len(tally.rendered)}
+    subject = f"configuration {version} of {group}"
+    return ChangeOutcome(state, subject, reason, hint, tally, CONFIG_CODES, data)
 
 
 def find_rollback(host: Host, group: ServiceGroup, version: int) -> ConfigDocument | None:

@@ -11,7 +11,9 @@ called its readers.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterable
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -19,7 +21,13 @@ from msgspec.structs import replace
 from hart.config.layers import key_path
 from hart.config.secret_reference import KEY, RING, SecretReference, references
 from hart.toml import dumps
-from steadlib.errors import ConflictError, DeniedError, NotFoundError, ServiceError, UsageError
+from steadlib.errors import (
+    ConflictError,
+    DeniedError,
+    InputError,
+    NotFoundError,
+    UsageError,
+)
 from supervisor.api.commands.config import (
     apply_change,
     format_author,
@@ -30,9 +38,11 @@ from supervisor.api.commands.config import (
 from supervisor.api.commands.config_change import ConfigEdit
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.waiter import wait_for_change
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
+from supervisor.base.control.progress import warning
 from supervisor.cluster.certificates import account
 from supervisor.cluster.certificates.core.documents import (
     ACCOUNT_SECRET,
@@ -41,7 +51,12 @@ from supervisor.cluster.certificates.core.documents import (
 )
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.record_types import classify_key
-from supervisor.model.lifecycle.events import BACKOFF_STATES, Event, ServiceState
+from supervisor.model.groups import secret_reports
+from supervisor.model.groups.change_outcome import (
+    ChangeOutcome,
+    ChangeState,
+    judge_tally,
+)
 from supervisor.model.messages.config import (
     ApplySecret,
     ChangeSecretReaders,
@@ -59,8 +74,6 @@ from supervisor.ring.admission.secret_permits import encode_rules, read_rules_te
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lookup import find_member
 from supervisor.ring.permit_secret import ensure_permit_secret
-from supervisor.service.instance import Service
-from supervisor.service.status import describe_status
 
 READER_ID_PREFIX_MIN: Final = 8  # Shorter text is never taken for the start of a member ID.
 
@@ -162,9 +175,16 @@ async def store(host: Host, request: StoreSecret, _: ProgressCallback) -> None:
     await store_value(host, request)
 
 
-async def store_value(host: Host, request: StoreSecret | ApplySecret) -> None:
+async def store_value(
+    host: Host, request: StoreSecret | ApplySecret, *, allows_rollback: bool = False
+) -> float:
+    """Store a secret and return its stamp (see groups/secret_reports.py)."""
     group, name = parse_secret_name(host, request)
-    secret = sealed.parse(request.body)
+    secret = sealed.parse(request.body).without_history()
+    if isinstance(request, ApplySecret):
+        secret = dataclasses.replace(secret, at=clock.wall())  # The client's clock may be wrong.
+    if allows_rollback:
+        secret = secret.with_fallback(choose_fallback(host, group, name))
     if excluded := [key for key in secret.readers if not may_read(host.records, group, name, key)]:
         raise ConflictError(
             f"secret {name} of {group}",
@@ -192,6 +212,24 @@ async def store_value(host: Host, request: StoreSecret | ApplySecret) -> None:
             f"secret {name} stored for {readers}",
             by=format_author(host, request),
         )
+    return secret.at
+
+
+def choose_fallback(host: Host, group: str, name: str) -> sealed.SealedSecret | None:
+    """Return the value to restore if the next one fails."""
+    try:
+        secret = sealed.get_stored_secret(host.records, group, name)
+    except InputError:
+        return None
+    if secret is None:
+        return None
+    good_stamps = secret_reports.list_good_stamps(host.census, f"{group}/{name}")
+    if secret.at not in good_stamps and secret.fallback and secret.fallback.at in good_stamps:
+        secret = secret.fallback  # The current value has not worked anywhere yet.
+    # A host that was removed without a new data key could publish this value at any time.
+    if secret.endorsement and removed_readers.get_removed_readers(host.records, group):
+        return None
+    return secret
 
 
 @handler()
@@ -221,9 +259,11 @@ async def apply(host: Host, request: ApplySecret, say: ProgressCallback) -> Conf
         refuse_rollout_options(
             request, f"secret {name} of {group}", "hosts pick up a new secret value one at a time"
         )
-    await store_value(host, request)
+    stamp = await store_value(host, request, allows_rollback=request.allows_rollback)
     if is_referenced():  # Check again, because the configuration may have changed during the write.
-        return await wait_for_new_value(host, ServiceGroup.parse(group), reference, request, say)
+        return await apply_new_value(
+            host, ServiceGroup.parse(group), reference, stamp, request, say
+        )
     # Build the edit `{"db": {"password": REFERENCE}}` for the name `db.password`.
     table: dict[str, object] = {KEY: str(reference)}
     for part in reversed(key_path(name)):
@@ -239,18 +279,18 @@ async def apply(host: Host, request: ApplySecret, say: ProgressCallback) -> Conf
     return await apply_change(host, edit, request, say)
 
 
-async def wait_for_new_value(
+async def apply_new_value(
     host: Host,
     group: ServiceGroup,
     reference: SecretReference,
+    stamp: float,
     request: ApplySecret,
     say: ProgressCallback,
 ) -> ConfigResult:
-    """Wait for local services to pick up a secret's new value and return the result.
+    """Wait for all members to pick up a secret's new value and return the result.
 
     The configuration already refers to the secret, so it does not change. Services pick up the
-    value one at a time. Raise ServiceError if a local service does not become ready with the new
-    value.
+    value one at a time.
     """
     wait_s = request.wait_s
     dry_run = request.dry_run
@@ -281,45 +321,36 @@ async def wait_for_new_value(
         services=[service.name for service in local_services],
         hosts=sorted({sys.hostname for sys in reader_hosts if sys.member_id != host.sys.member_id}),
     )
+    if request.allows_rollback and not dry_run and secret is not None and secret.fallback is None:
+        say(warning(f"the previous value of {name} could not be kept, so no rollback is possible"))
     if dry_run or wait_s <= 0:
         return replace(result, services=[])
     await host.secrets.reread(reference)
-    await _wait_until_picked_up(host, local_services, name, wait_s, say)
-    return result
+    observe = partial(observe_secret, host, reference.name, stamp, readers)
+    tally = (await wait_for_change(host, observe, wait_s, say)).tally
+    return replace(result, accepted=len(tally.accepted), rendered=len(tally.rendered))
 
 
-async def _wait_until_picked_up(
-    host: Host, local_services: list[Service], name: str, wait_s: float, say: ProgressCallback
-) -> None:
-    """Raise ServiceError unless all services become ready with the new value of a secret."""
-    # `has_changed_secrets` stays true for as long as a service runs with the old value.
-    for service in local_services:
-        if service.secrets.has_changed_secrets:
-            say(f"{service.name} is picking up the new value")
-        if service.machine.state in BACKOFF_STATES:
-            service.send(Event.RESTART, f"backoff reset by a new value of {name}")
-
-    def have_all_settled() -> bool:
-        return all(
-            not service.secrets.has_changed_secrets
-            and service.is_idle
-            and service.machine.state in (ServiceState.READY, *BACKOFF_STATES)
-            for service in local_services
-        )
-
-    await host.changed.wait_until(have_all_settled, wait_s)
-    for service in local_services:
-        if service.secrets.has_changed_secrets or service.machine.state is not ServiceState.READY:
-            reason = (
-                "is still running with the old value"
-                if service.secrets.has_changed_secrets
-                else f"is {service.machine.state} with the new value"
-            )
-            raise ServiceError(
-                f"service {service.name}",
-                f"{reason}: {describe_status(service)}",
-                next=f"stead svc logs {service.name}",
-            )
+def observe_secret(host: Host, location: str, stamp: float, reader_ids: set[str]) -> ChangeOutcome:
+    """Return the outcome of a secret's new value on the hosts that can read it."""
+    group, _, name = location.partition("/")
+    service = ServiceGroup.parse(group).service
+    users = secret_reports.list_users(host.census, location)
+    members = [member for member in users if member.sys.member_id in reader_ids]
+    tally = secret_reports.tally_secret_reports(members, location, stamp)
+    state, reason, hint = judge_tally(tally), str(tally), f"stead --on all svc status {service}"
+    current = sealed.get_stored_secret(host.records, group, name)
+    if current is not None and current.undoes == stamp:
+        state = ChangeState.ROLLED_BACK
+        reason = f"{current.failure}; the previous value was restored"
+        hint = f"run stead svc logs {service} on that host"
+    elif current is None or current.at != stamp:
+        state, reason = ChangeState.SUPERSEDED, "was replaced by another command"
+        hint = f"stead config secret-readers {group}"
+    elif tally.failed:
+        reason = f"{tally}; it was not rolled back"
+        hint = f"store a working value: stead config apply --secret {group} {name}"
+    return ChangeOutcome(state, f"secret {name} of {group}", reason, hint, tally)
 
 
 def get_revision(host: Host, group: str, name: str) -> int:

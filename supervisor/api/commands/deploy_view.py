@@ -10,14 +10,16 @@ the ring (the cluster).
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from steadlib.errors import ConflictError, ErrorCode, NotFoundError, ServiceError, UnavailableError
+from steadlib.errors import NotFoundError
 from steadlib.limits import GROUP_REASON_MAX
 from supervisor.api.commands import update_view
+from supervisor.api.commands.waiter import wait_for_change
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
@@ -25,6 +27,11 @@ from supervisor.base.control.progress import Progress
 from supervisor.cluster.rollout import freeze
 from supervisor.cluster.rollout.core import alarms, status
 from supervisor.cluster.rollout.core.document import Mode, Result, Rollout
+from supervisor.model.groups.change_outcome import (
+    ROLLOUT_CODES,
+    ChangeOutcome,
+    ChangeState,
+)
 from supervisor.model.messages.deploy import Quarantine, RolloutStatus, RolloutSummary
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.secret_values import redact_secrets
@@ -275,17 +282,8 @@ async def wait_for_rollout(
             f"{reverting.target} to {rollout.base}"
         )
 
-    def is_finished() -> bool:
-        """Return whether the wait is over, and report progress if it is not."""
+    def report_progress(latest: Rollout) -> None:
         nonlocal last_progress_key
-        latest = host.rollouts.get_rollout(rollout.group)
-        if host.proposer.is_queued(rollout):
-            return False
-        if latest is None or not host.proposer.is_same_request(rollout, latest):
-            # The rollout was superseded. Keep waiting only if the proposer will submit it again.
-            return latest is None or not host.proposer.will_resubmit(latest)
-        if not latest.open or not latest.roster:
-            return True
         situation = get_situation(host, latest)
         text = f"{situation.state}: {situation.reason}"
         event = status.build_event(latest, host.rollouts.view(latest.group), situation)
@@ -295,85 +293,71 @@ async def wait_for_rollout(
             event.can_skip,
             NUMBER_PATTERN.sub("", text),
         )
-        if progress_key != last_progress_key and wait_s > 0:
+        if progress_key != last_progress_key:
             last_progress_key = progress_key
             say(Progress(text, event))
-        return False
 
-    def has_members_or_ended() -> bool:
-        latest = host.rollouts.get_rollout(rollout.group)
-        return latest is None or not latest.open or bool(latest.roster)
+    join_deadline = clock.now() + min(wait_s, JOIN_WAIT_S)
+
+    def observe() -> ChangeOutcome:
+        outcome = observe_rollout(host, rollout, report_progress)
+        if outcome.state is ChangeState.UNCONFIRMED and clock.now() < join_deadline:
+            return replace(outcome, state=ChangeState.PENDING)
+        return outcome
 
     if wait_s > 0:
-        deadline = clock.now() + wait_s
-        await host.changed.wait_until(has_members_or_ended, min(wait_s, JOIN_WAIT_S))
-        await host.changed.wait_until(is_finished, max(0.0, deadline - clock.now()))
+        await wait_for_change(host, observe, wait_s, say, reports_progress=False)
     current = host.rollouts.get_rollout(rollout.group) or rollout
-    if wait_s > 0:
-        raise_unless_done(host, rollout, current, wait_s)
     return build_detailed_status(host, rollout.group, current)
 
 
-def raise_unless_done(host: Host, rollout: Rollout, latest: Rollout, waited_s: float) -> None:
-    """Raise an error unless the awaited rollout has finished successfully.
-
-    `latest` is the group's latest rollout.
-    """
+def observe_rollout(
+    host: Host, rollout: Rollout, on_progress: Callable[[Rollout], None]
+) -> ChangeOutcome:
+    """Return a rollout's outcome. While it runs, `on_progress` receives its latest revision."""
     group = rollout.group
-    status_command = f"stead rollout status {group}"
     if (error := host.proposer.queue.rejections.get(rollout.id)) is not None:
         raise error
+    stored = host.rollouts.get_rollout(group)
+    latest = stored or rollout
+    build_outcome = partial(
+        ChangeOutcome,
+        subject=f"rollout of {group} to {rollout.target}",
+        next_step=f"stead rollout status {group}",
+        codes=ROLLOUT_CODES,
+    )
+    reason = get_situation(host, latest).reason
     if host.proposer.is_queued(rollout):
-        cause = (
-            f"has not started after {waited_s:g} s: waiting for {group} to roll back to "
-            f"{rollout.base}; {get_situation(host, latest).reason}"
-        )
-        raise UnavailableError(
-            f"rollout of {group} to {rollout.target}",
-            cause,
-            next=status_command,
-            error_code=ErrorCode.ROLLOUT_UNFINISHED,
-        )
+        reason = f"waiting for {group} to roll back to {rollout.base}; {reason}"
+        return build_outcome(ChangeState.PENDING, reason=reason)
     if not host.proposer.is_same_request(rollout, latest):
-        cause = (
+        reason = (
             f"was superseded by the rollout of {latest.target}, started by {latest.author}: "
             f"{latest.proposal_reason}"
         )
-        raise ConflictError(
-            f"rollout of {group}",
-            cause,
-            next=status_command,
-            error_code=ErrorCode.ROLLOUT_SUPERSEDED,
-            superseded=True,
-        )
+        if host.proposer.will_resubmit(latest):
+            return build_outcome(ChangeState.PENDING, reason=reason)
+        return build_outcome(ChangeState.SUPERSEDED, reason=reason, data={"superseded": True})
     if latest.open and not latest.roster:
-        raise UnavailableError(
-            f"rollout of {group} to {latest.target}",
-            "cannot proceed because the group has no members; it stays open for the next member",
-            next=(
+        return build_outcome(
+            ChangeState.UNCONFIRMED,
+            reason="cannot proceed because the group has no members; "
+            "it stays open for the next member",
+            next_step=(
                 f"start the service with `stead svc start {group.service}`, or cancel the rollout "
                 f"with `stead rollout abort {group}`"
             ),
-            error_code=ErrorCode.ROLLOUT_UNFINISHED,
         )
     if latest.open:
-        raise UnavailableError(
-            f"rollout of {group}",
-            f"has not finished after {waited_s:g} s: {get_situation(host, latest).reason}",
-            next=status_command,
-            error_code=ErrorCode.ROLLOUT_UNFINISHED,
+        on_progress(latest)
+        return build_outcome(
+            ChangeState.PENDING if stored else ChangeState.UNCONFIRMED, reason=reason
         )
-    if latest.result is not Result.DONE:
-        cause = f"{latest.result}: {get_situation(host, latest).reason}"
-        code = (
-            ErrorCode.ROLLOUT_ROLLED_BACK
-            if latest.result in (Result.ABORTED, Result.ROLLED_BACK)
-            else ErrorCode.ROLLOUT_FAILED
-        )
-        raise ServiceError(
-            f"rollout of {group} to {rollout.target}",
-            cause,
-            next=status_command,
-            error_code=code,
-            result=str(latest.result),
-        )
+    if latest.result is Result.DONE:
+        return build_outcome(ChangeState.APPLIED)
+    is_rolled_back = latest.result in (Result.ABORTED, Result.ROLLED_BACK)
+    return build_outcome(
+        ChangeState.ROLLED_BACK if is_rolled_back else ChangeState.FAILED,
+        reason=f"{latest.result}: {reason}",
+        data={"result": str(latest.result)},
+    )

@@ -11,24 +11,30 @@ including members that join later. Each upload gets a number, which the ring cal
 - Uploading identical content changes nothing.
 - If a service rejects the file, the command fails and that service's host restores the previous
   content.
-- The response lists any hosts that did not confirm in time.
+- The command also fails if a host does not confirm in time.
 """
 
 from __future__ import annotations
 
 import hashlib
-from typing import Final
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from steadlib.errors import ConflictError, NotFoundError, ServiceError
+from steadlib.errors import ConflictError, NotFoundError
 from supervisor.api.commands.config import format_author, list_local_services
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.waiter import wait_for_change
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.model.groups import file_reports
+from supervisor.model.groups.change_outcome import (
+    ChangeOutcome,
+    ChangeState,
+    judge_tally,
+)
 from supervisor.model.groups.files import RingFile, make_file_key, validate_file_name
 from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.model.messages.file import (
@@ -43,9 +49,6 @@ from supervisor.model.messages.file import (
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.write_retry import retry_on_stale_write
 from supervisor.service.config_files.group_files import DIRECTORY
-
-# How long to wait for the previous content to be restored after a rejection.
-RESTORE_WAIT_S: Final = 5.0
 
 
 @handler(allows_empty_group=True)
@@ -74,6 +77,9 @@ async def upload(host: Host, request: UploadFile, say: ProgressCallback) -> Uplo
     files, _ = host.group_files.files(group)
     identical = next((other for other in files if other.name == name and other.data == data), None)
     if version is None and identical is not None:
+        if request.wait_s > 0:  # An earlier command may have stopped waiting for this content.
+            observe = watch_file(host, group, name, identical.revision, is_new=False)
+            await wait_for_change(host, observe, request.wait_s, say)
         return UploadResult(
             group=str(group), name=name, version=identical.revision, size=len(data), changed=False
         )
@@ -91,50 +97,53 @@ async def upload(host: Host, request: UploadFile, say: ProgressCallback) -> Uplo
     report_local_effect(host, group, say)
     result = UploadResult(str(group), name, record.version.major, len(data), changed=True)
     if request.wait_s > 0:
-        tally = await wait_for_file_reports(host, group, name, result.version, request.wait_s, say)
-        result = replace(
-            result, hosts=len(tally.accepted_by), awaited_members=list(tally.awaited_members)
-        )
+        observe = watch_file(host, group, name, result.version, is_new=True)
+        outcome = await wait_for_change(host, observe, request.wait_s, say)
+        result = replace(result, hosts=len(outcome.tally.rendered), awaited_members=[])
     return result
 
 
-async def wait_for_file_reports(
-    host: Host, group: ServiceGroup, name: str, revision: int, wait_s: float, say: ProgressCallback
-) -> file_reports.FileTally:
-    """Wait for the running members to report on a file and return the tally.
+def watch_file(
+    host: Host, group: ServiceGroup, name: str, revision: int, *, is_new: bool
+) -> Callable[[], ChangeOutcome]:
+    """Return a function that observes the outcome of a file's revision."""
+    awaited_ids = {member.sys.member_id for member in host.census.serving_members(group)}
+    rejections: dict[str, str] = {}  # A member's report on the restored file replaces its reason.
 
-    Raise ServiceError if a member's file-updated hook rejects the file.
-    """
-
-    def tally() -> file_reports.FileTally:
-        return file_reports.tally_file_reports(host.census.reachable_members(group), name, revision)
-
-    # Wait until a member rejects the file, or until every member has reported.
-    await host.changed.wait_until(
-        lambda: bool(tally().refused_by) or not tally().awaited_members, wait_s
-    )
-    results = tally()
-    subject = f"file {name} of {group}"
-    if results.refused_by:
-        await host.changed.wait_until(
-            lambda: host.group_files.revision(group, name) > revision, RESTORE_WAIT_S
-        )
+    def observe() -> ChangeOutcome:
+        members = [
+            member
+            for member in host.census.members(group)
+            if is_new or not file_reports.may_omit(member, name)
+        ]
+        tally = file_reports.tally_file_reports(members, name, revision, awaited_ids)
+        rejections.update(tally.failed)
+        state, reason = judge_tally(tally), str(tally)
+        hint = f"stead --on all why {group.service}"
         current_revision = host.group_files.revision(group, name)
-        files, _ = host.group_files.files(group)
-        current_file = next((file for file in files if file.name == name), None)
-        rejections = "; ".join(
-            f"was rejected on {hostname}: the file-updated hook {reason}"
-            for hostname, reason in results.refused_by
+        if rejections or current_revision > revision:
+            files, _ = host.group_files.files(group)
+            current = next((file for file in files if file.name == name), None)
+            if current is None or current.reverted_revision == revision:
+                state = ChangeState.ROLLED_BACK
+            else:
+                state = ChangeState.FAILING if rejections else ChangeState.SUPERSEDED
+            causes = [
+                f"was rejected on {hostname}: the file-updated hook {cause}"
+                for hostname, cause in rejections.items()
+            ]
+            if not causes and current is not None and current.failure:
+                causes = [current.failure]
+            reason = "; ".join([*causes, describe_rejection_outcome(revision, current)])
+            hint = f"stead svc logs {group.service} --hook file-updated"
+        elif file_reports.has_later_report(members, name, revision):
+            state = ChangeState.PENDING  # That revision may be a rollback that has yet to arrive.
+        subject = f"file {name} of {group}"
+        return ChangeOutcome(
+            state, subject, reason, hint, tally, data={"version": current_revision}
         )
-        raise ServiceError(
-            subject,
-            f"{rejections}; {describe_rejection_outcome(revision, current_file)}",
-            next=f"stead svc logs {group.service} --hook file-updated",
-            version=current_revision,
-        )
-    if results.awaited_members:
-        say(f"not yet confirmed by {', '.join(results.awaited_members)} after {wait_s:g} s")
-    return results
+
+    return observe
 
 
 def describe_rejection_outcome(revision: int, current_file: RingFile | None) -> str:

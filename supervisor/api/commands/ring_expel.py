@@ -210,5 +210,5 @@ def list_exposed_secrets(host: Host, member: MemberId) -> Iterator[ExposedSecret
             key=name,
             password_copies=copies.get((group, name), []),
             domain=domain if is_issued else "",
-            next=command or f"stead config apply --secret {group} {name}",
+            next=command or f"stead config apply --secret {group} {name} --revoke-old",
         )

@@ -30,11 +30,13 @@ from steadlib.errors import (
     StorageError,
     joined,
 )
+from steadlib.limits import COMMAND_WAIT_S
 from steadlib.spelling import did_you_mean
 from supervisor.api.backing_services.unbound import find_needs, find_unbound, suggest_loading_needs
 from supervisor.api.commands import admission, bundle, deploy_view, host_file, name_suggestions
 from supervisor.api.commands.capabilities import warn_about_unenforced_settings
 from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.waiter import QUIET_WAIT_S, wait_for_change
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control import progress
@@ -42,7 +44,12 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.names import parse_service_name
 from supervisor.model.groups.capacity import group_warnings, ring_warnings
 from supervisor.model.groups.census import GroupMember
-from supervisor.model.lifecycle.events import BACKOFF_STATES, Event, ServiceState
+from supervisor.model.groups.change_outcome import (
+    ChangeOutcome,
+    ChangeState,
+)
+from supervisor.model.groups.turns import HELD_STEPS
+from supervisor.model.lifecycle.events import BACKOFF_STATES, Event, ServiceHealth, ServiceState
 from supervisor.model.lifecycle.last_good import LocalRollback
 from supervisor.model.messages.service import (
     AbsentService,
@@ -69,7 +76,6 @@ from supervisor.service.manager import reconcile_all, refuse_while_stopping
 from supervisor.service.status import build_service_row, describe_status
 from supervisor.service.takeover import retry_adoption
 
-QUIET_WAIT_S = 3.0  # How long a command waits before it reports what it is waiting for.
 SETTLE_S = 1.0  # The time allowed for a service to process its events, which involves no slow work.
 # The number of consecutive failed starts after which a command stops waiting.
 MAX_FAILED_STARTS = 3
@@ -401,17 +407,81 @@ async def restart_one(
 ) -> ServiceRow:
     if error := find_restart_error(host, name):
         raise error
-    override_stop_timeout(host, name, request)
     service = host.services[name]
-    service.overlap.clear_failure()
-    service.send(Event.RESTART, "stead svc restart")
-    row = await wait_ready(host, name, request.wait_s, say, restarted=True)
-    if reason := service.overlap.rollback_reason:
-        cause = f"was not restarted: {reason}; the old instance is still serving"
-        raise ServiceError(
-            f"service {name}", cause, next=suggest_log_command(name, service.overlap.failed_hook)
-        )
-    return row
+    try:
+        if request.in_turn:
+            await wait_for_change(
+                host, lambda: request_turn(service), request.wait_s or COMMAND_WAIT_S, say
+            )
+        override_stop_timeout(host, name, request)
+        service.overlap.clear_failure()
+        observe = watch_restart(host, service, in_turn=request.in_turn)
+        service.send(Event.RESTART, "stead svc restart")
+        await host.changed.wait_until(lambda: service.is_idle, SETTLE_S)
+    finally:
+        if request.in_turn:
+            service.turn.cancel_reservation()
+    if request.wait_s > 0:
+        wait_s = request.wait_s + (service.spec.warm_up_s or 0.0)
+        if request.in_turn:
+            wait_s += service.spec.policy.min_healthy_s
+        await wait_for_change(host, observe, wait_s, say, recovery_s=wait_s)
+    return build_row(service)
+
+
+def request_turn(service: Service) -> ChangeOutcome:
+    has_turn = service.turn.reserve("the restart has not begun")
+    state = ChangeState.APPLIED if has_turn else ChangeState.PENDING
+    return ChangeOutcome(
+        state, f"restart of {service.name}", service.turn.wait_reason, f"stead why {service.name}"
+    )
+
+
+def watch_restart(host: Host, service: Service, *, in_turn: bool) -> Callable[[], ChangeOutcome]:
+    """Return a function that observes the outcome of the restart that is about to begin."""
+    subject = f"service {service.name}"
+    previous_rollback = service.state_trial.last_rollback
+
+    def observe() -> ChangeOutcome:
+        state = judge_restart(service, in_turn=in_turn)
+        rollback = service.state_trial.last_rollback
+        is_decided = state in (ChangeState.APPLIED, ChangeState.FAILED)
+        if is_decided and rollback is not None and rollback is not previous_rollback:
+            error = build_rollback_error(service, rollback)
+            return ChangeOutcome(
+                ChangeState.ROLLED_BACK, subject, error.cause, error.next, data=error.data
+            )
+        if service.is_idle and (reason := service.overlap.rollback_reason):
+            cause = f"was not restarted: {reason}; the old instance is still serving"
+            hint = suggest_log_command(service.name, service.overlap.failed_hook)
+            return ChangeOutcome(ChangeState.ROLLED_BACK, subject, cause, hint)
+        if (unready := find_readiness_error(host, service)) is not None:
+            return ChangeOutcome(
+                state, unready.thing, unready.cause, unready.next, data=unready.data
+            )
+        reason = explain_state(service)
+        if service.overlap.is_restart_deferred:
+            reason = f"has not been updated yet; the update continues in the background: {reason}"
+        return ChangeOutcome(state, subject, reason, f"stead why {service.name}")
+
+    return observe
+
+
+def judge_restart(service: Service, *, in_turn: bool) -> ChangeState:
+    """Return the state of a restart. One that took a turn is complete when the turn has ended."""
+    if not service.is_idle:
+        return ChangeState.PENDING
+    processes = [service, *(service.starting_processes if has_started(service) else ())]
+    is_in_turn = in_turn and service.turn.report.step in HELD_STEPS
+    is_unhealthy = service.machine.known_health is ServiceHealth.UNHEALTHY
+    if any(map(is_unlikely_to_start, processes)):
+        return ChangeState.FAILED
+    if has_started(service) and is_unhealthy:
+        return ChangeState.FAILED
+    if has_started(service) and not service.starting_processes and not is_in_turn:
+        return ChangeState.APPLIED
+    has_failed = any(process.machine.outage is not None for process in processes)
+    return ChangeState.FAILING if has_failed else ChangeState.PENDING
 
 
 def find_restart_error(host: Host, name: str) -> SteadError | None:
@@ -507,13 +577,10 @@ async def wait_all_ready(
         raise joined(errors)
 
 
-async def wait_ready(
-    host: Host, name: str, wait_s: float, say: ProgressCallback, *, restarted: bool = False
-) -> ServiceRow:
+async def wait_ready(host: Host, name: str, wait_s: float, say: ProgressCallback) -> ServiceRow:
     """Wait for a service to be ready and return its status row.
 
-    Raise ServiceError if it is not ready in time or is unlikely to become ready. If `restarted` is
-    true, failures from before the restart do not end the wait.
+    Raise ServiceError if it is not ready in time or is unlikely to become ready.
     """
     service = host.services.get(name)
     if service is None:
@@ -521,7 +588,7 @@ async def wait_ready(
     previous_rollback = service.state_trial.last_rollback
     await host.changed.wait_until(lambda: service.is_idle, SETTLE_S)
     if wait_s > 0 and service.job is None:  # A job counts as ready as soon as it is loaded.
-        await _wait_for_start_result(host, service, wait_s, say, restarted=restarted)
+        await _wait_for_start_result(host, service, wait_s, say)
         if service.overlap.is_restart_deferred:
             raise ServiceError(
                 f"service {name}",
@@ -535,19 +602,51 @@ async def wait_ready(
         machine = service.machine
         if machine.state is ServiceState.READY and service.starting_processes:
             await wait_processes_ready(host, service, wait_s)
-        if machine.state is not ServiceState.READY:
-            raise ServiceError(
-                f"service {name}",
-                f"is not ready ({machine.state}): {explain_state(service)}",
-                next=suggest_next_command(host, service),
-                state=str(machine.state),
-                summary=f"is not ready ({machine.state}): {explain_state(service, brief=True)}",
-            )
+        if (error := find_readiness_error(host, service)) is not None:
+            raise error
     return build_row(service)
 
 
+def find_readiness_error(host: Host, service: Service) -> ServiceError | None:
+    """Return an error if the service or one of its additional processes is not ready."""
+    unready, subject = service, f"service {service.name}"
+    if service.machine.state is not ServiceState.READY:
+        hint = suggest_next_command(host, service)
+    elif service.starting_processes:
+        unready = service.starting_processes[0]
+        process = get_process_name(unready.name)
+        subject = f"process {process} of {subject}"
+        hint = f"stead svc logs {service.name} --process {process}"
+    else:
+        return None
+    state = unready.machine.state
+    return ServiceError(
+        subject,
+        f"is not ready ({state}): {explain_state(unready)}",
+        next=hint,
+        state=str(state),
+        summary=f"is not ready ({state}): {explain_state(unready, brief=True)}",
+    )
+
+
+def has_started(service: Service) -> bool:
+    """Return whether the service is ready, and has taken over from its old instance, if any."""
+    return service.machine.state is ServiceState.READY and service.overlap.serving_old_run is None
+
+
+def is_unlikely_to_start(service: Service) -> bool:
+    machine = service.machine
+    is_stopped = machine.state is ServiceState.DOWN and not service.spec.should_run
+    # Below the limit, the next start may still succeed.
+    keeps_failing = (
+        machine.state in BACKOFF_STATES and machine.consecutive_failures >= MAX_FAILED_STARTS
+    )
+    is_blocked = service.records.not_started_reason != ""  # Only editing a file can resolve this.
+    return is_stopped or keeps_failing or is_blocked
+
+
 async def _wait_for_start_result(
-    host: Host, service: Service, wait_s: float, say: ProgressCallback, *, restarted: bool
+    host: Host, service: Service, wait_s: float, say: ProgressCallback
 ) -> None:
     """Wait until a service is ready or is unlikely to become ready.
 
@@ -555,21 +654,9 @@ async def _wait_for_start_result(
     does not count towards `wait_s`.
     """
     machine = service.machine
-    failure_limit = (
-        max(MAX_FAILED_STARTS, machine.consecutive_failures + 1) if restarted else MAX_FAILED_STARTS
-    )
 
     def is_decided() -> bool:
-        is_stopped = machine.state is ServiceState.DOWN and not service.spec.should_run
-        # Below the limit, the next start may still succeed.
-        keeps_failing = (
-            machine.state in BACKOFF_STATES and machine.consecutive_failures >= failure_limit
-        )
-        # Only editing a file can resolve this.
-        is_blocked = service.records.not_started_reason != ""
-        # During a zero-downtime restart, readiness counts only once the new instance serves.
-        is_ready = machine.state is ServiceState.READY and service.overlap.serving_old_run is None
-        return service.is_idle and (is_ready or keeps_failing or is_stopped or is_blocked)
+        return service.is_idle and (has_started(service) or is_unlikely_to_start(service))
 
     is_decided_early = await host.changed.wait_until(is_decided, min(wait_s, QUIET_WAIT_S))
     if not is_decided_early and wait_s > QUIET_WAIT_S:
@@ -585,10 +672,7 @@ async def _wait_for_start_result(
 
 
 async def wait_processes_ready(host: Host, service: Service, wait_s: float) -> None:
-    """Wait for a service's additional processes to be ready.
-
-    Raise ServiceError if a process is not ready in time or is unlikely to become ready.
-    """
+    """Wait for a service's additional processes to start. Raise ServiceError after a rollback."""
 
     def is_decided() -> bool:
         return not service.starting_processes or any(
@@ -605,15 +689,6 @@ async def wait_processes_ready(host: Host, service: Service, wait_s: float) -> N
         rollback := service.state_trial.last_rollback
     ) is not None and rollback is not previous_rollback:
         raise build_rollback_error(service, rollback)
-    for pending in service.starting_processes:
-        process = get_process_name(pending.name)
-        raise ServiceError(
-            f"process {process} of service {service.name}",
-            f"is not ready ({pending.machine.state}): {explain_state(pending)}",
-            next=f"stead svc logs {service.name} --process {process}",
-            state=str(pending.machine.state),
-            summary=f"is not ready ({pending.machine.state}): {explain_state(pending, brief=True)}",
-        )
 
 
 def build_rollback_error(service: Service, rollback: LocalRollback) -> ServiceError:

@@ -147,7 +147,7 @@ async def restore_secrets(
             readers.add(role_rules.author)  # The rules apply only while their author is a reader.
         if not host.records.is_locked:
             value = snapshot.values[record.signature]
-            resealed = sealed.seal(group, name, value, readers, by=secret.by, at=secret.at)
+            resealed = sealed.reseal(secret, group, name, value, readers)
         elif record.signature in snapshot.data_keys:
             resealed = sealed.share(secret, snapshot.data_keys[record.signature], readers)
         else:

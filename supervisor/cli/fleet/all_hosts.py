@@ -4,8 +4,8 @@ A read-only command runs on many hosts in parallel, and the responses are printe
 Any other command runs on one host at a time, so that the hosts do not all stop at once. The host
 that relays the commands to the others goes last.
 
-A failure on one host does not prevent the command from running on the rest. The overall exit code
-is the highest of the individual exit codes.
+A failure on one host does not prevent the command from running on the rest, except for
+`svc restart`. The overall exit code is the highest of the individual exit codes.
 
 With `--json`, the output is a single list that contains each host's result or error. Otherwise,
 `svc status` merges the services of all hosts into one table.
@@ -29,6 +29,7 @@ from steadlib import legacy_text
 from steadlib.cli.console import get_output_width, say, show_error, show_json, show_lines, warn
 from steadlib.errors import (
     EXIT_DIFFERS,
+    ConflictError,
     ErrorCode,
     NotFoundError,
     SteadError,
@@ -65,6 +66,8 @@ READ_ONLY_COMMANDS: Final = (*QUICK_COMMANDS, "doctor")
 # The timeout for QUICK_COMMANDS commands without --wait. It is needed because a hung supervisor
 # still accepts connections.
 QUICK_TIMEOUT_S: Final = 7.0
+# A restart continues after a host on which the service is not loaded or is stopped.
+HARMLESS_RESTART_CODES: Final = (0, NotFoundError.exit_code, ConflictError.exit_code)
 # Pairs of a member and a function that prints its response and returns the exit code.
 MemberCommands = Iterator[tuple[MemberRow, Callable[[], int]]]
 
@@ -97,6 +100,8 @@ def run_on_all(args: list[str], run: RunOnMember, command_names: Collection[str]
         return show_combined_status(ring_members, args, run)
     if matches_command(args, READ_ONLY_COMMANDS):
         commands = run_in_parallel(ring_members, args, run)
+    elif matches_command(args, ["svc restart"]):
+        commands = restart_in_turns(ring_members, args, run)
     else:
         commands = run_sequentially(ring_members, args, run)
     results: dict[str, dict[str, object]] = {}
@@ -129,6 +134,34 @@ def run_sequentially(
     ring_members: list[MemberRow], args: list[str], run: RunOnMember
 ) -> MemberCommands:
     return ((member, partial(run_on_member, member, args, run)) for member in ring_members)
+
+
+def restart_in_turns(
+    ring_members: list[MemberRow], args: list[str], run: RunOnMember
+) -> MemberCommands:
+    """Restart services on one host at a time, and skip all hosts after the first failure."""
+    failed_host = ""
+
+    def restart(member: MemberRow) -> int:
+        nonlocal failed_host
+        if failed_host:
+            raise SteadError(
+                f"host {member.name}",
+                f"was skipped, because the restart did not succeed on {failed_host}",
+                next=f"stead --on {failed_host} svc status",
+            )
+        code = SteadError.exit_code
+        try:
+            code = run([member.member, *args[:2], "--in-turn", *args[2:]])
+        except SteadError as error:
+            code = error.exit_code
+            raise
+        finally:
+            if code not in HARMLESS_RESTART_CODES:
+                failed_host = member.name
+        return code
+
+    return ((member, partial(restart, member)) for member in ring_members)
 
 
 def run_in_parallel(

@@ -1,4 +1,4 @@
-"""Count the members that have acknowledged a version of their group's configuration.
+"""Count the members that have acknowledged a configuration, a file or a secret.
 
 A configuration's version is the revision of the ring record that stores it, so both words mean the
 same number here.
@@ -14,11 +14,33 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from enum import Enum, auto
+from typing import Final
 
 from msgspec import Struct, field
 
+from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import GroupMember, UpdateOutcome
+
+
+class MemberOutcome(Enum):
+    APPLIED = auto()
+    DEFERRED = auto()  # The change takes effect at the member's next start.
+    FAILED = auto()
+    SUPERSEDED = auto()
+    PENDING = auto()
+    TOO_OLD = auto()  # The member's version of Stead does not report on this kind of change.
+    UNREACHABLE = auto()
+
+
+MemberReport = tuple[MemberOutcome, str]  # An outcome, and the reason if it is a failure.
+OUTCOMES: Final = {
+    UpdateOutcome.PENDING: MemberOutcome.PENDING,
+    UpdateOutcome.ACCEPTED: MemberOutcome.DEFERRED,
+    UpdateOutcome.RENDERED: MemberOutcome.APPLIED,
+    UpdateOutcome.FAILED: MemberOutcome.FAILED,
+}
 
 
 class Tally(Struct, frozen=True, kw_only=True):
@@ -33,6 +55,8 @@ class Tally(Struct, frozen=True, kw_only=True):
     failed: tuple[tuple[str, str], ...] = ()
     superseded: tuple[str, ...] = ()
     pending: tuple[str, ...] = field(name="silent", default=())
+    too_old: tuple[str, ...] = ()
+    unreachable: tuple[str, ...] = ()
 
     @property
     def is_complete(self) -> bool:
@@ -41,7 +65,9 @@ class Tally(Struct, frozen=True, kw_only=True):
 
     @property
     def host_count(self) -> int:
-        return len(self.accepted) + len(self.failed) + len(self.superseded) + len(self.pending)
+        return sum(
+            map(len, (self.accepted, self.failed, self.superseded, self.pending, self.too_old))
+        )
 
     def __str__(self) -> str:
         parts = [f"applied on {len(self.rendered)} of {self.host_count} hosts"]
@@ -52,33 +78,46 @@ class Tally(Struct, frozen=True, kw_only=True):
             parts.append(f"a newer version is applied on {', '.join(self.superseded)}")
         if self.pending:
             parts.append(f"waiting for {', '.join(self.pending)} to acknowledge")
+        if self.too_old:
+            parts.append(f"Stead on {', '.join(self.too_old)} is too old to report the result")
         return "; ".join(parts)
 
 
 def tally_acknowledgements(members: Iterable[GroupMember], revision: int) -> Tally:
     """Tally the outcomes that a group's members report for a configuration revision."""
-    member_list = list(members)
-    names = format_member_names(member_list)
-    accepted, rendered, failed, superseded, silent = [], [], [], [], []
-    for member, name in zip(member_list, names, strict=True):
+
+    def read_report(member: GroupMember) -> MemberReport:
         report = member.config_report
-        is_pending = report.revision == revision and report.outcome is UpdateOutcome.PENDING
-        if report.revision < revision or is_pending:
-            silent.append(name)
-        elif report.revision > revision:
-            superseded.append(name)
-        elif report.outcome is UpdateOutcome.FAILED:
-            failed.append((name, report.failure_reason))
-        else:
-            accepted.append(name)
-            if report.outcome is UpdateOutcome.RENDERED:
-                rendered.append(name)
+        if report.revision == revision:
+            return OUTCOMES[report.outcome], report.failure_reason
+        return MemberOutcome.PENDING if report.revision < revision else MemberOutcome.SUPERSEDED, ""
+
+    return tally_members(members, read_report)
+
+
+def tally_members(
+    members: Iterable[GroupMember], read_report: Callable[[GroupMember], MemberReport]
+) -> Tally:
+    """Group the members that have not left the ring by the outcome that they report."""
+    present = [member for member in members if member.host_health is not MemberHealth.DEPARTED]
+    rows = [
+        (name, *(read_report(member) if member.is_reachable else (MemberOutcome.UNREACHABLE, "")))
+        for member, name in zip(present, format_member_names(present), strict=True)
+    ]
+
+    def select(*outcomes: MemberOutcome) -> tuple[str, ...]:
+        return tuple(name for name, outcome, _ in rows if outcome in outcomes)
+
     return Tally(
-        accepted=tuple(accepted),
-        rendered=tuple(rendered),
-        failed=tuple(failed),
-        superseded=tuple(superseded),
-        pending=tuple(silent),
+        accepted=select(MemberOutcome.APPLIED, MemberOutcome.DEFERRED),
+        rendered=select(MemberOutcome.APPLIED),
+        failed=tuple(
+            (name, reason) for name, outcome, reason in rows if outcome is MemberOutcome.FAILED
+        ),
+        superseded=select(MemberOutcome.SUPERSEDED),
+        pending=select(MemberOutcome.PENDING),
+        too_old=select(MemberOutcome.TOO_OLD),
+        unreachable=select(MemberOutcome.UNREACHABLE),
     )
 
 

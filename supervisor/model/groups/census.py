@@ -97,6 +97,15 @@ class FileReport(Struct, frozen=True):
     hook_error: str = msgspec.field(name="because", default="")
 
 
+class SecretReport(Struct, frozen=True, array_like=True):
+    """A member's report on a secret in the ring. A stamp is the time when a value was stored."""
+
+    stamp: float  # The latest value that the member has seen.
+    outcome: UpdateOutcome
+    good_stamp: float = 0.0  # The last value that has worked, or 0.
+    failure_reason: str = ""
+
+
 class TurnStep(StrEnum):
     """What a member is doing about its turn to restart (see turns.py)."""
 
@@ -170,6 +179,8 @@ class GroupMember:
     # Reports on the most recently changed files, by name. None if the service is not running or the
     # host has an older version of Stead.
     file_reports_by_name: Mapping[str, FileReport] | None = None
+    # See secret_reports.py. None for older versions of Stead.
+    secret_reports: Mapping[str, SecretReport] | None = None
     # The Unix time at which this instance reached its current state and health. It is 0 for older
     # versions of Stead.
     state_changed_at: int = 0

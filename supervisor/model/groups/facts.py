@@ -45,7 +45,7 @@ from steadlib.wire import decode, encode
 from supervisor.base.text import one_line, to_serializable
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
 from supervisor.gossip.record_types import classify_key, fact_prefix
-from supervisor.model.groups import file_reports
+from supervisor.model.groups import file_reports, secret_reports
 from supervisor.model.groups.census import (
     ConfigReport,
     GroupMember,
@@ -176,6 +176,7 @@ def encode_service_fact(member: GroupMember) -> bytes:
         **_encode_optional_status(member),
         **_encode_turn(member),
         **_encode_firewall(member),
+        **secret_reports.to_wire(member.secret_reports),
         "config": {
             "revision": report.revision,
             "in_force": report.active_revision,
@@ -320,6 +321,7 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
         exposure=_parse_exposure(fact.table.get("closed"), record.key),
         missing_releases=tuple(map(Ident.parse_full, fact.texts("lacks", []))),
         file_reports_by_name=file_reports.from_wire(fact.table.get("files")),
+        secret_reports=secret_reports.from_wire(fact.table),
         turn=_parse_turn(fact),
         awaits_balancer=fact.table.get("awaits_balancer") is True,
         is_inactive=is_inactive,

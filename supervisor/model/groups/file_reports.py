@@ -4,23 +4,25 @@ For each file, a report has the revision and the reason why the `file-updated` h
 reason means that the member is using the file. A report on a later revision also acknowledges the
 earlier ones.
 
-Only running members are waited for. Older versions of Stead send no reports and are not waited for
-either.
+Only running members report, and older versions of Stead do not.
 
 This module performs no I/O.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
-
-from msgspec import Struct, field
 
 from steadlib.limits import FACT_NAME_MAX, FACT_REASON_MAX
 from supervisor.base.text import one_line
-from supervisor.model.groups.acknowledgements import format_member_names
-from supervisor.model.groups.census import FileReport, GroupMember
+from supervisor.model.groups.acknowledgements import (
+    MemberOutcome,
+    MemberReport,
+    Tally,
+    tally_members,
+)
+from supervisor.model.groups.census import FileReport, GroupMember, TurnStep
 
 MAX_REPORTED_FILES: Final = 8  # The number of most recently changed files that a member reports on.
 
@@ -51,19 +53,6 @@ def from_wire(value: object) -> dict[str, FileReport] | None:
     return reports
 
 
-class FileTally(Struct, frozen=True, kw_only=True):
-    """Member names grouped by outcome.
-
-    The members in `accepted_by` are using the file. `refused_by` holds (name, reason) pairs for
-    members whose hook failed. The members in `awaited_members` have not reported on the revision
-    yet.
-    """
-
-    accepted_by: tuple[str, ...] = field(name="taken", default=())
-    refused_by: tuple[tuple[str, str], ...] = field(name="refused", default=())
-    awaited_members: tuple[str, ...] = field(name="silent", default=())
-
-
 def is_used(members: Iterable[GroupMember], name: str, revision: int) -> bool:
     """Return whether any serving member uses this revision of a file.
 
@@ -72,28 +61,44 @@ def is_used(members: Iterable[GroupMember], name: str, revision: int) -> bool:
     serving = [member for member in members if member.serving]
     if any(member.file_reports_by_name is None for member in serving):
         return True
-    return bool(tally_file_reports(serving, name, revision).accepted_by)
+    return bool(tally_file_reports(serving, name, revision).rendered)
 
 
-def tally_file_reports(members: Iterable[GroupMember], name: str, revision: int) -> FileTally:
-    """Tally the outcomes that the members report for a revision of a file."""
-    # Skip the members that send no reports.
-    reporting_members = [member for member in members if member.file_reports_by_name is not None]
-    accepted_by: list[str] = []
-    refused_by: list[tuple[str, str]] = []
-    awaited_members: list[str] = []
-    for member, member_name in zip(
-        reporting_members, format_member_names(reporting_members), strict=True
-    ):
-        report = (member.file_reports_by_name or {}).get(name)
-        if report is None or report.revision < revision:
-            awaited_members.append(member_name)
-        elif report.revision == revision and report.hook_error:
-            refused_by.append((member_name, report.hook_error))
-        else:
-            accepted_by.append(member_name)
-    return FileTally(
-        accepted_by=tuple(accepted_by),
-        refused_by=tuple(refused_by),
-        awaited_members=tuple(awaited_members),
+def may_omit(member: GroupMember, name: str) -> bool:
+    """Return whether reports on more recent files may have displaced the one on this file."""
+    reports = member.file_reports_by_name or {}
+    return name not in reports and len(reports) >= MAX_REPORTED_FILES
+
+
+def has_later_report(members: Iterable[GroupMember], name: str, revision: int) -> bool:
+    reports = (
+        (member.file_reports_by_name or {}).get(name) for member in members if member.is_reachable
     )
+    return any(report is not None and report.revision > revision for report in reports)
+
+
+def tally_file_reports(
+    members: Iterable[GroupMember], name: str, revision: int, awaited_ids: Collection[str] = ()
+) -> Tally:
+    """Tally the outcomes that the members report for a revision of a file.
+
+    The members in `awaited_ids` were serving before the upload. They have not accepted the file
+    while they are down or in their turn.
+    """
+
+    def read_report(member: GroupMember) -> MemberReport:
+        is_awaited = member.sys.member_id in awaited_ids
+        if member.file_reports_by_name is None:
+            if member.serving and member.turn is None:
+                return MemberOutcome.TOO_OLD, ""
+            return MemberOutcome.PENDING if is_awaited else MemberOutcome.DEFERRED, ""
+        report = member.file_reports_by_name.get(name)
+        if report is None or report.revision < revision:
+            return MemberOutcome.PENDING, ""
+        if report.revision == revision and report.hook_error:
+            return MemberOutcome.FAILED, report.hook_error
+        if is_awaited and member.turn is not None and member.turn.step is TurnStep.ACTIVE:
+            return MemberOutcome.PENDING, ""
+        return MemberOutcome.APPLIED, ""
+
+    return tally_members(members, read_report)

@@ -6,6 +6,7 @@ The ring, the cluster of supervisors, replicates each file in the document
     data     the content as bytes
     by, at   the user who uploaded it, and the Unix time
     undoes   the failed revision that it replaces
+    failure  why that revision failed
 
 - A name is a single plain path component. The sender and every receiver validate it, because a name
   from the network could otherwise point into any directory.
@@ -23,7 +24,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from steadlib.errors import FormatError, InputError, LimitError
-from steadlib.limits import GROUP_AUTHOR_MAX, GROUP_FILE_MAX, RING_FILE_MAX
+from steadlib.limits import FACT_REASON_MAX, GROUP_AUTHOR_MAX, GROUP_FILE_MAX, RING_FILE_MAX
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line
 from supervisor.gossip.messages import Record
@@ -68,6 +69,7 @@ class RingFile:
     by: str = ""
     at: float = 0.0
     reverted_revision: int = 0
+    failure: str = ""
 
     def encode_body(self) -> bytes:
         """Encode the file as a record body. Raise LimitError if it is too large."""
@@ -80,6 +82,7 @@ class RingFile:
         fields = {"data": self.data, "by": one_line(self.by, GROUP_AUTHOR_MAX), "at": self.at}
         if self.reverted_revision:
             fields["undoes"] = self.reverted_revision
+            fields["failure"] = one_line(self.failure, FACT_REASON_MAX)
         return encode(fields)
 
 
@@ -107,6 +110,7 @@ def read(record: Record) -> RingFile:
         data=data,
         by=one_line(body.get("by"), GROUP_AUTHOR_MAX),
         at=coerce_timestamp(body.get("at")),
+        failure=one_line(body.get("failure"), FACT_REASON_MAX),
         reverted_revision=undoes
         if type(undoes) is int and 0 < undoes < record.version.major
         else 0,

@@ -40,6 +40,7 @@ class ConfigResult(Struct, kw_only=True):
 
     - A change that starts a rollout sets `rollout`.
     - An update of an existing secret sets `secret`, `services` and `hosts`, as a list of names.
+      If the request waited, it also sets `accepted` and `rendered`.
     - Any other change, if the request waited for the members, sets `hosts` to their number, and
       sets `accepted`, `rendered`, `failed`, `superseded` and `awaited_members`.
     """
@@ -176,6 +177,7 @@ class ApplySecret(ConfigChange, tag="config secret apply"):
     body: bytes
     revision: Revision | None = None
     has_default_readers: bool = False
+    allows_rollback: bool = False  # Whether the previous value is still valid.
 
 
 class ChangeSecretReaders(GroupRequest[SecretReaders], tag="config secret-readers"):

@@ -137,7 +137,7 @@ class StopService(StateChange, tag="stop"):
 
 
 class RestartService(StateChange, tag="restart"):
-    pass
+    in_turn: bool = False  # Whether to respect the group's `max-unavailable`.
 
 
 class UnloadService(StateChange, tag="unload"):

@@ -50,6 +50,7 @@ class CachedSecret:
     previous_text: str | None = field(default=None, repr=False)
     last_error: str = ""
     failures: int = 0
+    stamp: float = 0.0  # See `SecretValues.stamps`.
     is_in_transit: bool = False
     requested_at: float = field(default_factory=clock.now)
     # The time of the next read, or 0 if a command or a starting service is waiting for it.
@@ -75,12 +76,14 @@ class Secrets(HostPart):
         rng: Random,
         log: Callable[[str, str], None],
         changed: Callable[[str], None],
+        read_stamp: Callable[[str], float] = lambda _: 0.0,
     ) -> None:
         self._sources = sources
         self._period_s = period_s
         self._rng = rng
         self._log = log
         self._on_change = changed
+        self._read_stamp = read_stamp
         # Keyed by service name.
         self._references_by_service: dict[str, frozenset[SecretReference]] = {}
         self._cache: dict[SecretLocation, CachedSecret] = {}
@@ -211,6 +214,10 @@ class Secrets(HostPart):
                 if text != cached_secret.text:
                     cached_secret.previous_text = cached_secret.text
                     cached_secret.text = text
+            source, name = location
+            if source == RING and (stamp := self._read_stamp(name)) != cached_secret.stamp:
+                cached_secret.stamp = stamp
+                self._unannounced |= cached_secret.references
             cached_secret.next_read_at = self._next_due(location, cached_secret.failures)
         self._log_changes(":".join(location), before, cached_secret)
         after = cached_secret.text, cached_secret.last_error
@@ -284,7 +291,10 @@ class Secrets(HostPart):
             for reference, cached_secret in self._iter_references()
             if cached_secret.is_in_transit
         )
-        self.values = SecretValues(values, errors, in_transit)
+        entries = dict(self._iter_references())
+        stamps = {reference: entry.stamp for reference, entry in entries.items() if entry.stamp}
+        unreadable = frozenset(reference for reference, entry in entries.items() if entry.failures)
+        self.values = SecretValues(values, errors, in_transit, stamps, unreadable)
         credentials = [text for texts in self._credentials_by_service.values() for text in texts]
         self.texts_to_redact = frozenset(
             list_quoted_forms([*values.values(), *previous_values, *credentials])

@@ -8,7 +8,11 @@ a record `group/<service.group>/secret/<key>`, which has these keys:
     by, at        the user who stored it, and the Unix time
     verifier      a public key with which a host proves that it has the data key
     endorsement   a MAC of the readers, if they were changed without encrypting the value again
+    fallback      the secret that this one replaced, which a reader restores if this one fails
+    undoes        in a restored secret, the `at` of the value that failed
+    failure       in a restored secret, the reason
 
+- `at` survives a change of readers, so it identifies a value without revealing anything about it.
 - A reader is identified by its member identity key, from which its encryption key is derived.
   Having a certain name or running a certain service grants no access.
 - The operator chooses the readers. To add one, the operator runs a command on a host that can
@@ -27,6 +31,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from hashlib import blake2b
 from hmac import compare_digest
+from typing import Any, Final
 
 from nacl.bindings import crypto_secretbox, crypto_secretbox_open
 from nacl.exceptions import CryptoError
@@ -41,7 +46,7 @@ from steadlib.errors import (
     TrustError,
     UsageError,
 )
-from steadlib.limits import GROUP_AUTHOR_MAX, RING_FILE_MAX
+from steadlib.limits import FACT_REASON_MAX, GROUP_AUTHOR_MAX, RING_FILE_MAX
 from steadlib.wire import decode, decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line
 from supervisor.gossip.keys.identity import MemberKey, member_id, seal_for
@@ -50,6 +55,8 @@ from supervisor.gossip.records.records import Records
 
 KEY_BYTES, NONCE_BYTES = 32, 24
 PublicKey = bytes
+# A fallback must leave this much of a record free for its lineage or a failure.
+SPARE_BYTES: Final = 2048
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,19 +69,40 @@ class SealedSecret:
     at: float = 0.0
     verifier: bytes = b""
     endorsement: bytes = b""
+    fallback: SealedSecret | None = None
+    undoes: float = 0.0
+    failure: str = ""
+
+    def to_fields(self) -> dict[str, object]:
+        optional = {
+            "verifier": self.verifier,
+            "endorsement": self.endorsement,
+            "fallback": self.fallback and self.fallback.to_fields(),
+            "undoes": self.undoes,
+            "failure": one_line(self.failure, FACT_REASON_MAX),
+        }
+        return {
+            "box": self.box,
+            "readers": dict(self.readers),
+            "by": one_line(self.by, GROUP_AUTHOR_MAX),
+            "at": self.at,
+            **{key: value for key, value in optional.items() if value},
+        }
+
+    def without_history(self) -> SealedSecret:
+        return replace(self, fallback=None, undoes=0.0, failure="")
+
+    def with_fallback(self, fallback: SealedSecret | None) -> SealedSecret:
+        """Set the fallback, unless it is too large or would bring back a former reader."""
+        if fallback is not None and fallback.readers.keys() <= self.readers.keys():
+            combined = replace(self, fallback=fallback.without_history())
+            if len(encode(combined.to_fields())) <= RING_FILE_MAX - SPARE_BYTES:
+                return combined
+        return replace(self, fallback=None)
 
     def encode_body(self) -> bytes:
         """Encode the secret as a record body. Raise LimitError if it is too large."""
-        encoded = encode(
-            {
-                "box": self.box,
-                "readers": dict(self.readers),
-                "by": one_line(self.by, GROUP_AUTHOR_MAX),
-                "at": self.at,
-                **({"verifier": self.verifier} if self.verifier else {}),
-                **({"endorsement": self.endorsement} if self.endorsement else {}),
-            }
-        )
+        encoded = encode(self.to_fields())
         if len(encoded) > RING_FILE_MAX:
             raise LimitError(
                 "secret",
@@ -99,6 +127,15 @@ def make_secret_prefix(group: str) -> str:
 def parse(body: bytes) -> SealedSecret:
     """Parse a record body. Raise FormatError or LimitError if it is invalid."""
     fields = decode_map(body, subject="secret", limit=RING_FILE_MAX)
+    return replace(
+        _parse_value(fields),
+        fallback=_parse_value(fields["fallback"]) if "fallback" in fields else None,
+        undoes=coerce_timestamp(fields.get("undoes")),
+        failure=one_line(fields.get("failure"), FACT_REASON_MAX),
+    )
+
+
+def _parse_value(fields: Any) -> SealedSecret:
     match fields:
         case {"box": bytes(box), "readers": dict(readers)} if all(
             type(public) is bytes and len(public) == KEY_BYTES and type(sealed) is bytes
@@ -150,7 +187,8 @@ def share(secret: SealedSecret, data_key: bytes, readers: Collection[PublicKey])
     envelopes = {
         public: secret.readers.get(public) or seal_for(public, data_key) for public in readers
     }
-    return replace(secret, readers=envelopes, endorsement=_endorse(data_key, readers))
+    shared = replace(secret, readers=envelopes, endorsement=_endorse(data_key, readers))
+    return shared.with_fallback(secret.fallback)
 
 
 def _endorse(data_key: bytes, readers: Iterable[PublicKey]) -> bytes:
@@ -219,6 +257,16 @@ def read(records: Records, member_key: MemberKey, location: str) -> str:
     return unseal(secret, group, name, member_key)
 
 
+def read_stamp(records: Records, location: str) -> float:
+    """Return the `at` of the secret `GROUP/KEY`, or 0 if it is missing or invalid."""
+    group, _, name = location.partition("/")
+    try:
+        secret = get_stored_secret(records, group, name)
+    except InputError:
+        return 0.0
+    return 0.0 if secret is None else secret.at
+
+
 def get_stored_secret(records: Records, group: str, name: str) -> SealedSecret | None:
     record = records.get(record_key(group, name))
     return None if record is None or record.body is None else parse(record.body)
@@ -270,7 +318,19 @@ def change_readers(
         )
     if keeps_data_key and (data_key := open_data_key(secret, member_key)) is not None:
         return share(secret, data_key, readers)
-    return seal(group, name, value, readers, by=secret.by, at=secret.at)
+    return reseal(secret, group, name, value, readers)
+
+
+def reseal(
+    secret: SealedSecret, group: str, name: str, value: str, readers: Collection[PublicKey]
+) -> SealedSecret:
+    """Encrypt a secret's value with a new data key.
+
+    The fallback is never encrypted for new readers, because any host could have attached it.
+    """
+    resealed = seal(group, name, value, readers, by=secret.by, at=secret.at)
+    resealed = replace(resealed, undoes=secret.undoes, failure=secret.failure)
+    return resealed.with_fallback(secret.fallback)
 
 
 def choose_readers(

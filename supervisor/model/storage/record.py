@@ -188,6 +188,10 @@ class ServiceRecord:
     has_served: bool = False
     turn_round: int = 0  # The last round that this member published (see groups/turns.py).
     holds_turn: bool = False
+    # The stamps of the ring's secrets with which the service has worked, and the release and
+    # configuration that it had then (see service/auto_rollback/secrets.py).
+    good_secrets: Mapping[str, float] = field(default_factory=dict)
+    good_secrets_basis: str = ""
 
     def with_changes(self, changes: Mapping[str, Any]) -> ServiceRecord:
         """Return the record with `changes` applied to its own fields and those of `run`."""
@@ -238,6 +242,7 @@ class ServiceRecord:
             "has_served": self.has_served,
             "turn_round": self.turn_round or None,
             "holds_turn": self.holds_turn or None,
+            "good_secrets_basis": self.good_secrets_basis or None,
             **_serialize_good_states(self.good),
         }
         return {
@@ -250,6 +255,8 @@ class ServiceRecord:
         tables: dict[str, object] = {"files": dict(self.files)}
         if self.beside is not None:
             tables["beside"] = self.beside.to_table()
+        if self.good_secrets:
+            tables["good_secrets"] = dict(self.good_secrets)
         if self.targets:
             tables["targets"] = dict(self.targets)
         if (available := self.available) is not None:
@@ -319,6 +326,11 @@ class ServiceRecord:
             has_served=_has_served(table),
             turn_round=int(table.get("turn_round", 0)),
             holds_turn=table.get("holds_turn") is True,
+            good_secrets={
+                str(name): float(stamp)
+                for name, stamp in dict(table.get("good_secrets", {})).items()
+            },
+            good_secrets_basis=str(table.get("good_secrets_basis", "")),
         )
 
 

@@ -51,11 +51,15 @@ class SecretValues:
         values: The value of each secret that was read.
         errors: The error message for each secret that could not be read.
         in_transit: The secrets in `errors` that gossip may still deliver.
+        stamps: For each secret in the ring, the time at which its latest value was stored.
+        unreadable: The secrets whose last read failed, so that `values` may be outdated.
     """
 
     values: Mapping[SecretReference, SecretValue] = field(default_factory=dict, repr=False)
     errors: Mapping[SecretReference, str] = field(default_factory=dict)
     in_transit: frozenset[SecretReference] = frozenset()
+    stamps: Mapping[SecretReference, float] = field(default_factory=dict)
+    unreadable: frozenset[SecretReference] = frozenset()
 
 
 NO_SECRETS: Final = SecretValues()

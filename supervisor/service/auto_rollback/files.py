@@ -2,7 +2,8 @@
 
 A group file is a file that is uploaded to a service group and distributed to all its members. Each
 upload gets the next revision number, which messages call the file's version.
-- A file is on trial from when it is written until the hook succeeds.
+- A file is on trial from when it is written until the hook succeeds. A failure of the process
+  soon afterwards counts as a failure of the hook.
 - If the hook fails, its host uses compare-and-set to publish the previous content as the next
   revision. A file that was new is removed.
 - Restored files and removals are not on trial, because a failure then has another cause.
@@ -24,6 +25,7 @@ from supervisor.base import clock
 from supervisor.model.groups.census import FileReport
 from supervisor.model.groups.file_reports import is_used
 from supervisor.model.groups.files import RingFile, make_file_key
+from supervisor.model.lifecycle.events import TRIAL_S
 
 if TYPE_CHECKING:
     from supervisor.service.interfaces import ServicePort
@@ -86,6 +88,9 @@ class FileTrial:
         # The files from the ring that are currently on disk.
         self._on_disk: dict[str, RingFile] | None = None
         self._trials: dict[str, FileOnTrial] = {}
+        # The files that the hook has last accepted for the current process, and when.
+        self._accepted: dict[str, FileOnTrial] = {}
+        self._accepted_at = 0.0
         self.reports: dict[str, FileReport] | None = None
 
     def begin(self, files: Sequence[RingFile], *, hook_will_run: bool) -> None:
@@ -119,6 +124,23 @@ class FileTrial:
         `rejection` is the reason why the hook failed, or an empty string.
         """
         ended, self._trials = self._trials, {}
+        if ended:
+            self._accepted, self._accepted_at = {} if rejection else ended, clock.now()
+        self._conclude(ended, rejection)
+
+    def on_failure(self, reason: str) -> None:
+        """Reject the files that the failed process has just received."""
+        service = self._service
+        period_s = max(TRIAL_S, service.spec.policy.min_healthy_s)
+        recent = self._accepted if clock.now() - self._accepted_at <= period_s else {}
+        suspects, self._accepted, self._trials = recent | self._trials, {}, {}
+        if suspects:
+            self._conclude(suspects, f"ran, and then {service.secrets.redact(reason)}")
+
+    def stop_watching(self) -> None:
+        self._accepted = {}
+
+    def _conclude(self, ended: Mapping[str, FileOnTrial], rejection: str) -> None:
         for name, trial in ended.items():
             self._set_report(name, FileReport(trial.file.revision, rejection))
             if rejection and trial.is_late and self._is_used_by_group(trial.file):
@@ -158,6 +180,7 @@ class FileTrial:
         group = self._service.spec.service_group
         rejected = trial.file
         hostname = host.sys.hostname
+        failure = f"was rejected on {hostname}: the file-updated hook {rejection}"
         body = None  # Writing no body removes the file.
         if trial.rollback_target is not None:
             author = f"stead@{hostname}"
@@ -168,11 +191,9 @@ class FileTrial:
                 by=author,
                 at=clock.wall(),
                 reverted_revision=rejected.revision,
+                failure=failure,
             ).encode_body()
-        reason = (
-            f"version {rejected.revision} of {rejected.name} was rejected on {hostname}: "
-            f"the file-updated hook {rejection}"
-        )
+        reason = f"version {rejected.revision} of {rejected.name} {failure}"
         try:
             await host.ring.put(make_file_key(group, rejected.name), body, expect=rejected.revision)
         except ConflictError:

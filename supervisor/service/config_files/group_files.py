@@ -7,6 +7,7 @@ The files are written before each start and after every change.
   Unchanged files are not rewritten.
 - The `file-updated` hook runs after a change, once the process is ready. All changes that arrive
   during a run trigger a single further run. The hook is killed when the service stops.
+- In a `rolling` group, an upload that runs the hook waits for the member's turn (see ../turn.py).
 - If the hook rejects a file, the previous version is restored (see auto_rollback/files.py).
 - Names and sizes have already been validated in groups/files.py. Writes never follow symlinks (see
   hart/runtime/service_dir.py).
@@ -20,12 +21,17 @@ import hashlib
 from hart.runtime import service_dir
 from steadlib.errors import SteadError
 from supervisor.model.groups.census import FileReport
+from supervisor.model.spec.spec import Strategy
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.auto_rollback.files import FileTrial
 from supervisor.service.interfaces import ServicePart, ServicePort
 
 HOOK = "file-updated"
 DIRECTORY = "files"
+
+
+def compute_digest(data: bytes) -> str:
+    return hashlib.blake2b(data, digest_size=16).hexdigest()
 
 
 class GroupFileWriter(ServicePart):
@@ -36,6 +42,7 @@ class GroupFileWriter(ServicePart):
         self._task: asyncio.Task[None] | None = None
         self._is_hook_due = False
         self.trial = FileTrial(service)
+        self.wants_turn = False
         self.last_error = ""  # The last error in reading or writing the files, or "".
 
     @property
@@ -53,9 +60,7 @@ class GroupFileWriter(ServicePart):
         files, errors = service.host.group_files.files(service.spec.service_group)
         self._report_error("; ".join(errors))
         old_digests = service.records.current.files
-        digests = {
-            file.name: hashlib.blake2b(file.data, digest_size=16).hexdigest() for file in files
-        }
+        digests = {file.name: compute_digest(file.data) for file in files}
         if digests != old_digests or (force and old_digests):
             content = {f"{DIRECTORY}/{file.name}": file.data for file in files}
             service_dir.write_rendered_files(
@@ -77,8 +82,12 @@ class GroupFileWriter(ServicePart):
 
     def refresh(self, prepared: PreparedRelease) -> None:
         """Write the changed files of a running service and run the `file-updated` hook."""
+        service = self._service
+        self.wants_turn = self._needs_turn(prepared) and not service.turn.request(
+            "a file has changed"
+        )
         try:
-            changed = self.write(prepared, force=False)
+            changed = not self.wants_turn and self.write(prepared, force=False)
         except (SteadError, OSError) as error:
             self._report_error(f"cannot write the group's files: {error}")
             return
@@ -87,6 +96,25 @@ class GroupFileWriter(ServicePart):
         if self.is_hook_postponed and not self._service.machine.is_starting_up:
             self._task = self._service.error_boundary.spawn(self._run_hook, f"{HOOK} hook")
 
+    def _needs_turn(self, prepared: PreparedRelease) -> bool:
+        spec = self._service.spec
+        if spec.strategy is not Strategy.ROLLING or HOOK not in prepared.templates.hooks:
+            return False
+        files, _ = self._service.host.group_files.files(spec.service_group)
+        digests = self._service.records.current.files
+        return any(
+            not file.reverted_revision and digests.get(file.name) != compute_digest(file.data)
+            for file in files
+        )
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the hook has finished with all files that are on disk."""
+        return not self._is_hook_due and (self._task is None or self._task.done())
+
+    def before_start(self) -> None:
+        self.trial.stop_watching()
+
     @property
     def is_hook_postponed(self) -> bool:
         """Whether the hook is due but has not been started."""
@@ -94,7 +122,7 @@ class GroupFileWriter(ServicePart):
 
     def before_stop(self) -> None:
         """Cancel the hook, since the next process will find the files already in place."""
-        self._is_hook_due = False
+        self._is_hook_due = self.wants_turn = False
         if self._task is not None:
             self._task.cancel()
             self._task = None

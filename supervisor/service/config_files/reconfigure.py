@@ -149,7 +149,7 @@ class Reconfiguration(ServicePart):
         return None
 
     def _release_turn_request(self) -> None:
-        if not self._wants_new_secrets:
+        if not self._wants_new_secrets and not self._service.files.wants_turn:
             self._service.turn.cancel_request()
 
     @property
@@ -355,6 +355,8 @@ class Reconfiguration(ServicePart):
             self._applied_rendering = None if self._is_rerender_postponed else rendering
             old_failure = self.last_error
             self.last_error = "" if outcome.ok else f"the reconfigure hook {outcome.reason}"
+            if self.last_error:
+                service.secret_trial.on_failure(self.last_error)
             if self.last_error and self.last_error != old_failure:
                 service.host.journal.write("hook", service.name, self.last_error, level="warning")
                 service.config_trial.on_failure(self.last_error, starting=False, hook="reconfigure")

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from hart.config.redacted import REDACTED
 from hart.config.secret_reference import RING, SecretReference, SecretValue, references
+from steadlib.errors import InputError
 from supervisor.base import clock
 from supervisor.model.secrets import sealed
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError, SecretValues
@@ -30,6 +31,8 @@ class SecretsInUse:
     def __init__(self, service: ServicePort) -> None:
         self._service = service
         self._values_in_use: Mapping[SecretReference, SecretValue] = {}
+        # When each value in use was stored, by GROUP/KEY. Only secrets in the ring have a stamp.
+        self.stamps: Mapping[str, float] = {}
         self._created_at = clock.wall()
 
     def get_values(self, *, starting: bool) -> SecretValues:
@@ -47,7 +50,22 @@ class SecretsInUse:
             for reference in used_references
             if reference in available.values
         }
+        self.update_stamps()
         self._service.host.secrets.set_references(self._service.name, used_references)
+
+    def update_stamps(self) -> None:
+        """Adopt the latest stamp of each secret whose latest value is in use."""
+        newest = self._service.host.secrets.values
+        stamps = {
+            reference.name: newest.stamps.get(reference, 0.0)
+            for reference in self._values_in_use
+            if reference.source == RING
+        }
+        for reference, value in self._values_in_use.items():
+            is_outdated = newest.values.get(reference) != value or reference in newest.unreadable
+            if is_outdated and reference.source == RING:
+                stamps[reference.name] = self.stamps.get(reference.name, 0.0)
+        self.stamps = stamps
 
     @contextmanager
     def fetch_if_missing(self) -> Iterator[None]:
@@ -147,6 +165,8 @@ class SecretsInUse:
         old_values, self._values_in_use = self._values_in_use, {}
         try:
             yield
-        except Exception:
+        except Exception as error:
             self._values_in_use = old_values
+            if isinstance(error, InputError):
+                self._service.secret_trial.on_rejection(str(error))
             raise

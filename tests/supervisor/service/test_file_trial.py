@@ -10,8 +10,9 @@ import pytest
 
 from supervisor.api.commands.file import describe_rejection_outcome
 from supervisor.base import clock
+from supervisor.model.groups.acknowledgements import Tally
 from supervisor.model.groups.census import FileReport
-from supervisor.model.groups.file_reports import FileTally, from_wire, tally_file_reports, to_wire
+from supervisor.model.groups.file_reports import from_wire, tally_file_reports, to_wire
 from supervisor.model.groups.files import RingFile
 from supervisor.service.auto_rollback.files import FileOnTrial, FileTrial, select_files_on_trial
 from supervisor.service.interfaces import ServicePort
@@ -73,10 +74,12 @@ def test_members_are_counted_by_their_reports() -> None:
         member(hostname="h4", file_reports_by_name={}),
         member(hostname="h5", file_reports_by_name=None),
     ]
-    assert tally_file_reports(members, "site.pem", 2) == FileTally(
-        accepted_by=("h1", "h3"),
-        refused_by=(("h2", "exited with code 1"),),
-        awaited_members=("h4",),
+    assert tally_file_reports(members, "site.pem", 2) == Tally(
+        accepted=("h1", "h3"),
+        rendered=("h1", "h3"),
+        too_old=("h5",),
+        failed=(("h2", "exited with code 1"),),
+        pending=("h4",),
     )
 
 

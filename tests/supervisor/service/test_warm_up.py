@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from steadlib.errors import ServiceError
+from steadlib.errors import UnavailableError
 from supervisor.base import clock
 from supervisor.service.run import connections
 from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
@@ -160,7 +160,7 @@ def test_a_command_says_that_its_change_waits_for_the_earlier_copy(
         monkeypatch.setattr(connections, "has_active_requests", lambda *_: True)
         seconds_until(host, WEB_2)
         with pytest.raises(
-            ServiceError,
+            UnavailableError,
             match=r"has not been updated yet.*waiting for the old instance to finish its requests",
         ):
             host.ask("restart", name="web", wait_s=20)

@@ -34,6 +34,9 @@ def build_intent(record: Record, trust: Trust, records: Records, named_release: 
         return Intent(record.key, record.version.major, fallbacks)
     follows_channel = _follows_channel(record.key, trust, records, previous_intent)
     intent = progress.derive_intent(record, follows_channel=follows_channel)
+    if rule is not None and rule.writer is progress.Writer.READER:
+        fallback = progress.list_secret_fallback(record, previous_intent)
+        return replace(intent, allowed=(*intent.allowed, *fallback))
     # A command such as `rollout pause` must not approve a release that a host has chosen.
     unapproved = _list_unapproved_releases(record.key, trust, records) - {named_release}
     releases = tuple(release for release in intent.releases if release not in unapproved)

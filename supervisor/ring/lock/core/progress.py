@@ -227,3 +227,10 @@ def list_fallbacks(
     earlier = previous_intent.allowed if previous_intent is not None else ()
     claims = dict.fromkeys([content_claim, *earlier])
     return tuple(claim for claim in claims if claim != NEVER_ALLOWED)[:FALLBACKS_MAX]
+
+
+def list_secret_fallback(record: Record, previous_intent: Intent | None) -> tuple[str, ...]:
+    """Return the claims of a secret's fallback, provided that an operator has approved it."""
+    claims = _list_secret_claims((decode_fields(record.body) or {}).get("fallback"))
+    approved = set(previous_intent.allowed if previous_intent else ()) - {NEVER_ALLOWED}
+    return tuple(claims) if approved.issuperset(claims) else ()

@@ -1,0 +1,54 @@
+"""Wait for the outcome of a change. Each kind of change supplies only an observation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.control.client import ProgressCallback
+from supervisor.base.control.progress import warning
+from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
+
+# The time allowed between a member reporting a failure and its rollback arriving. It covers one
+# disk write and one round of gossip.
+ROLLBACK_WAIT_S: Final = 3.0
+POLL_S: Final = 1.0  # An outcome can also change because time passes.
+QUIET_WAIT_S: Final = 3.0  # How long a command waits before it reports what it is waiting for.
+
+
+async def wait_for_change(
+    host: Host,
+    observe: Callable[[], ChangeOutcome],
+    wait_s: float,
+    say: ProgressCallback,
+    *,
+    reports_progress: bool = True,
+    recovery_s: float = ROLLBACK_WAIT_S,
+) -> ChangeOutcome:
+    """Return the outcome of a change once it is applied, or raise the error for any other outcome.
+
+    A failure is final after `recovery_s`. Until then, a rollback or a retry can change the outcome.
+    """
+    started_at = clock.now()
+    deadline = started_at + wait_s
+    failing_since = None
+    reported_reason = ""
+    while (outcome := observe()).state in (ChangeState.PENDING, ChangeState.FAILING):
+        now, until = clock.now(), deadline
+        if outcome.state is ChangeState.FAILING:
+            failing_since = now if failing_since is None else failing_since
+            until = min(deadline, failing_since + recovery_s)
+        if now >= until:
+            break
+        is_news = outcome.state is ChangeState.PENDING and outcome.reason != reported_reason
+        if reports_progress and is_news and now - started_at >= QUIET_WAIT_S:
+            reported_reason = outcome.reason
+            say(f"{outcome.subject}: {outcome.reason}")
+        await host.changed.wait_for_change_since(host.changed.count, min(POLL_S, until - now))
+    if (error := outcome.build_error(wait_s)) is not None:
+        raise error
+    if unreachable := ", ".join(outcome.tally.unreachable):
+        say(warning(f"unreachable hosts will receive the change when they return: {unreachable}"))
+    return outcome

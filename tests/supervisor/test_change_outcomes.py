@@ -1,0 +1,289 @@
+"""Every kind of change reports the same situation with the same exit code."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from supervisor.cli.fleet import all_hosts
+from supervisor.model.groups import secret_reports
+from supervisor.model.secrets import sealed
+from tests.sim.fleet import simulated_fleet
+from tests.supervisor.ring.lock.keys import People
+from tests.supervisor.simulated_programs import Program, fails
+
+pytestmark = pytest.mark.simulation
+GROUP = "web.default"
+# The service rejects the value "wrong", and needs 30 s to accept the value "slow".
+CHECK = 'test "{0}" = wrong && exit 1\ntest "{0}" = slow && sleep 30\n'
+VALUES = ("{{cfg.word}}", "{{cfg.password}}", "{{pkg.version}}", "$(cat {{pkg.svc_data_path}}/x)")
+PICKY = {
+    "hooks/init": "#!/bin/sh\n" + "".join(map(CHECK.format, VALUES)) + "true\n",
+    "hooks/file-updated": "#!/bin/sh\n"
+    + CHECK.format("$(cat {{pkg.svc_files_path}}/x)")
+    + "true\n",
+}
+EXIT_CODES = {"right": 0, "wrong": 11, "slow": 7}
+
+
+@pytest.fixture
+def fleet(tmp_path, monkeypatch):
+    monkeypatch.setattr("sys.argv", ["stead", "--json"])  # Print errors as JSON.
+    with simulated_fleet(tmp_path) as fleet:
+        yield fleet
+
+
+def start_group(fleet, count=2, strategy="rolling", files=PICKY):
+    fleet.publish("t/web/1", files)
+    fleet.load("t/web", strategy=strategy)
+    hosts = fleet.add_hosts(count)
+    fleet.until_serving()
+    fleet.wait(3)
+    readers = ",".join(host.name for host in hosts)
+    assert set_secret(hosts[0], "initial", "--for", readers).returncode == 0
+    fleet.wait(12)
+    return hosts
+
+
+def set_secret(host, value, *options):
+    return host.stead(
+        "config", "apply", "--secret", GROUP, "password", "--json", *options, stdin=value
+    )
+
+
+def upload(host, value, *options):
+    path = host.root.path / "x"
+    path.write_text(value)
+    return host.stead("file", "upload", GROUP, str(path), "--json", *options)
+
+
+def get_error_code(result):
+    return json.loads(result.stderr[result.stderr.index("{") :])["error_code"]
+
+
+def read_secret(host):
+    return sealed.read(host.inside.records, host.inside.ring.identity.key, f"{GROUP}/password")
+
+
+def restart_all(hosts, *options):
+    """Run `stead --on all svc restart web`, with each host's control socket as the transport."""
+    by_name = {host.name: host for host in hosts}
+    rows = [SimpleNamespace(name=name, member=name, health="alive") for name in by_name]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(all_hosts, "list_members", lambda _: rows)
+        return all_hosts.run_on_all(
+            ["svc", "restart", "web", *options],
+            lambda args: by_name[args[0]].stead(*args[1:]).returncode,
+            ["svc restart"],
+        )
+
+
+def make_change(kind, value, member, operator):
+    wait = ("--wait", "10" if value == "slow" else "120")
+    match kind:
+        case "release":
+            release = member.fleet.publish(f"t/web/{value}", PICKY, channel="unstable")
+            return operator.stead("rollout", "start", GROUP, "--release", release, *wait).returncode
+        case "configuration":
+            return operator.stead("config", "apply", GROUP, f"word={value}", *wait).returncode
+        case "file":
+            return upload(operator, value, *wait).returncode
+        case "secret":
+            return set_secret(operator, value, *wait).returncode
+    (member.root.service("web") / "data/x").write_text(value)
+    if operator is member:
+        return member.stead("svc", "restart", "web", *wait).returncode
+    return restart_all([member], *wait)
+
+
+@pytest.mark.parametrize("place", ["local", "remote"])
+@pytest.mark.parametrize("strategy", ["none", "at-once", "rolling"])
+@pytest.mark.parametrize("kind", ["release", "configuration", "file", "secret", "restart"])
+def test_the_same_situation_gives_the_same_exit_code(fleet, kind, strategy, place):
+    (member,) = start_group(fleet, 1, strategy)
+    operator = member if place == "local" else fleet.add_host(load=False)
+    fleet.wait(5)
+    codes = {}
+    for value in EXIT_CODES:
+        before = member.process().config if member.process() else None
+        codes[value] = make_change(kind, value, member, operator)
+        fleet.wait(15)
+        if value == "wrong" and kind != "restart":
+            assert member.serves(**before)
+            assert kind != "file" or (member.root.service("web") / "files/x").read_text() == "right"
+    is_refused = (kind, strategy) == ("release", "at-once")  # Each host follows its channel.
+    assert codes == (dict.fromkeys(EXIT_CODES, 6) if is_refused else EXIT_CODES)
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+@pytest.mark.parametrize("strategy", ["none", "rolling"])
+def test_a_wrong_secret_reaches_one_member_and_is_rolled_back(
+    fleet, tmp_path, monkeypatch, strategy, is_locked
+):
+    hosts = start_group(fleet, 3, strategy)
+    if is_locked:
+        people = People(tmp_path / "people", monkeypatch)
+        assert hosts[0].stead("ring", "lock", people.write_file("ann")).returncode == 0
+    for good in ("initial", "second"):
+        processes = [host.process() for host in hosts]
+        assert get_error_code(set_secret(hosts[0], "wrong")) == "change_rolled_back"
+        fleet.wait(30)
+        assert all(host.serves(password=good) and read_secret(host) == good for host in hosts)
+        assert sum(process.ended_at is not None for process in processes) == 1
+        assert set_secret(hosts[1], "second").returncode == 0
+        assert all(host.serves(password="second") for host in hosts)
+
+
+def test_a_revoked_value_never_returns(fleet):
+    hosts = start_group(fleet)
+    assert get_error_code(set_secret(hosts[0], "wrong", "--revoke-old")) == "change_failed"
+    fleet.wait(60)
+    assert read_secret(hosts[0]) == "wrong"
+    assert sum(host.serves() for host in hosts) == 1
+    assert set_secret(hosts[0], "right").returncode == 0
+    assert all(host.serves(password="right") for host in hosts)
+
+
+def test_a_rollback_skips_a_value_that_has_not_worked_yet(fleet):
+    (host,) = start_group(fleet, 1)
+    assert set_secret(host, "slow", "--wait", "5").returncode == 7
+    assert set_secret(host, "wrong").returncode == 11
+    fleet.until_serving(password="initial")
+
+
+def test_a_crash_after_readiness_rolls_back_even_under_a_new_supervisor(fleet):
+    (host,) = start_group(fleet, 1)
+    set_secret(host, "second", "--no-wait")
+    fleet.until_serving(password="second")
+    host.kill_supervisor()
+    fleet.wait(3)
+    host.does("web", "run", fails(1))
+    host.exit("web", code=1)
+    fleet.until("the rollback", lambda: read_secret(host) == "initial", within_s=60)
+
+
+def test_a_crash_after_the_trial_keeps_the_secret(fleet):
+    (host,) = start_group(fleet, 1)
+    assert set_secret(host, "second").returncode == 0
+    host.exit("web", code=1)
+    fleet.wait(20)
+    assert host.serves(password="second")
+
+
+def test_a_service_that_was_already_failing_keeps_the_new_secret(fleet):
+    (host,) = start_group(fleet, 1)
+    host.does("web", "run", fails(1))
+    host.exit("web", code=1)
+    fleet.wait(20)
+    assert get_error_code(set_secret(host, "second")) == "change_failed"
+    assert read_secret(host) == "second"
+
+
+def test_a_bad_configuration_does_not_undo_a_rotation(fleet):
+    (host,) = start_group(fleet, 1, "none")
+    set_secret(host, "second", "--no-wait")
+    fleet.until_serving(password="second")
+    assert host.stead("config", "apply", GROUP, "word=wrong").returncode == 11
+    fleet.wait(30)
+    assert host.serves(password="second")
+
+
+def test_a_host_that_returns_late_does_not_undo_a_rotation(fleet):
+    a, b = start_group(fleet)
+    b.power_off()
+    fleet.wait(60)
+    set_secret(a, "second", "--no-wait")
+    fleet.wait(620)
+    b.does("web", "run", fails(1))
+    b.power_on()
+    fleet.wait(30)
+    assert read_secret(a) == read_secret(b) == "second"
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {
+            "hooks/reconfigure": '#!/bin/sh\ntest "$(cat {{pkg.svc_config_path}}/p)" = initial\n',
+            "config/p": "{{cfg.password}}",
+        },
+        {
+            "config.schema.json": json.dumps(
+                {
+                    "additionalProperties": True,
+                    "properties": {"password": {"type": "string", "maxLength": 8}},
+                }
+            )
+        },
+        {
+            "hooks/init": "#!/bin/sh\necho {{cfg.password}}\n"
+            "test {{cfg.password}} = swordfish && exit 1\ntrue\n"
+        },
+    ],
+    ids=["reload", "schema", "printed"],
+)
+def test_a_rejected_secret_is_rolled_back_without_being_published(fleet, files):
+    a, b = start_group(fleet, files=files)
+    result = set_secret(a, "swordfish")
+    assert get_error_code(result) == "change_rolled_back"
+    assert not any(b"swordfish" in (record.body or b"") for record in a.inside.records.iter_all())
+    assert "swordfish" not in result.stderr + a.log() + b.log()
+    assert read_secret(a) == "initial"
+
+
+def test_a_new_value_can_add_the_reader_that_is_waiting_for_it(fleet):
+    (a,) = start_group(fleet, 1, "none")
+    b = fleet.add_host()
+    fleet.wait(100)
+    assert set_secret(a, "second", "--for", "h1,h2").returncode == 0
+    fleet.until_serving(password="second")
+    assert read_secret(b) == "second"
+
+
+def test_removing_a_reader_drops_the_fallback_that_it_can_read(fleet):
+    a, _ = start_group(fleet)
+    set_secret(a, "second")
+    assert sealed.get_stored_secret(a.inside.records, GROUP, "password").fallback
+    a.ask("config secret-readers", group=GROUP, remove=["h2"])
+    assert not sealed.get_stored_secret(a.inside.records, GROUP, "password").fallback
+
+
+def test_a_member_that_cannot_report_is_neither_awaited_nor_counted(fleet, monkeypatch):
+    monkeypatch.setattr(secret_reports, "to_wire", lambda _: {})
+    a, _ = start_group(fleet)
+    assert get_error_code(set_secret(a, "second", "--wait", "3600")) == "change_unconfirmed"
+    fleet.until_serving(password="second")
+
+
+def test_a_wrong_file_reaches_one_member_of_a_rolling_group(fleet):
+    hosts = start_group(fleet, 3)
+    assert upload(hosts[0], "right").returncode == 0
+    assert get_error_code(upload(hosts[0], "wrong")) == "change_rolled_back"
+    fleet.wait(30)
+    assert sorted(len(host.started("web", "file-updated")) for host in hosts) == [1, 1, 3]
+
+
+def test_a_file_that_crashes_the_service_is_rolled_back(fleet):
+    (host,) = start_group(fleet, 1, "none")
+    fleet.world.after(5, lambda: host.loops[-1].call_soon(lambda: host.exit("web", code=1)))
+    assert get_error_code(upload(host, "slow")) == "change_rolled_back"
+
+
+def test_repeating_an_unconfirmed_upload_waits_again(fleet):
+    (host,) = start_group(fleet, 1)
+    assert [upload(host, "slow", "--wait", wait).returncode for wait in ("2", "2", "60")] == [
+        7,
+        7,
+        0,
+    ]
+
+
+def test_a_restart_of_all_hosts_stops_at_the_first_failure(fleet):
+    hosts = start_group(fleet, 3)
+    assert restart_all(hosts) == 0
+    processes = [host.process() for host in hosts]
+    hosts[0].does("web", "run", Program(code=1, after_s=5))
+    assert restart_all(hosts) == 11
+    # The failed member has used up the budget.
+    assert restart_all(hosts[1:], "--wait", "20") == 7
+    assert [host.process() for host in hosts[1:]] == processes[1:]
