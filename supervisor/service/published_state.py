@@ -11,6 +11,7 @@ from dataclasses import replace
 from zlib import crc32
 
 from hart.ident import Ident
+from hart.installed.tree import InstalledPackage
 from steadlib.errors import SteadError
 from steadlib.limits import CRASH_LOOP_FAILURES
 from supervisor.base import clock
@@ -33,7 +34,8 @@ class PublishedState:
         self._service = service
         self.last_member: GroupMember | None = None  # The entry that was last published.
         self.inactive_member: GroupMember | None = None  # What is published in its absence.
-        # It runs while the service is restarting, and limits how long its clients wait for it.
+        self._package: InstalledPackage | None = None
+        # The timer runs while the service is restarting, and limits how long its clients wait.
         self._restart_timer: asyncio.TimerHandle | None = None
         self.channel_head = ""
         self.hold_reason = ""
@@ -128,7 +130,7 @@ class PublishedState:
         if service.is_unloading or spec.is_job:
             return None
         try:
-            if (package := service.preparation.find_package()) is None:
+            if (package := self._find_package()) is None:
                 return None
             exports = read_exports(host, spec, package, service.configuration.next_document)
         except (SteadError, OSError):
@@ -141,6 +143,13 @@ class PublishedState:
             state=str(service.machine.state),
             is_inactive=True,
         )
+
+    def _find_package(self) -> InstalledPackage | None:
+        """Return the release of the next start, without reading it again for every update."""
+        choice = self._service.records.current.choice
+        if self._package is None or choice is None or choice.release != self._package.ident:
+            self._package = self._service.preparation.find_package()
+        return self._package
 
     @property
     def member(self) -> GroupMember | None:

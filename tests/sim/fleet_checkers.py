@@ -11,8 +11,10 @@ from enum import StrEnum
 from typing import Any, Final
 
 from hart.ident import Ident
+from supervisor.base.clock import format_timestamp
 from supervisor.clouds.aws.scaling.refresh_freeze import REFRESH_FREEZE_S
 from supervisor.model.messages.deploy import RolloutState
+from supervisor.model.spec.spec import ServiceGroup
 from tests.sim.fleet import Fleet
 from tests.sim.fleet_host import FleetHost
 from tests.sim.fleet_operator import FILE_NAME, GROUP, Change, Kind, parse_number, read_numbers
@@ -25,6 +27,8 @@ CONVERGENCE_S: Final = 600.0  # The time in which a fleet without faults must co
 STALL_S: Final = REFRESH_FREEZE_S + 50.0
 CONVERGENCE_POLL_S: Final = 2.0
 RECOVERY_POLL_S: Final = 0.5
+REST_S: Final = 30.0  # The time without a start after which a fleet is at rest.
+REST_ATTEMPTS: Final = 3
 BOOT_S: Final = 90.0  # A host may wait a minute for its ring before it starts its services.
 
 
@@ -34,6 +38,8 @@ class Rule(StrEnum):
     RESTART_ALONE = "restart alone"
     CONVERGENCE = "convergence"
     PACKAGES = "packages"
+    ROLLBACK = "rollback"
+    REST = "rest"
 
 
 class ViolationError(AssertionError):
@@ -47,10 +53,11 @@ class BudgetChecker:
 
     Stead takes a member out when it deregisters or stops one that is healthy at the load balancer.
     The member counts until it is healthy there again. A host that shuts down or loses power does
-    not count, because Stead did not choose that.
+    not count, because Stead did not choose that. Nor does a member that names a host behind a
+    partition, which it cannot tell from a dead one.
     """
 
-    def __init__(self, fleet: Fleet, max_unavailable: int) -> None:
+    def __init__(self, fleet: Fleet, max_unavailable: float) -> None:
         self.most_unavailable = 0
         self._fleet, self._max_unavailable = fleet, max_unavailable
         self._taken_out: dict[FleetHost, int] = {}  # Each host's boot count at that time.
@@ -71,6 +78,8 @@ class BudgetChecker:
         host = next(host for host in self._fleet.hosts if host.name == name)
         if host.is_shutting_down or name not in self._fleet.balancer.healthy:
             return
+        if self._names_unreachable_host(host):
+            return
         self._taken_out[host] = host.boot_count
         self.most_unavailable = max(self.most_unavailable, len(self._taken_out))
         if len(self._taken_out) > self._max_unavailable:
@@ -79,6 +88,15 @@ class BudgetChecker:
                 f"{self._max_unavailable}"
             )
             self._fleet.fail(ViolationError(Rule.BUDGET, description))
+
+    def _names_unreachable_host(self, host: FleetHost) -> bool:
+        sides, process = self._fleet.network.sides, host.process()
+        named = (
+            f"{process.config['db']} {process.config.get('peers', '')}".split() if process else []
+        )
+        return any(
+            ip in named and side != sides.get(host.address) for (ip, _), side in sides.items()
+        )
 
     def _forget_recovered(self) -> None:
         healthy = self._fleet.balancer.healthy
@@ -127,6 +145,36 @@ class RegressionChecker:
                 self._fleet.fail(ViolationError(Rule.NO_REGRESSION, description))
 
 
+class RollbackChecker:
+    """Checks that a host returns only to a release or configuration that has been healthy."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        self._fleet = fleet
+        self._healthy: set[tuple[Kind, int]] = set()
+        self._previous: dict[str, dict[Kind, int]] = {}
+        fleet.on_start.append(self._check_start)
+
+    def _check_start(self, process: Process) -> None:
+        if process.service != "web":
+            return
+        numbers = read_numbers(process)
+        previous, self._previous[process.host] = self._previous.get(process.host, numbers), numbers
+        is_rollback_only = all(numbers[kind] <= previous[kind] for kind in Kind)
+        has_healthy_parts = self._healthy >= set(numbers.items())
+        for kind in (Kind.RELEASE, Kind.CONFIGURATION):
+            # Two configurations can have the same `word`, and differ only in whether they crash.
+            has_other_content = is_rollback_only and has_healthy_parts and process.config["crash"]
+            if numbers[kind] < previous[kind] and (
+                (kind, numbers[kind]) not in self._healthy or has_other_content
+            ):
+                description = (
+                    f"{process.host} returns to a {kind} {numbers[kind]} that never served"
+                )
+                self._fleet.fail(ViolationError(Rule.ROLLBACK, description))
+        if not process.config["crash"]:
+            self._healthy.update(numbers.items())
+
+
 class PackageChecker:
     """Checks that a process has its release and dependencies from its start to its stop."""
 
@@ -161,17 +209,46 @@ def await_convergence(fleet: Fleet, latest: Mapping[Kind, Change]) -> None:
     fleet.note("checker", "sees that the fleet has converged")
 
 
+def check_rest(fleet: Fleet, latest: Mapping[Kind, Change]) -> None:
+    """Check that a converged fleet stops restarting, once its hosts have noticed the last fault."""
+    for _ in range(REST_ATTEMPTS):
+        count = len(fleet.processes)
+        fleet.wait(REST_S)
+        if len(fleet.processes) == count:
+            return
+        await_convergence(fleet, latest)
+    raise ViolationError(Rule.REST, "services keep restarting, although nothing changes")
+
+
+def find_outdated_list(fleet: Fleet, process: Process) -> str:
+    """Describe a list in a process's files that lacks a living member or names another one."""
+    bound_service = "db" if process.service == "web" else "web"
+    expected = {
+        "db": {host.address[0] for host in fleet.hosts if host.serves(bound_service)},
+        "peers": {host.address[0] for host in fleet.hosts},
+    }
+    for key, addresses in expected.items():
+        if key in process.config and set(process.config[key].split()) != addresses:
+            return (
+                f"{process.service} on {process.host} has the {key} {process.config[key]!r} "
+                f"instead of {sorted(addresses)}"
+            )
+    return ""
+
+
 def find_obstacle(fleet: Fleet, latest: Mapping[Kind, Change]) -> str:
     """Return why the fleet has not converged, or "" if it has."""
     healthy = fleet.balancer.healthy
-    bound = {host.address[0] for host in fleet.hosts if host.serves("db")}
     states: dict[FleetHost, dict[Kind, int]] = {}
-    for host in fleet.hosts:
+    for host in (host for host in fleet.hosts if not host.is_broken):
         process = host.process()
         if process is None or not host.is_up or host.name not in healthy:
             return f"{host} is {fleet.balancer.get_state(host.name)} at the load balancer"
-        if set(process.config["db"].split()) != bound:
-            return f"{host} is bound to {process.config['db']!r} instead of {sorted(bound)}"
+        database = host.process("db")
+        is_mutual = database is not None and host.inside.services["db"].spec.binds
+        for client in (process, database) if is_mutual else (process,):
+            if outdated := find_outdated_list(fleet, client):
+                return outdated
         states[host] = read_numbers(process) | {Kind.FILE: read_file_number(host)}
     first_host, state = next(iter(states.items()))
     if any(other != state for other in states.values()):
@@ -180,12 +257,16 @@ def find_obstacle(fleet: Fleet, latest: Mapping[Kind, Change]) -> str:
         if (status := host.ask("deploy status", group=GROUP)).get("open"):
             return f"{host} reports a rollout that is {status['result']}: {status['because']}"
     for kind, change in latest.items():
+        if state[kind] != change.number and not change.may_fail:
+            return f"the good {kind} {change.number} is not in effect"
         if state[kind] != change.number and not is_reported_as_failed(first_host, change):
             return f"{kind} {change.number} is neither in effect nor reported as failed"
     return ""
 
 
 def is_reported_as_failed(host: FleetHost, change: Change) -> bool:
+    if host.inside.services["web"].spec.strategy != "rolling":
+        return is_reported_without_rollout(host, change)
     if change.kind is Kind.RELEASE:
         quarantine = host.ask("deploy status", group=GROUP).get("quarantine", ())
         versions = [Ident.parse_full(entry["release"]).version for entry in quarantine]
@@ -194,6 +275,16 @@ def is_reported_as_failed(host: FleetHost, change: Change) -> bool:
         rows: list[dict[str, Any]] = host.ask("deploy history", group=GROUP)["rows"]
         return any(row["result"] in FAILED_RESULTS and row["at"] >= change.at for row in rows)
     return False  # The service accepts every secret and every file.
+
+
+def is_reported_without_rollout(host: FleetHost, change: Change) -> bool:
+    if change.kind is Kind.RELEASE:
+        return host.stead("svc", "status", "--check").returncode == 12
+    documents = host.inside.group_configs.documents(ServiceGroup.parse(GROUP))
+    return change.kind is Kind.CONFIGURATION and any(
+        document.reverted_version and format_timestamp(document.applied_at) >= change.at
+        for document in documents
+    )
 
 
 def read_file_number(host: FleetHost) -> int:

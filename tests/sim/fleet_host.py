@@ -45,6 +45,7 @@ class FleetHost(SimulatedHost):
         self.disk_s = DISK_S
         self.is_powered = False
         self.is_shutting_down = False  # Whether the machine was told to shut down or terminate.
+        self.is_broken = False  # Whether `web` fails on this machine, whatever Stead does.
         self.boot_count = 0
         self.holder = RecordingHolder(
             fleet.world, self.name, on_start=fleet.record_start, on_stop=fleet.record_stop

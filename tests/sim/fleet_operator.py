@@ -6,7 +6,7 @@ Every value that a change sets is its number, so a larger value is a newer one.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from itertools import count
 from typing import Final
@@ -17,7 +17,7 @@ from supervisor.base import clock
 from tests.sim.fleet import Fleet
 from tests.sim.fleet_aws import SECRET_RULES
 from tests.sim.fleet_host import FleetHost
-from tests.sim.fleet_service import CRASHES, LIBRARY, Process
+from tests.sim.fleet_service import CRASHES, LIBRARY, PEERS, Process, extend_config
 
 GROUP: Final = "web.default"
 FILE_NAME: Final = "number"
@@ -37,6 +37,8 @@ class Change:
     kind: Kind
     number: int
     at: str
+    is_bad: bool = False
+    may_fail: bool = True  # A fault during a good change can make Stead roll it back.
 
 
 def read_numbers(process: Process) -> dict[Kind, int]:
@@ -58,17 +60,26 @@ def parse_number(value: str) -> int:
 class FleetOperator:
     """The source of all changes. `latest` holds the last accepted change of each kind."""
 
-    def __init__(self, fleet: Fleet) -> None:
+    def __init__(
+        self, fleet: Fleet, *, lists_peers: bool = False, has_mutual_bind: bool = False
+    ) -> None:
         self.latest: dict[Kind, Change] = {}
         self._fleet = fleet
         self._numbers = count(1)
+        self._files = extend_config(peers=PEERS) if lists_peers else {}
+        self._has_mutual_bind = has_mutual_bind
+
+    def require_success(self, kind: Kind) -> None:
+        self.latest[kind] = replace(self.latest[kind], may_fail=False)
 
     def publish_release(self, *, is_bad: bool = False) -> None:
         number = next(self._numbers)
         self._fleet.note("operator", f"makes release {number}{' (bad)' if is_bad else ''}")
         library = self._fleet.publish(f"t/lib/{number // 2}", LIBRARY)
-        self._fleet.publish(f"t/web/{number}", {"TDEPS": library, **(CRASHES if is_bad else {})})
-        self.latest[Kind.RELEASE] = Change(Kind.RELEASE, number, format_now())
+        self._fleet.publish(
+            f"t/web/{number}", {"TDEPS": library, **(CRASHES if is_bad else self._files)}
+        )
+        self.latest[Kind.RELEASE] = Change(Kind.RELEASE, number, format_now(), is_bad)
 
     def configure(self, host: FleetHost, *, is_bad: bool = False) -> None:
         def send(value: str) -> None:
@@ -76,6 +87,19 @@ class FleetOperator:
             host.ask("config apply", group=GROUP, body=body.encode(), wait_s=0)
 
         self._change(Kind.CONFIGURATION, host, send, " (bad)" if is_bad else "")
+
+    def configure_concurrently(self, *, bad: FleetHost, good: FleetHost) -> None:
+        """Set different keys on two hosts that cannot reach each other."""
+        self._fleet.note("operator", f"sends a bad configuration to {bad.name}")
+        try:
+            bad.ask("config apply", group=GROUP, body=b"crash = true", wait_s=0)
+        except SteadError as error:
+            self._log_refusal(error)
+
+        def send(value: str) -> None:
+            good.ask("config apply", group=GROUP, body=f'word = "{value}"'.encode(), wait_s=0)
+
+        self._change(Kind.CONFIGURATION, good, send)
 
     def upload_file(self, host: FleetHost) -> None:
         def send(value: str) -> None:
@@ -97,11 +121,12 @@ class FleetOperator:
 
     def add_bound_member(self) -> None:
         """Load the bound service on one more host, if there is one without it."""
+        binds = [f"db:{GROUP}"] if self._has_mutual_bind else []
         for host in self._fleet.hosts:
             if host.is_up and "db" not in host.inside.services:
                 self._fleet.note("operator", f"loads db on {host.name}")
                 try:
-                    host.load("t/db", wait_s=0)
+                    host.load("t/db", wait_s=0, binds=binds, binding_mode="relaxed")
                 except SteadError as error:
                     self._log_refusal(error)
                 return

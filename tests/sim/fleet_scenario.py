@@ -1,17 +1,18 @@
 """Generate the history of a fleet from a seed.
 
 A history is a series of episodes. Each has one fault, and changes that are made shortly before or
-during the fault. The fault ends with its episode.
+during the fault. The fault ends with its episode, except that the last one may never end.
 
 The generator avoids two losses that no design without a quorum can prevent. It never destroys the
-only copy of a change, and it sends changes only to a host that knows all earlier ones.
+only copy of a change, and changes made without knowledge of each other set different keys.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
+from math import inf
 from random import Random
 from typing import Final
 
@@ -20,17 +21,21 @@ from tests.sim.fleet_checkers import (
     BudgetChecker,
     PackageChecker,
     RegressionChecker,
+    RollbackChecker,
     await_convergence,
     await_service_after_boot,
+    check_rest,
 )
 from tests.sim.fleet_host import FleetHost
-from tests.sim.fleet_operator import FleetOperator
+from tests.sim.fleet_operator import GROUP, FleetOperator, Kind
+from tests.supervisor.simulated_programs import fails
 
 EPISODES: Final = (2, 3)
-HOSTS_MAX: Final = 4
+HOSTS_MAX: Final = 4  # A larger fleet loses a host for each one that joins.
 PAUSE_S: Final = 12.0  # The longest pause between two steps, unless a step has its own.
 # The time after which connected hosts know each other's changes, and the snapshot contains them.
 REPLICATION_S: Final = 10.0
+TRIAL_S: Final = 15.0  # After this time, a member has recorded its state as a good one.
 LAUNCH_S: Final = 300.0  # How long an instance refresh waits for a new host.
 
 
@@ -45,6 +50,12 @@ class Setup:
     has_bind: bool
     warm_up_s: float  # The time that the load balancer needs to find a new target healthy.
     disk_s: float  # The longest duration of a disk operation.
+    strategy: str = "rolling"
+    has_leader: bool = False
+    lists_peers: bool = False
+    has_mutual_bind: bool = False
+    has_concurrent_changes: bool = False
+    lasting_fault: str = ""
 
     @classmethod
     def choose(cls, chance: Random) -> Setup:
@@ -59,20 +70,64 @@ class Setup:
             disk_s=chance.choice((0.002, 0.002, 0.1)),
         )
 
+    def vary(self, chance: Random) -> Setup:
+        """Return the setup with a combination of the properties that have defaults."""
+        size = chance.choice((1, 5, *[self.size] * 8))
+        return replace(
+            self,
+            size=size,
+            strategy=chance.choice(("rolling", "rolling", "rolling", "at-once", "none")),
+            has_leader=chance.random() < 0.2,
+            lists_peers=chance.random() < 0.4,
+            has_mutual_bind=self.has_bind and chance.random() < 0.5,
+            has_concurrent_changes=chance.random() < 0.3,
+            lasting_fault=chance.choice(("", "dead host", "broken member")) if size > 1 else "",
+        )
+
+    @property
+    def is_rolling(self) -> bool:
+        return self.strategy == "rolling"
+
+    @property
+    def survives_host_loss(self) -> bool:
+        return self.size >= (3 if self.has_leader else 2)
+
 
 class Scenario:
     """One history. `chance` is not the world's, so that a change in Stead does not alter it."""
 
     def __init__(self, fleet: Fleet, setup: Setup, chance: Random) -> None:
         self.fleet, self.setup, self.chance = fleet, setup, chance
-        self.operator = FleetOperator(fleet)
-        self.budget = BudgetChecker(fleet, setup.max_unavailable)
+        self.operator = FleetOperator(
+            fleet, lists_peers=setup.lists_peers, has_mutual_bind=setup.has_mutual_bind
+        )
+        self.budget = BudgetChecker(fleet, setup.max_unavailable if setup.is_rolling else inf)
         self.regressions = RegressionChecker(fleet)
         PackageChecker(fleet)
+        RollbackChecker(fleet)
 
     def run(self) -> None:
         self.fleet.note("scenario", str(self.setup))
         self._create_fleet()
+        faults = self._list_faults()
+        for _ in range(self.chance.randint(*EPISODES)):
+            fault = self.chance.choice(faults)
+            self.fleet.note("scenario", fault.__name__.replace("_", " ").strip())
+            fault()
+            if self.chance.random() < 0.5:
+                self._converge()
+            else:
+                self._await_replication()
+        self._converge()
+        if self.setup.has_concurrent_changes and self.setup.size > 1:
+            self._change_concurrently()
+        if self.setup.lasting_fault == "dead host" and self.setup.survives_host_loss:
+            self._abandon_host()
+        elif self.setup.lasting_fault == "broken member":
+            self._break_member()
+        check_rest(self.fleet, self.operator.latest)
+
+    def _list_faults(self) -> list[Callable[[], None]]:
         faults = [
             self._change_without_fault,
             self._join,
@@ -85,17 +140,15 @@ class Scenario:
             self._lose_packets,
             *[self._interrupt_restart] * 3,
         ]
-        if self.setup.has_snapshot:
+        if self.setup.has_snapshot and not self.setup.has_leader:
             faults.append(self._replace_all_at_once)
-        for _ in range(self.chance.randint(*EPISODES)):
-            fault = self.chance.choice(faults)
-            self.fleet.note("scenario", fault.__name__.replace("_", " ").strip())
-            fault()
-            if self.chance.random() < 0.5:
-                self._converge()
-            else:
-                self._await_replication()
-        self._converge()
+        if not self.setup.survives_host_loss:
+            faults.remove(self._lose_host)
+        if self.setup.has_leader and not self.setup.survives_host_loss:
+            faults = [fault for fault in faults if fault != self._refresh_instances]
+        if self.setup.size == 1:
+            faults.remove(self._partition)
+        return faults
 
     def _create_fleet(self) -> None:
         """Give the first host some history, and then let the others join."""
@@ -103,28 +156,46 @@ class Scenario:
         fleet.balancer.warm_up_s = setup.warm_up_s
         fleet.publish("t/db/1")
         operator.publish_release()
+        policy = {"max_unavailable": setup.max_unavailable, "min_healthy_time": "2s"}
         fleet.load(
             "t/web",
-            strategy="rolling",
-            policy={"max_unavailable": setup.max_unavailable, "min_healthy_time": "2s"},
+            strategy=setup.strategy,
+            topology="leader" if setup.has_leader else "standalone",
+            **({"policy": policy} if setup.is_rolling else {}),
             load_balancers=[BALANCER],
             binds=["db:db.default"] if setup.has_bind else [],
             binding_mode="relaxed",
         )
         host = self._add_host()
+        if setup.has_leader:
+            self._elect_leader()
+        if setup.has_mutual_bind:
+            operator.add_bound_member()
         self._converge()
         if setup.has_secret:
             operator.set_secret(host)
         for _ in range(self.chance.randrange(4)):
             operator.configure(host)
         self._converge()
-        for _ in range(setup.size - 1):
-            self._add_host()
+        self._grow_to_size()
         self._converge()
+
+    def _grow_to_size(self) -> None:
+        while len(self.fleet.hosts) < self.setup.size:
+            self._add_host()
+
+    def _elect_leader(self) -> None:
+        self._grow_to_size()
+        self._await_replication()
+        electors = [host.name for host in self.fleet.hosts[: 3 if self.setup.size >= 3 else 1]]
+        result = self.fleet.hosts[0].stead("lease", "electorate", GROUP, *electors)
+        assert result.returncode == 0, result.stderr
 
     # --- Steps
 
     def _add_host(self) -> FleetHost:
+        if not self.setup.is_rolling and self.operator.latest[Kind.RELEASE].is_bad:
+            self.operator.publish_release()  # Only a rollout tells a new host which release works.
         # Histories are short, so every other host cleans up as early as it can.
         host = self.fleet.add_host(keep_latest_packages=None if len(self.fleet.hosts) % 2 else 0)
         host.disk_s = (self.setup.disk_s / 10, self.setup.disk_s)
@@ -136,11 +207,15 @@ class Scenario:
     def _pause(self, longest_s: float = PAUSE_S) -> None:
         """Wait for a random time, with a preference for short ones."""
         self.fleet.wait(longest_s * self.chance.random() ** 2)
-        self.regressions.collect_acknowledgements()
+        self._collect_acknowledgements()
 
     def _converge(self) -> None:
         await_convergence(self.fleet, self.operator.latest)
-        self.regressions.collect_acknowledgements()
+        self._collect_acknowledgements()
+
+    def _collect_acknowledgements(self) -> None:
+        if self.setup.is_rolling:  # Otherwise, any member may still roll a change back.
+            self.regressions.collect_acknowledgements()
 
     def _await_replication(self) -> None:
         def is_connected(host: FleetHost) -> bool:
@@ -162,6 +237,12 @@ class Scenario:
             partial(operator.configure, host, is_bad=True),
             partial(operator.upload_file, host),
         ]
+        if self.setup.strategy == "none":  # The members do not follow their channel.
+            changes = [
+                change
+                for change in changes
+                if getattr(change, "func", change) != operator.publish_release
+            ]
         if self.setup.has_secret:
             changes += [partial(operator.set_secret, host)] * 3
         if self.setup.has_bind:
@@ -221,8 +302,7 @@ class Scenario:
             terminate = fleet.remove_host
         for host in list(fleet.hosts):
             terminate(host)
-        for _ in range(self.setup.size):
-            self._add_host()
+        self._grow_to_size()
 
     def _restart_in_isolation(self) -> None:
         """Reboot a host that can reach neither its peers, nor the depot, nor S3."""
@@ -240,7 +320,7 @@ class Scenario:
         else:
             host.power_off()
             host.power_on()
-        if has_served:
+        if has_served and not self.setup.has_leader:
             await_service_after_boot(host)
         self._pause()
         fleet.aws.outages.clear()
@@ -317,3 +397,50 @@ class Scenario:
             self._make_changes()
         self._pause(30.0)
         self.fleet.heal()
+
+    # --- Final episodes, each of which begins and ends with a converged fleet
+
+    def _change_concurrently(self) -> None:
+        """Give the same version number to a configuration that crashes and to one that works."""
+        fleet = self.fleet
+        fleet.note("scenario", "change concurrently")
+        isolated, other = self.chance.sample(fleet.hosts, 2)
+        fleet.wait(TRIAL_S)
+        fleet.isolate(isolated)
+        self._pause(30.0)
+        self.operator.configure_concurrently(bad=isolated, good=other)
+        fleet.wait(self.chance.uniform(1.0, 90.0))
+        fleet.heal()
+        self._await_replication()
+        self._converge()
+
+    def _abandon_host(self) -> None:
+        """Lose a host whose instance is never terminated, so that it stays in the ring as dead."""
+        fleet = self.fleet
+        fleet.note("scenario", "abandon host")
+        if self.setup.has_bind:
+            self.operator.add_bound_member()
+            self._converge()
+        host = self._choose_host()
+        host.power_off()
+        fleet.hosts.remove(host)
+        self._converge()
+
+    def _break_member(self) -> None:
+        """Make one member fail with every release, and then require a good change to succeed."""
+        self.fleet.note("scenario", "break member")
+        broken, other = self.chance.sample(self.fleet.hosts, 2)
+        self.fleet.wait(TRIAL_S)
+        broken.is_broken = True
+        broken.does("web", "run", fails(1))
+        if broken.process() is not None:
+            broken.exit("web", code=1)
+        self.fleet.wait(30.0)
+        self._converge()
+        if self.setup.strategy == "none" or self.chance.random() < 0.3:
+            self.operator.configure(other)
+            self.operator.require_success(Kind.CONFIGURATION)
+        else:
+            self.operator.publish_release()
+            self.operator.require_success(Kind.RELEASE)
+        self._converge()

@@ -49,9 +49,12 @@ class Outcome:
         )
 
 
-def run_seed(seed: int) -> Outcome:
+def run_seed(seed: int, *, is_varied: bool = True) -> Outcome:
+    """Run one history. Unless `is_varied` is set, it has a rolling group and temporary faults."""
     chance = Random(f"scenario {seed}")
     setup = Setup.choose(chance)
+    if is_varied:
+        setup = setup.vary(Random(f"variation {seed}"))
     parent = MEMORY_DIRECTORY if os.access(MEMORY_DIRECTORY, os.W_OK) else None
     error = None
     with tempfile.TemporaryDirectory(prefix="stead-fleet-", dir=parent) as directory:
@@ -80,11 +83,12 @@ def describe_failure(seed: int) -> str:
 def main(arguments: list[str]) -> int:
     parser = seedrun.arguments(MODULE, "Simulate fleets with random changes and faults.")
     parser.add_argument("--log", action="store_true", help="with --seed, print all journals")
+    parser.add_argument("--plain", action="store_true", help="with --seed, do not vary the setup")
     options = parser.parse_args(arguments)
     gc.freeze()  # The imported modules would slow down every full collection.
     if options.seed is None:
         return seedrun.run_many(options, describe_failure)
-    outcome = run_seed(options.seed)
+    outcome = run_seed(options.seed, is_varied=not options.plain)
     if options.log:
         print("\n".join(outcome.log))
     print(outcome.describe())

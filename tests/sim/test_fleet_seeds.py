@@ -13,30 +13,30 @@ pytestmark = pytest.mark.simulation
 )
 def test_a_fleet_keeps_its_promises(seed: int) -> None:
     """The seeds have an isolated restart, a new secret, an instance refresh and a changed bind."""
-    outcome = run_seed(seed)
+    outcome = run_seed(seed, is_varied=False)
     assert outcome.error is None, outcome.describe()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [372, 390, 894, 1947])
 def test_a_release_and_a_configuration_at_the_same_time_both_get_their_turn(seed: int) -> None:
-    outcome = run_seed(seed)
+    outcome = run_seed(seed, is_varied=False)
     assert outcome.error is None, outcome.describe()
 
 
 @pytest.mark.long
 def test_a_release_that_has_recovered_from_one_crash_is_rolled_back_to() -> None:
-    outcome = run_seed(1555)
+    outcome = run_seed(1555, is_varied=False)
     assert outcome.error is None, outcome.describe()
 
 
 @pytest.mark.long
 def test_a_host_that_reboots_during_its_turn_still_counts_as_unavailable() -> None:
-    outcome = run_seed(1566)
+    outcome = run_seed(1566, is_varied=False)
     assert outcome.error is None, outcome.describe()
 
 
 def test_a_seed_always_produces_the_same_trace() -> None:
-    first, second = run_seed(8), run_seed(8)
+    first, second = run_seed(8, is_varied=False), run_seed(8, is_varied=False)
     assert first.error is None, first.describe()
     assert second.trace_hash == first.trace_hash

@@ -22,7 +22,7 @@ from typing import assert_never
 
 from steadlib.errors import SteadError
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
-from supervisor.model.spec.spec import Strategy
+from supervisor.model.spec.spec import Strategy, Topology
 from supervisor.model.template_rendering.core import restart_or_reload
 from supervisor.model.template_rendering.core.membership import list_member_keys
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
@@ -205,6 +205,8 @@ class Reconfiguration(ServicePart):
             is_starting_up=service.machine.is_starting_up,
             has_workers=service.has_workers,
             lacks_strict_bind=service.configuration.lacks_strict_bind,
+            lacks_leader=service.spec.topology is Topology.LEADER
+            and not rendering.context["svc"]["leader_term"],
         )
 
     def _apply_verdict(

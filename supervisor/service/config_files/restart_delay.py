@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 
 from steadlib.errors import SteadError
 from supervisor.base import clock
+from supervisor.gossip.record_types import departed_key
 from supervisor.model.groups import member_restarts
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.template_rendering.core.membership import list_member_keys
 from supervisor.service.interfaces import ServicePort
+
+POLL_S: Final = 5.0
 
 
 class RestartDelay:
@@ -36,7 +40,7 @@ class RestartDelay:
         self._last_cause = cause
 
     def postpone(self, cause: str) -> bool:
-        """Return whether a restart must wait. If so, the service is rerendered afterwards."""
+        """Return whether a restart must wait. If so, the service is rerendered later."""
         now = clock.now()
         until = member_restarts.get_earliest_restart(self._restart_times)
         reason = f"waiting, because other members have caused {len(self._restart_times)} restarts"
@@ -50,7 +54,7 @@ class RestartDelay:
             return False
         self._set_wait(f"{cause}; {reason}")
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(max(until - now, 0.1), self._service.queue_rerender)
+        self._timer = loop.call_later(POLL_S, self._service.queue_rerender)
         return True
 
     def cancel(self) -> None:
@@ -76,7 +80,11 @@ class RestartDelay:
         # A service that connects to `svc.first` needs another one now, as with a bind.
         awaits_reboots = not prepared.templates.may_read("svc", "first")
         absent = member_restarts.list_absent(service.spec, census, awaits_reboots=awaits_reboots)
-        absent = [member for member in absent if member.sys.member_id in listed]
+        absent = [
+            member
+            for member in absent
+            if member.sys.member_id in listed and not self._is_removed(member)
+        ]
         if not absent:
             return None
         try:
@@ -90,3 +98,7 @@ class RestartDelay:
         paths = prepared.templates.membership_paths
         is_unchanged = all(assumed.files[path] == applied.files[path] for path in paths)
         return absent[0] if is_unchanged else None
+
+    def _is_removed(self, member: GroupMember) -> bool:
+        key = departed_key(bytes.fromhex(member.sys.member_id))
+        return self._service.host.records.get(key) is not None

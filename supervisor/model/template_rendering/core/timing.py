@@ -13,7 +13,7 @@ from supervisor.model.template_rendering.core.restart_or_reload import FileActio
 class Timing(Enum):
     NOW = auto()
     WHEN_READY = auto()
-    WHEN_BOUND = auto()  # Once every strict bind has a member again.
+    WHEN_BOUND = auto()  # Once every strict bind has a member again, and the group its leader.
     IN_TURN = auto()  # See groups/turns.py.
 
 
@@ -29,6 +29,7 @@ class Change:
     is_starting_up: bool = False
     has_workers: bool = False
     lacks_strict_bind: bool = False
+    lacks_leader: bool = False
 
     @property
     def stops_a_process(self) -> bool:
@@ -54,7 +55,11 @@ def choose_timing(change: Change) -> Timing:
     is_reload = change.action is FileAction.RECONFIGURE
     if is_reload and change.is_starting_up:
         return Timing.WHEN_READY  # The process may have no signal handler yet.
-    if is_restart and change.lacks_strict_bind and not change.changes_config:
+    if (
+        is_restart
+        and (change.lacks_strict_bind or change.lacks_leader)
+        and not change.changes_config
+    ):
         return Timing.WHEN_BOUND  # The service could not start again.
     if change.stops_a_process and change.is_rolling and not change.is_applied_at_once:
         return Timing.IN_TURN

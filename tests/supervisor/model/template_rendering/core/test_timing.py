@@ -20,6 +20,8 @@ RESTART, RELOAD = FileAction.RESTART, FileAction.RECONFIGURE
         (RESTART, "is_rolling", Timing.IN_TURN),
         (RESTART, "is_rolling is_applied_at_once", Timing.NOW),
         (RESTART, "is_rolling changes_leader lacks_strict_bind", Timing.NOW),
+        (RESTART, "lacks_leader", Timing.WHEN_BOUND),
+        (RESTART, "lacks_leader changes_leader", Timing.NOW),
         (RESTART, "lacks_strict_bind", Timing.WHEN_BOUND),
         (RESTART, "lacks_strict_bind changes_config", Timing.NOW),
         (RELOAD, "is_rolling lacks_strict_bind", Timing.NOW),
