@@ -67,6 +67,7 @@ from supervisor.model.secrets import sealed
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.secrets.sources import Sources
 from supervisor.model.settings import Settings, get_own_version
+from supervisor.model.storage.kept_configs import read_kept
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.ring.admission.visitors import ConnectionDispatcher
 from supervisor.ring.keyfiles import load_initial_keyring
@@ -263,7 +264,7 @@ def load_offline_context(
         installed_packages=tree,
         depots=Depots(tree, cache, environ, switch=can_switch, warn=warn),
         specs=SpecDir(settings.specs_dir),
-        group_configs=GroupConfigs(records),
+        group_configs=GroupConfigs(records, partial(read_kept, settings.records_dir)),
         sys=Sys(
             version=get_own_version(),
             member_id=bytes(16).hex(),  # A placeholder, because the identity is not loaded here.

@@ -403,6 +403,7 @@ class Service:
             by=get_stead_version(),
             basis=rendering.inputs,
             revision=self.configuration.state.effective_version,
+            revision_hash=self.configuration.state.effective_hash,
             second=self.run.is_second_instance,
             isolated=prepared.private_view is not None,
             aws_role=prepared.env.get(ROLE_VARIABLE, ""),
@@ -498,10 +499,12 @@ class Service:
         choice = self.records.current.choice
         return choice.release if choice is not None else None
 
-    def switch_for_rollout(self, release: Ident | None, pin: int | None, reason: str) -> None:
+    def switch_for_rollout(
+        self, release: Ident | None, pin: int | None, pin_hash: str, reason: str
+    ) -> None:
         """Switch to the release and the configuration version that a rollout requests.
 
-        `pin` is that configuration version. Both remain in use after a crash.
+        `pin` and `pin_hash` name that configuration. The selection remains in use after a crash.
         """
         record = self.records.current
         choice = record.choice if release is None else ReleaseChoice(release=release)
@@ -511,7 +514,11 @@ class Service:
         )
         # No known-good state is kept, because the rollout is responsible for rolling back.
         if not self.records.try_save(
-            choice=choice, pin=pin, previous=rollback_release, good=NO_GOOD_STATES
+            choice=choice,
+            pin=pin,
+            pin_hash=pin_hash,
+            previous=rollback_release,
+            good=NO_GOOD_STATES,
         ):
             return  # Leave the service unchanged. The rollout will repeat its request.
         self.reconfiguration.clear_error()

@@ -25,7 +25,7 @@ from supervisor.model.groups.census import (
     ServiceFailure,
     TurnReport,
 )
-from supervisor.model.groups.config import ConfigDocument
+from supervisor.model.groups.config import ConfigDocument, ConfigId
 from supervisor.model.lifecycle.events import Event, ServiceEvent, ServiceHealth
 from supervisor.model.lifecycle.job_runs import Run
 from supervisor.model.lifecycle.last_good import LocalRollback
@@ -236,6 +236,7 @@ class Configuration(Protocol):
         census: Census | None = None,
     ) -> Rendering: ...
     def write_files(self, prepared: PreparedRelease, rendering: Rendering) -> None: ...
+    def fall_back(self, failed: ConfigId, good: ConfigDocument, reason: str) -> None: ...
     def record_render_error(self, error: Exception) -> None: ...
 
 

@@ -153,12 +153,15 @@ async def revert(host: Host, request: RevertConfig, say: ProgressCallback) -> Co
     version = request.version
     old_document = host.group_configs.get_document(group, version)
     old_document.parse_table(group)  # This raises an error if the old version cannot be parsed.
+    is_recent = old_document in host.group_configs.list_stored(group)[: RING_CONFIG_KEPT - 2]
     reason = f"revert to version {version}"
     if request.operator_reason:
         reason += f": {request.operator_reason}"
     edit = ConfigEdit(
         group=group,
         body=old_document.text.encode(),
+        # An active version that is leaving the history is stored again, although nothing changes.
+        version=None if is_recent else host.group_configs.current_version(group) + 1,
         replaces_all=True,
         expected_version=request.expected_version,
         by=format_author(host, request),
@@ -589,8 +592,8 @@ def refuse_to_evict_active_version(
     The history keeps only the last RING_CONFIG_KEPT versions. The active version is the one that
     the members should run, and it must remain there no matter how many later versions have failed.
     """
-    active_version = host.rollouts.get_desired_config(group)
-    stored_versions = host.group_configs.versions(group)
+    active_version = host.rollouts.get_desired_state(group).config
+    stored_versions = [stored.version for stored in host.group_configs.list_stored(group)]
     if not active_version or active_version not in stored_versions:
         return
     newer_versions = [version for version in stored_versions if version > active_version]

@@ -39,7 +39,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import flatten_table, to_serializable
-from supervisor.model.groups.config import NO_REVISION, ConfigDocument
+from supervisor.model.groups.config import NO_REVISION, ConfigDocument, ConfigId, find_document
 from supervisor.model.groups.config_diff import diff_configs
 from supervisor.model.messages.config import ConfigForm, GetConfigForm
 from supervisor.model.messages.config_view import (
@@ -294,30 +294,33 @@ async def history(host: Host, request: GetConfigHistory, _: ProgressCallback) ->
     version.
     """
     group = resolve_config_group(host, request.group)
-    documents = host.group_configs.documents(group)
+    documents = host.group_configs.list_all(group)
     if not documents:
         raise NotFoundError(
             f"service group {group}",
             "has no configuration",
             next=f"stead config apply {group} FILE",
         )
-    active_versions = [
-        member.config_report.active_revision for member in host.census.reachable_members(group)
+    reports = [member.config_report for member in host.census.reachable_members(group)]
+    active_documents = [
+        find_document(documents, ConfigId(report.active_revision, report.active_hash))
+        for report in reports
     ]
     rows = []
-    for document, previous in zip(documents, [*documents[1:], None], strict=True):
+    for document in documents:
+        previous = next((other for other in documents if other.version < document.version), None)
         rows.append(
             ConfigVersion(
                 version=document.version,
                 at=clock.format_timestamp(document.applied_at) if document.applied_at else None,
                 by=document.author,
                 operator_reason=document.reason,
-                members=active_versions.count(document.version),
+                members=active_documents.count(document),
                 changed=list_changed_keys(previous, document, group),
                 read_error=document.read_error or None,
             )
         )
-    return ConfigHistory(group=str(group), members=len(active_versions), rows=rows)
+    return ConfigHistory(group=str(group), members=len(reports), rows=rows)
 
 
 def list_changed_keys(

@@ -505,7 +505,7 @@ async def rollback(host: Host, request: RollBack, say: ProgressCallback) -> Roll
     if rollout.open:
         return await cancel(host, request, say)
     last_good_state = _require_state_to_restore(host, group, rollout)
-    refuse_new_secret_references(host, group, last_good_state.config, request)
+    refuse_new_secret_references(host, group, last_good_state.config_id, request)
     author = format_author(host, request)
     reason = append_reason(host, f"rollback by {author}", request.why)
     policy = (
@@ -556,7 +556,7 @@ async def retry(host: Host, request: RetryRollout, say: ProgressCallback) -> Rol
     """
     group = resolve_group(host, request.group)
     rollout = require_rollout(host, group)
-    refuse_new_secret_references(host, group, rollout.target.config, request)
+    refuse_new_secret_references(host, group, rollout.target.config_id, request)
     if rollout.open and host.rollouts.get_if_rolling_back(group) is None:
         retried = await write_command(
             host,

@@ -14,6 +14,7 @@ from supervisor.api.commands.deploy_view import redact_reason
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
+from supervisor.model.groups.config import ConfigId
 from supervisor.model.messages.deploy import (
     RehearseRollout,
     RolloutCommand,
@@ -45,7 +46,7 @@ async def resolve_config_version(
     if (edit := build_config_edit(host, group, request, version)) is not None:
         return await store_for_release(host, edit, release)
     assert version is not None
-    refuse_new_secret_references(host, group, version, request)
+    refuse_new_secret_references(host, group, ConfigId(version), request)
     return version
 
 
@@ -78,17 +79,17 @@ def build_config_edit(
 
 
 def refuse_new_secret_references(
-    host: Host, group: ServiceGroup, version: int | None, request: RolloutCommand[RolloutStatus]
+    host: Host, group: ServiceGroup, config: ConfigId, request: RolloutCommand[RolloutStatus]
 ) -> None:
     """Raise DeniedError if an unprivileged caller's version adds secret references.
 
     The version is compared with the configuration that is currently in effect.
     """
-    if version and not request.is_privileged:
+    if config.version and not request.is_privileged:
         refuse_new_references(
             group,
             host.proposer.latest_config(group),
-            host.group_configs.get_document(group, version),
+            host.group_configs.get_document(group, *config),
         )
 
 

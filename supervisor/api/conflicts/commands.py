@@ -46,6 +46,8 @@ async def resolve(host: Host, request: ResolveConflict, say: ProgressCallback) -
     author = format_author(host, request)
     if request.keep == "displaced":
         await resolution.apply_displaced(host, conflict, author, say)
+    else:
+        await resolution.discard_displaced(host, conflict, author, say)
     await resolution.mark_resolved(host, conflict)
     message = f"conflict {row.id} resolved by keeping the {request.keep} version"
     host.journal.write("ring", conflict.key, message, by=author)

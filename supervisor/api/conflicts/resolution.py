@@ -18,6 +18,7 @@ from supervisor.api.conflicts.core.rollouts import is_request_met, is_reverting
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.cluster.rollout.core import document
+from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.concurrency.conflicts import Conflict, Stage
 from supervisor.gossip.concurrency.lineage import parse_version
 from supervisor.gossip.keys.identity import verify_record
@@ -106,11 +107,25 @@ async def apply_displaced(host: Host, conflict: Conflict, by: str, say: Progress
     await _apply_config(host, conflict, table, by, say)
 
 
+async def discard_displaced(host: Host, conflict: Conflict, by: str, say: ProgressCallback) -> None:
+    """Apply the current side's values if a rollout has left the contested ones in effect."""
+    if (fork := find_config_fork(host, conflict)) is None or not fork.contested_keys:
+        return
+    active = _read_active_config(host, ServiceGroup.parse(conflict.group))
+    contested = {path: fork.displaced[path] for path in fork.contested_keys}
+    if not config_merge.find_changes(active, config_merge.apply_changes(active, contested)):
+        table = config_merge.apply_changes(active, fork.current)
+        await _apply_config(host, conflict, table, by, say)
+
+
 async def _combine_configs(host: Host, conflict: Conflict) -> bool:
     group = ServiceGroup.parse(conflict.group)
     fork = find_config_fork(host, conflict)
     if fork is None or fork.contested_keys:
         return False
+    needs_rollout = parse_record(conflict.displaced).uses_rollout
+    if needs_rollout and not host.proposer.uses_rolling_strategy(group):
+        return False  # Until a member is known, the untested result would apply to all at once.
     # Both sides use the same version numbers, so it is unknown which side's version failed.
     rollouts = host.rollouts.revisions(group)
     if any(is_reverting(entry) and entry.target.config in fork.versions for entry in rollouts):
@@ -156,16 +171,18 @@ def _is_rollout_request_met(host: Host, conflict: Conflict) -> bool:
     if displaced is None or current is None or first is None:
         return False
     displaced = replace(displaced, base=first.base)
-    tables = {
-        stored.version: read_table_or_empty(stored, group)
-        for stored in host.group_configs.documents(group)
-    }
+
+    def read_table(state: RolloutTarget) -> config_merge.Table:
+        return read_table_or_empty(host.group_configs.find(group, state.config_id), group)
+
     has_config = False
-    if displaced.target.config in tables:
+    if host.group_configs.find(group, displaced.target.config_id) is not None:
         changes = config_merge.find_changes(
-            tables.get(displaced.base.config or 0, {}), tables[displaced.target.config]
+            read_table(displaced.base), read_table(displaced.target)
         )
-        intended = tables.get(current.target.config or 0, {})
+        # A change that had succeeded must not be lost when the current rollout fails.
+        has_succeeded = displaced.result is document.Result.DONE
+        intended = read_table(current.desired if has_succeeded else current.target)
         has_config = not config_merge.find_changes(
             intended, config_merge.apply_changes(intended, changes)
         )

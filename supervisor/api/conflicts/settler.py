@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
@@ -24,8 +24,10 @@ from supervisor.gossip.concurrency import tables
 from supervisor.gossip.concurrency.conflicts import Conflict, list_open_conflicts
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberId
+from supervisor.model.groups.config import ConfigDocument, find_document, make_config_key
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import get_removed_readers
+from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.keyfiles import read_key_document
 
 # The time for the rest of a synchronization to arrive, which may make a repair unnecessary.
@@ -104,9 +106,25 @@ class ConflictSettler(HostPart):
             yield from self._list_reader_removals(group)
         if records.is_locked:
             return  # Only an operator may combine two changes.
+        yield from self._list_pruned_configs()
         for conflict in list_open_conflicts(records):
             run = partial(self._settle, conflict)
             yield Repair(f"conflict {conflict.id}", run, first=member_id(conflict.author))
+
+    def _list_pruned_configs(self) -> Iterator[Repair]:
+        """Find desired configurations that only members still have, but that new hosts need."""
+        host, configs = self._host, self._host.group_configs
+        for service in host.services.values():
+            group = service.spec.service_group
+            desired = host.rollouts.get_desired_state(group).config_id
+            kept = configs.find(group, desired) if desired.version else None
+            if kept and not find_document(configs.list_all(group, with_kept=False), desired):
+                yield Repair(f"configuration of {group}", partial(self._store_copy, group, kept))
+
+    async def _store_copy(self, group: ServiceGroup, kept: ConfigDocument) -> None:
+        reason = f"copy of version {kept.version}, which is still in use"
+        copy = replace(kept, reason=reason, uses_rollout=True, copied_version=kept.version)
+        await self._host.ring.put(make_config_key(group), copy.encode_body(), expect=None)
 
     def _list_reader_removals(self, group: str) -> Iterator[Repair]:
         records = self._host.records

@@ -279,7 +279,7 @@ class RestoreDriver(HostPart):
         version = rollout.target.config if rollout is not None else None
         if rollout is None or version is None or version <= newest_version:
             return
-        if (text := read_history(host, group).get_config_text(step.target.config)) is not None:
+        if (text := read_history(host, group).get_config_text(*step.target.config_id)) is not None:
             replacement = ConfigDocument(
                 version,
                 text,
@@ -333,7 +333,7 @@ class RestoreDriver(HostPart):
 
     async def _start_step(self, restore: Restore, step: RestoreStep) -> None:
         host, group = self._host, step.group
-        text = read_history(host, group).get_config_text(step.target.config)
+        text = read_history(host, group).get_config_text(*step.target.config_id)
         if text is None:
             raise NotFoundError(
                 f"configuration {step.target.config} of {group}", "is no longer stored"

@@ -14,6 +14,7 @@ from typing import Final
 
 from hart.ident import Ident
 from steadlib.errors import SteadError, UnavailableError
+from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.api.snapshot.content import LINEAGE_KEY, Snapshot
 from supervisor.cluster.rollout.core.document import Result, Rollout
 from supervisor.cluster.rollout.core.target import RolloutTarget
@@ -128,6 +129,21 @@ def must_await_store(error: SteadError, ring: RingView) -> bool:
     not wait if another host is serving, because that host supplies the current state.
     """
     return isinstance(error, UnavailableError) and not ring.is_serving_elsewhere
+
+
+def find_displaced_configs(snapshot: Snapshot, records: Records) -> list[Record]:
+    """Return the configurations that are missing from the ring's history, where it has room.
+
+    They have lost to concurrent writes, but a rollout may have selected one of them.
+    """
+    missing = []
+    for record in sorted(snapshot.records, key=get_sort_key):
+        is_config = record.key.split("/")[2:] == ["config"] and record.body is not None
+        if is_config and (history := records.history(record.key)) and record not in history:
+            has_room = len(history) < RING_CONFIG_KEPT and history[-1].body is not None
+            if has_room or get_sort_key(record) > get_sort_key(history[-1]):
+                missing.append(record)
+    return missing
 
 
 def find_newer(snapshot: Snapshot, records: Records) -> list[Record]:

@@ -110,6 +110,8 @@ async def restore_records(host: Host, snapshot: Snapshot) -> int:
     """
     newer = rules.find_newer(snapshot, host.records)
     rejected = [record for record in newer if not await host.ring.adopt(record)]
+    for record in rules.find_displaced_configs(snapshot, host.records):
+        await host.ring.adopt(record)
     lost = [record.key for record in rejected if not rules.is_bookkeeping(record)]
     if lost and not rules.predates(snapshot, host.ring.lock.operators):
         raise TrustError(

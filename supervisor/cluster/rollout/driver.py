@@ -436,7 +436,7 @@ class RolloutDriver(HostPart):
             destination = member.local_state.base
         state = destination.with_defaults(member.get_running_state())
         member.forget_observations()
-        service.switch_for_rollout(state.release, state.config, decision.reason)
+        service.switch_for_rollout(state.release, state.config, state.config_hash, decision.reason)
 
     async def _follow_up(self, member: LocalMember, rollout: Rollout, reason: str) -> None:
         """Propose a rollout that brings this member to the desired state.
@@ -493,7 +493,10 @@ class RolloutDriver(HostPart):
             group=str(group),
         )
         service.switch_for_rollout(
-            state.release, state.config, f"{state} is the last good state of {group}"
+            state.release,
+            state.config,
+            state.config_hash,
+            f"{state} is the last good state of {group}",
         )
 
     async def _write_group_revision(

@@ -109,7 +109,7 @@ class LocalMember:
             return False
         if base.release is None or not self.host.root.package(base.release).is_dir():
             return False
-        served = RolloutTarget(record.run.release, record.run.revision)
+        served = RolloutTarget(record.run.release, record.run.revision, record.run.revision_hash)
         return base.matches(served) and not self.local_state.target.matches(served)
 
     def _watch_base_restart(self, now: float) -> None:
@@ -283,10 +283,13 @@ class LocalMember:
         if service is None:
             return RolloutTarget()
         record = service.records.current
-        config = record.pin  # The configuration version that a rollout has selected, if any.
-        if config is None and service.spec.strategy is Strategy.ROLLING:
-            config = service.configuration.state.effective_version
-        return RolloutTarget(record.choice.release if record.choice is not None else None, config)
+        release = record.choice.release if record.choice is not None else None
+        if record.pin is not None:  # A rollout has selected the configuration.
+            return RolloutTarget(release, record.pin, record.pin_hash)
+        if service.spec.strategy is not Strategy.ROLLING:
+            return RolloutTarget(release)
+        state = service.configuration.state
+        return RolloutTarget(release, state.effective_version, state.effective_hash)
 
     def get_started_release(self) -> Ident | None:
         """Return the release of the service's newest process, or None if it is not running."""

@@ -23,7 +23,7 @@ from supervisor.cluster.rollout.core.steps import (
     RolloutStep,
     RunningState,
 )
-from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.cluster.rollout.core.target import RolloutTarget, encode_hashes
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
 
@@ -35,6 +35,7 @@ def write(directory: Path, group: ServiceGroup, local_state: LocalState) -> None
         "report": local_state.report.body(),
         "target": local_state.target.to_wire(),
         "base": local_state.base.to_wire(),
+        **encode_hashes(target=local_state.target, base=local_state.base),
         "policy": local_state.policy.to_wire(),
         "life": local_state.membership_epoch,  # The key keeps the name that older versions use.
     }
@@ -65,8 +66,8 @@ def parse(data: bytes, thing: str) -> LocalState:
         raise FormatError(thing, "has an invalid membership epoch")
     return LocalState(
         report=MemberReport.parse(normalize_report(fields["report"], thing), thing),
-        target=RolloutTarget.from_wire(fields.get("target"), thing),
-        base=RolloutTarget.from_wire(fields.get("base"), thing),
+        target=RolloutTarget.from_wire(fields.get("target"), thing, fields.get("target_hash")),
+        base=RolloutTarget.from_wire(fields.get("base"), thing, fields.get("base_hash")),
         policy=parse_stored_policy(fields.get("policy"), thing),
         membership_epoch=membership_epoch,
     )

@@ -24,13 +24,14 @@ from supervisor.cluster.rollout.core.progress import NO_MEMBER, RolloutProgress,
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, explain_opt_out
 from supervisor.cluster.rollout.core.roster_observer import RosterObserver
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport
-from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.gossip.keys.identity import member_id as id_of
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.fact_authors import FactAuthors
 from supervisor.model.groups import at_risk
 from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.config import ConfigId
 from supervisor.model.groups.facts import HOST_FACT_NAME, HostVersion, read_version
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -48,6 +49,7 @@ class RevisionSummary(NamedTuple):
     rollout_id: str
     alarms: tuple[str, ...]
     desired: RolloutTarget
+    target: RolloutTarget
 
 
 class ObservedRollouts:
@@ -71,6 +73,7 @@ class ObservedRollouts:
         self._revision_summaries: dict[ServiceGroup, dict[bytes, RevisionSummary | None]] = {}
         # The groups whose stored rollout looked outdated at startup and is not trusted yet.
         self.distrusted: dict[ServiceGroup, StoredState] = {}
+        host.group_configs.list_selected = self._list_selected_configs
 
     def ignore_if_outdated(self, group: ServiceGroup, stored: StoredState) -> None:
         """Hide a rollout from every reader on this host if it predates the service's state."""
@@ -112,7 +115,7 @@ class ObservedRollouts:
         if record.choice is None or explain_opt_out(service.spec, rollout.desired):
             return None
         config = stored.config if record.pin is None else record.pin
-        state = RolloutTarget(record.choice.release, config)
+        state = RolloutTarget(record.choice.release, config, record.pin_hash if record.pin else "")
         desired_states = (summary.desired for summary in self._summarize_revisions(group))
         if is_outdated(rollout, state, stored, desired_states):
             return state
@@ -128,11 +131,19 @@ class ObservedRollouts:
             "rollout and keeps that state"
         )
 
-    def get_desired_config(self, group: ServiceGroup) -> int | None:
-        """Return the configuration version of the last good state, if that state names one."""
+    def get_desired_state(self, group: ServiceGroup) -> RolloutTarget:
+        """Return the last good state, or ANY if the group has had no rollout."""
         rollout = self.get_rollout(group)
-        state = rollout.desired if rollout is not None else self.find_kept_state(group)
-        return state.config if state is not None else None
+        return rollout.desired if rollout is not None else self.find_kept_state(group) or ANY_STATE
+
+    def _list_selected_configs(self, group: ServiceGroup) -> list[ConfigId]:
+        """Return the desired configuration, the one being rolled out, and earlier good ones."""
+        if (rollout := self.get_rollout(group)) is None:
+            return []
+        is_advancing = rollout.open and not rollout.forced_rollback_reason
+        states = [rollout.desired, rollout.target if is_advancing else rollout.base]
+        states += [summary.desired for summary in self._summarize_revisions(group)]
+        return list(dict.fromkeys(state.config_id for state in states if state.config))
 
     def list_groups(self) -> list[str]:
         """Return the names of the groups that have had a rollout."""
@@ -171,13 +182,31 @@ class ObservedRollouts:
             return result
         rollout, read_error = document.read_or_none(record, group)
         if rollout is not None:
-            rollout = self._restore_alarms(rollout, record)
+            rollout = self._restore_hashes(self._restore_alarms(rollout, record))
         self._decoded_by_key[key] = (record, (rollout, read_error))
         if read_error:
             self.host.journal.write(
                 "change", str(group), f"cannot read the rollout: {read_error}", level="warning"
             )
         return rollout, read_error
+
+    def _restore_hashes(self, rollout: Rollout) -> Rollout:
+        """Take the configuration hashes that an older host has dropped from earlier revisions."""
+        if all(state.config_hash or not state.config for state in (rollout.base, rollout.target)):
+            return rollout
+        summaries = list(self._summarize_revisions(rollout.group))
+        targets = {
+            summary.rollout_id: summary.target
+            for summary in summaries
+            if summary.target.config_hash
+        }
+        summaries.sort(key=lambda summary: summary.rollout_id != rollout.id)
+        base = rollout.base.with_hash_from(
+            summary.desired.with_hash_from([targets.get(summary.rollout_id, ANY_STATE)])
+            for summary in summaries
+        )
+        target = rollout.target.with_hash_from([targets.get(rollout.id, base)])
+        return replace(rollout, base=base, target=target)
 
     def _restore_alarms(self, rollout: Rollout, record: Record) -> Rollout:
         """Restore the alarms of a rollout that was written by a host without alarm support.
@@ -321,7 +350,7 @@ class ObservedRollouts:
             document.read_or_none(record, group)
             for record in self.host.records.history(document.key_of(group))
         )
-        return [rollout for rollout, _error in decoded if rollout is not None]
+        return [self._restore_hashes(rollout) for rollout, _error in decoded if rollout is not None]
 
     def has_begun(self, group: ServiceGroup, expected_id: str) -> bool:
         """Return whether any revision of the given rollout is stored."""
@@ -341,7 +370,9 @@ class ObservedRollouts:
             rollout, _ = document.read_or_none(record, group)
             if rollout is None:
                 return None
-            return RevisionSummary(rollout.id, rollout.policy.alarms, rollout.desired)
+            return RevisionSummary(
+                rollout.id, rollout.policy.alarms, rollout.desired, rollout.target
+            )
 
         history = self.host.records.history(document.key_of(group))
         summaries = {record.signature: summarize(record) for record in history}

@@ -107,8 +107,9 @@ class RolloutPreparation:
                 if (
                     config
                     and waited_s >= CONFIG_TIMEOUT_S
-                    and config
-                    not in self.host.group_configs.versions(self.service.spec.service_group)
+                    and not self.host.group_configs.find(
+                        self.service.spec.service_group, self.state.config_id
+                    )
                 ):
                     self.permanent_error = (
                         f"configuration {config} was not received within "
@@ -164,4 +165,6 @@ class RolloutPreparation:
             return self.service.configuration.state.document
         if config == NO_REVISION:
             return None
-        return self.host.group_configs.get_document(self.service.spec.service_group, config)
+        return self.host.group_configs.get_document(
+            self.service.spec.service_group, config, self.state.config_hash
+        )

@@ -48,6 +48,7 @@ from supervisor.cluster.rollout.queued_request import QueuedRequest
 from supervisor.cluster.rollout.request_queue import RequestQueue
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.acknowledgements import format_member_names
+from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
@@ -271,12 +272,18 @@ class Proposer:
         request's configuration again, merged into the configuration then in effect, because the one
         it was first merged into may have failed since.
         """
+        target = self._identify(group, target)  # A concurrent change may arrive during the wait.
         await self.wait_for_concurrent_close(group)
         # An operator's request must follow any request that was queued earlier. A request with a
         # `head` only follows the group's channel.
         if options.get("head") is None:
             await self.queue.start_now(group, self._start_queued)
         return await self._propose(group, target, urgent=urgent, **options)
+
+    def _identify(self, group: ServiceGroup, state: RolloutTarget) -> RolloutTarget:
+        """Add the hash of the text that the state's version number stands for now."""
+        config = self.host.group_configs.find(group, state.config_id) if state.config else None
+        return state if config is None else replace(state, config_hash=config.id.hash)
 
     async def _enqueue(
         self, previous: Rollout, target: RolloutTarget, *, urgent: bool, **options: Any
@@ -371,7 +378,7 @@ class Proposer:
                 next=f"run the command again when stead rollout status {group} shows the end",
             )
         if renew is not None and (previous is not None or is_repeat):
-            target = replace(target, config=await renew())
+            target = self._identify(group, RolloutTarget(target.release, await renew()))
         if previous is not None:
             return await self._enqueue(previous, target, urgent=urgent, **options)
         proposal = self.build_proposal(group, target, **options)
@@ -474,9 +481,9 @@ class Proposer:
                 policy = previous.policy
             else:
                 policy = self.policy_of(group)
-        return propose(
+        proposal = propose(
             group,
-            target,
+            self._identify(group, target),
             before=previous,
             candidates=self.candidates(group),
             policy=policy,
@@ -489,6 +496,8 @@ class Proposer:
             settled=settled,
             head=head,
         )
+        base = self._identify(group, proposal.base)
+        return replace(proposal, base=base, target=proposal.target.with_hash_from([base]))
 
     def find_stranded_service(
         self, group: ServiceGroup, *, include_waiting: bool = False
@@ -523,12 +532,7 @@ class Proposer:
                 is_leader=member.sys.member_id == leader_id,
                 health=member.host_health,
                 membership_epoch=member.membership_epoch,
-                running_state=RolloutTarget(
-                    member.pkg,
-                    member.config_report.active_revision
-                    if member.strategy == Strategy.ROLLING
-                    else None,
-                ),
+                running_state=_get_running_state(member),
                 version=self.observed.get_supervisor_version(bytes.fromhex(member.sys.member_id)),
             )
             for member, name in zip(members, format_member_names(members), strict=True)
@@ -602,12 +606,18 @@ class Proposer:
         """
         active_target = self.observed.get_active_target(group)
         queued = self.queue.get_request(group)
-        config_version: int | None
         if queued is not None and queued.target.config is not None:
-            config_version = queued.target.config
-        elif active_target is not None:
-            config_version = active_target.config
+            state = queued.target
         else:
-            config_version = self.observed.get_desired_config(group)
+            state = active_target or self.observed.get_desired_state(group)
         # The first candidate is the configuration that applies with this version pinned.
-        return self.host.group_configs.candidates(group, pinned_version=config_version)[0]
+        return self.host.group_configs.candidates(
+            group, pinned_version=state.config, pinned_hash=state.config_hash
+        )[0]
+
+
+def _get_running_state(member: GroupMember) -> RolloutTarget:
+    if member.strategy != Strategy.ROLLING:
+        return RolloutTarget(member.pkg)
+    report = member.config_report
+    return RolloutTarget(member.pkg, report.active_revision, report.active_hash)

@@ -25,7 +25,7 @@ from steadlib.errors import InputError
 from steadlib.limits import GROUP_AUTHOR_MAX, RING_CONFIG_MAX, ROLLOUT_ID_MAX, ROLLOUT_REASON_MAX
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line
-from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
+from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget, encode_hashes
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.record_types import classify_key
 from supervisor.model.spec.spec import ServiceGroup
@@ -73,6 +73,7 @@ class QueuedRequest:
             "group": str(self.group),
             "id": self.id,
             "target": self.target.to_wire(),
+            **encode_hashes(target=self.target),
             "by": one_line(self.author, GROUP_AUTHOR_MAX),
             "why": one_line(self.reason, ROLLOUT_REASON_MAX),
             "at": self.requested_at,
@@ -98,7 +99,9 @@ def read(record: Record | None) -> QueuedRequest | None:
         return None
     try:
         fields = decode_map(record.body, subject=record.key, limit=RING_CONFIG_MAX)
-        target = RolloutTarget.from_wire(fields.get("target"), record.key)
+        target = RolloutTarget.from_wire(
+            fields.get("target"), record.key, fields.get("target_hash")
+        )
         policy = Policy.from_wire(fields["policy"], record.key) if "policy" in fields else None
         group = ServiceGroup.parse(str(fields.get("group")))
     except InputError:

@@ -50,7 +50,9 @@ def _restarts(service: Service, destination: RolloutTarget) -> bool:
         return True
     try:
         document, *_ = service.host.group_configs.candidates(
-            service.spec.service_group, pinned_version=destination.config
+            service.spec.service_group,
+            pinned_version=destination.config,
+            pinned_hash=destination.config_hash,
         )
         rendering = service.configuration.render_dry_run(prepared, document)
     except SteadError:

@@ -80,6 +80,7 @@ class ConfigReport:
 
     revision: int = 0  # The newest revision that the member has read.
     active_revision: int = 0  # The revision in use.
+    active_hash: str = ""  # The hash of its text. Older versions do not report it.
     outcome: UpdateOutcome = UpdateOutcome.PENDING
     failure_reason: str = ""  # The reason for a failure.
 

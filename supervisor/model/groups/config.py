@@ -10,10 +10,12 @@ The ring, the cluster of supervisors, replicates the configuration in the docume
     failure       where and how that version failed
     failed_hook   the hook that failed
     restore       the ID of the restore that applied it
+    copies        the pruned version that it stands in for
 
 - A document's version, the number that users see, is the revision of its record, so both words mean
-  the same number here. Versions only increase and are never reused. The highest is current, and the
-  most recent ones are kept as history.
+  the same number here. The highest is current, and the most recent ones are kept as history.
+- Concurrent writes can give one number to two texts. Whatever must find a text again therefore
+  stores its hash too (see `ConfigId`). Never show the hash, which could confirm a guessed password.
 - A document is always complete, because the writing host merges and validates the configuration
   first (see commands/config.py).
 - Records from other hosts may contain anything. An unreadable body becomes a document that no
@@ -26,9 +28,10 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from hashlib import blake2b
+from typing import Any, Final, NamedTuple
 
 from hart.toml import loads
 from steadlib.errors import FormatError, InputError, LimitError, NotFoundError
@@ -48,6 +51,26 @@ from supervisor.model.groups.census_cache import RecordReader
 from supervisor.model.spec.spec import ServiceGroup
 
 NO_REVISION: Final = 0  # The revision of a group that has no document.
+HASH_BYTES: Final = 12
+
+
+class ConfigId(NamedTuple):
+    """A version and the hash of its text. The hash is empty if only the number is known."""
+
+    version: int
+    hash: str = ""
+
+    def matches(self, other: ConfigId) -> bool:
+        return self.version == other.version and (not self.hash or other.hash in ("", self.hash))
+
+
+def hash_text(text: str) -> str:
+    return blake2b(text.encode(), digest_size=HASH_BYTES).hexdigest()
+
+
+def parse_hash(value: object) -> str:
+    """Return a stored hash, or "" if it is missing or invalid."""
+    return value if isinstance(value, str) and len(value) == 2 * HASH_BYTES else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +92,11 @@ class ConfigDocument:
     failure: str = ""
     failed_hook: str = ""
     restore_id: str = ""
+    copied_version: int = 0
+
+    @property
+    def id(self) -> ConfigId:
+        return ConfigId(self.version, hash_text(self.text))
 
     def parse_table(self, group: ServiceGroup) -> dict[str, Any]:
         """Parse the configuration. Raise FormatError or LimitError if it is invalid."""
@@ -93,6 +121,8 @@ class ConfigDocument:
             }
         if self.restore_id:
             fields["restore"] = self.restore_id
+        if self.copied_version:
+            fields["copies"] = self.copied_version
         if self.uses_rollout:
             fields["rolled"] = True
         elif self.reverted_version:
@@ -125,16 +155,19 @@ def parse_document(group: ServiceGroup, version: int, raw: bytes) -> ConfigDocum
 
 def parse_record(record: Record) -> ConfigDocument:
     """Parse a record from any host. Errors are stored in `read_error` and never raised."""
-    version = record.version.major
+    return parse_body(record.version.major, record.body or b"")
+
+
+def parse_body(version: int, raw: bytes) -> ConfigDocument:
     try:
-        body = decode_map(record.body or b"", subject="it", limit=RING_CONFIG_MAX)
+        body = decode_map(raw, subject="it", limit=RING_CONFIG_MAX)
     except InputError as error:
         return ConfigDocument(version, text="", read_error=f"cannot be read: {error.cause}")
     if not isinstance(text := body.get("text"), str):
         return ConfigDocument(
             version, text="", read_error="cannot be read: the record has no text field"
         )
-    undoes = body.get("undoes")
+    undoes, copies = body.get("undoes"), body.get("copies")
     return ConfigDocument(
         version,
         text,
@@ -146,37 +179,74 @@ def parse_record(record: Record) -> ConfigDocument:
         failure=one_line(body.get("failure"), GROUP_REASON_MAX),
         failed_hook=one_line(body.get("failed_hook"), GROUP_AUTHOR_MAX),
         restore_id=one_line(body.get("restore"), GROUP_AUTHOR_MAX),
+        copied_version=copies if type(copies) is int and 0 < copies < version else 0,
     )
 
 
-class GroupConfigs:
-    """A view of the group configurations in this host's copy of the ring's records."""
+def find_document(documents: Iterable[ConfigDocument], wanted: ConfigId) -> ConfigDocument | None:
+    same_version = (document for document in documents if document.version == wanted.version)
+    return next((document for document in same_version if wanted.matches(document.id)), None)
 
-    def __init__(self, records: RecordReader) -> None:
-        self._records = records
+
+class GroupConfigs:
+    """A view of the group configurations in this host's copy of the ring's records.
+
+    `read_kept` returns the documents that the group's local member has saved. `list_selected` is
+    set by the reader of rollouts, and returns the versions that they have selected, best first.
+    """
+
+    def __init__(
+        self,
+        records: RecordReader,
+        read_kept: Callable[[ServiceGroup], Sequence[ConfigDocument]] = lambda _: (),
+    ) -> None:
+        self._records, self._read_kept = records, read_kept
+        self.list_selected: Callable[[ServiceGroup], Sequence[ConfigId]] = lambda _: ()
+
+    def list_stored(self, group: ServiceGroup) -> list[ConfigDocument]:
+        """Return the ring's documents, newest first, including those that share a number."""
+        history = self._records.history(make_config_key(group))
+        stored = [parse_record(record) for record in history if record.body is not None]
+        return self._rank(group, stored)
+
+    def list_all(self, group: ServiceGroup, *, with_kept: bool = True) -> list[ConfigDocument]:
+        """Return the stored documents and the copies of pruned ones, newest first."""
+        stored = self.list_stored(group)
+        if len(stored) < RING_CONFIG_KEPT:  # Nothing was pruned, so anything else was deleted.
+            return stored
+        copies = [
+            replace(document, version=document.copied_version, copied_version=0)
+            for document in stored
+            if document.copied_version and document.uses_rollout
+        ]
+        for document in (*(self._read_kept(group) if with_kept else ()), *copies):
+            if find_document(stored, document.id) is None:
+                stored.append(document)
+        return self._rank(group, stored)
+
+    def _rank(self, group: ServiceGroup, documents: list[ConfigDocument]) -> list[ConfigDocument]:
+        """Sort by version. Within one, prefer a rollout's selection, and then the ring's order."""
+        if len({document.version for document in documents}) < len(documents):
+            selected = list(self.list_selected(group))
+            documents.sort(key=lambda document: [*selected, document.id].index(document.id))
+        return sorted(documents, key=lambda document: -document.version)
 
     def documents(self, group: ServiceGroup) -> list[ConfigDocument]:
-        """Return the group's stored documents, newest first.
+        """Return the document that each stored version number stands for, newest first."""
+        return _drop_displaced(self.list_stored(group))
 
-        If concurrent writes produced two documents with the same revision, only the winner is
-        returned.
-        """
-        by_version: dict[int, ConfigDocument] = {}
-        for record in self._records.history(make_config_key(group)):
-            if record.body is not None:
-                by_version.setdefault(record.version.major, parse_record(record))
-        return list(by_version.values())
+    def find(self, group: ServiceGroup, wanted: ConfigId) -> ConfigDocument | None:
+        return find_document(self.list_all(group), wanted)
 
-    def get_change_marker(self, group: ServiceGroup, pin: int | None = None) -> object:
+    def get_change_marker(
+        self, group: ServiceGroup, pin: int | None = None, pin_hash: str = ""
+    ) -> object:
         """Return a value that changes whenever the documents that a member may use change.
 
         `pin` is the version to which a rollout has pinned the member, if any.
         """
-        return [
-            document
-            for document in self.documents(group)
-            if not document.uses_rollout or document.version == pin
-        ]
+        pinned = self.find(group, ConfigId(pin, pin_hash)) if pin else None
+        return [document.id for document in _select_usable(self.list_stored(group), pinned)]
 
     def current(self, group: ServiceGroup) -> ConfigDocument | None:
         """Return the group's current document, or None if it has none."""
@@ -192,11 +262,18 @@ class GroupConfigs:
         """Return the stored versions, oldest first."""
         return [document.version for document in reversed(self.documents(group))]
 
-    def get_document(self, group: ServiceGroup, version: int) -> ConfigDocument:
-        """Return the document with this version, or raise NotFoundError."""
-        for document in self.documents(group):
-            if document.version == version:
-                return document
+    def get_document(
+        self, group: ServiceGroup, version: int, text_hash: str = ""
+    ) -> ConfigDocument:
+        """Return the document with this version and hash, or raise NotFoundError."""
+        if (document := self.find(group, ConfigId(version, text_hash))) is not None:
+            return document
+        if version in self.versions(group):
+            raise NotFoundError(
+                f"configuration {version} of {group}",
+                "has not reached this host, which has a concurrent change with the same number",
+                next="stead ring status",
+            )
         available_versions = ", ".join(map(str, self.versions(group))) or "none"
         raise NotFoundError(
             f"configuration {version} of {group}",
@@ -210,7 +287,11 @@ class GroupConfigs:
         return [key.split("/")[1] for key in config_keys]  # The key is "group/<name>/config".
 
     def candidates(
-        self, group: ServiceGroup, min_version: int = NO_REVISION, pinned_version: int | None = None
+        self,
+        group: ServiceGroup,
+        min_version: int = NO_REVISION,
+        pinned_version: int | None = None,
+        pinned_hash: str = "",
     ) -> Sequence[ConfigDocument | None]:
         """Return the documents that a member may use, in order of preference.
 
@@ -222,15 +303,12 @@ class GroupConfigs:
         An older version never stands in for a pinned version that is not stored. In that case,
         raise NotFoundError unless a newer document applies.
         """
-        stored = self.documents(group)
-        documents = [
-            document
-            for document in stored
-            if not document.uses_rollout or document.version == pinned_version
-        ]
-        if pinned_version and all(document.version != pinned_version for document in stored):
+        stored = self.list_stored(group)
+        pinned = self.find(group, ConfigId(pinned_version, pinned_hash)) if pinned_version else None
+        documents = _select_usable(stored, pinned)
+        if pinned_version and pinned is None:
             newer = [document for document in documents if document.version > pinned_version]
-            return newer or [self.get_document(group, pinned_version)]
+            return newer or [self.get_document(group, pinned_version, pinned_hash)]
         min_version = min_version if pinned_version is None else min(min_version, pinned_version)
         # "No configuration" preceded the oldest stored document only if none has been pruned.
         is_history_complete = len(stored) < RING_CONFIG_KEPT
@@ -241,3 +319,18 @@ class GroupConfigs:
         if not usable and documents:
             usable = [documents[0]]  # Fall back to the newest document.
         return [*usable, None] if allows_no_config or not usable else usable
+
+
+def _drop_displaced(documents: Iterable[ConfigDocument]) -> list[ConfigDocument]:
+    """Return the first document of each version, newest first."""
+    by_version: dict[int, ConfigDocument] = {}
+    for document in documents:
+        by_version.setdefault(document.version, document)
+    return [by_version[version] for version in sorted(by_version, reverse=True)]
+
+
+def _select_usable(
+    stored: Sequence[ConfigDocument], pinned: ConfigDocument | None
+) -> list[ConfigDocument]:
+    documents = _drop_displaced(stored if pinned is None else [pinned, *stored])
+    return [document for document in documents if document is pinned or not document.uses_rollout]

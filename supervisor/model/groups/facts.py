@@ -180,6 +180,7 @@ def encode_service_fact(member: GroupMember) -> bytes:
         "config": {
             "revision": report.revision,
             "in_force": report.active_revision,
+            **({"hash": report.active_hash} if report.active_hash else {}),
             "outcome": str(report.outcome),
             "because": one_line(report.failure_reason, FACT_REASON_MAX),
         },
@@ -329,6 +330,7 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
         config_report=ConfigReport(
             revision=report.integer("revision"),
             active_revision=report.integer("in_force"),
+            active_hash=report.text("hash", "", most=FACT_REASON_MAX),
             outcome=UpdateOutcome(outcome),
             failure_reason=report.text("because", "", most=FACT_REASON_MAX),
         ),

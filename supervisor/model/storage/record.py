@@ -36,12 +36,14 @@ from steadlib.errors import FormatError, InputError
 from steadlib.files import make_dirs, translate_os_errors, write_atomic
 from steadlib.limits import FACT_REASON_MAX
 from supervisor.base.text import one_line
+from supervisor.model.groups.config import parse_hash
 from supervisor.model.lifecycle.last_good import NO_GOOD_STATES, GoodState, GoodStates
 from supervisor.model.lifecycle.release_choice import ChannelHead, ReleaseChoice
 from supervisor.model.template_rendering.core.inputs import FIRST_STEAD_RELEASE, RenderInputs
 
 PREVIOUS_SUFFIX, BROKEN_SUFFIX = ".previous", ".broken"
 RENDERED_SUFFIX: Final = ".rendered"
+CONFIGS_SUFFIX: Final = ".configs"  # See kept_configs.py.
 
 
 # The stored value for "no version". A missing key instead means that an older supervisor wrote the
@@ -85,6 +87,7 @@ class RunRecord:
     # Digests of the configuration keys, which decide whether a change needs a restart.
     basis: RenderInputs | None = None
     revision: int = 0  # The version of the group's configuration in the files.
+    revision_hash: str = ""  # The hash of that version's text, if it is known.
     second: bool = False  # Whether the process uses the log and files of a second instance.
     isolated: bool = False  # Whether the process runs as the service's own user.
     aws_role: str = ""
@@ -106,6 +109,7 @@ class RunRecord:
             "isolated": self.isolated or None,
             "aws_role": self.aws_role or None,
             "by": self.by or None,
+            "revision_hash": self.revision_hash or None,
             "revision": self.revision,
             # Early releases of Stead restart a service if the files they render differ from the key
             # "applied". To allow a downgrade, that key keeps the digests from before the upgrade,
@@ -138,6 +142,7 @@ class RunRecord:
             inputs=inputs,
             basis=RenderInputs.parse(table.get("basis")),
             revision=int(table.get("revision", 0)),
+            revision_hash=parse_hash(table.get("revision_hash")),
             second=table.get("second") is True,
             isolated=table.get("isolated") is True,
             aws_role=str(table.get("aws_role", "")),
@@ -178,6 +183,10 @@ class ServiceRecord:
     proven: int | None = None
     # The last configuration version that served for a whole trial period.
     steady: int | None = None
+    # The hashes of these versions' texts. They are empty in the records of older supervisors.
+    pin_hash: str = ""
+    proven_hash: str = ""
+    steady_hash: str = ""
     # The target registered with each load balancer (see spec/load_balancer.py).
     targets: Mapping[str, str] = field(default_factory=dict)
     released: tuple[str, ...] = ()  # The releases whose release hook must not run again.
@@ -233,6 +242,9 @@ class ServiceRecord:
             "pin": self.pin,
             "proven": NO_GOOD_VERSION if self.proven is None else self.proven,
             "steady": NO_GOOD_VERSION if self.steady is None else self.steady,
+            "pin_hash": self.pin_hash or None,
+            "proven_hash": self.proven_hash or None,
+            "steady_hash": self.steady_hash or None,
             "lost": self.lost or None,
             "restarts": self.restarts,
             "all_restarts": self.all_restarts,
@@ -317,6 +329,9 @@ class ServiceRecord:
             available=_parse_available(table.get("available")),
             proven=_parse_good_version(table),
             steady=_parse_good_version(steady_table),
+            pin_hash=parse_hash(table.get("pin_hash")),
+            proven_hash=parse_hash(table.get("proven_hash")),
+            steady_hash=parse_hash(table.get("steady_hash")),
             targets={
                 str(name): str(target) for name, target in dict(table.get("targets", {})).items()
             },
@@ -485,7 +500,7 @@ def remove_record(directory: Path, name: str) -> None:
             mode=0o600,
         )
     with translate_os_errors(directory):
-        for suffix in (".toml", PREVIOUS_SUFFIX):
+        for suffix in (".toml", PREVIOUS_SUFFIX, CONFIGS_SUFFIX):
             (directory / f"{name}{suffix}").unlink(missing_ok=True)
 
 

@@ -36,6 +36,10 @@ class ConfigState:
     def effective_version(self) -> int:
         return self.document.version if self.document is not None else NO_REVISION
 
+    @property
+    def effective_hash(self) -> str:
+        return self.document.id.hash if self.document is not None else ""
+
 
 def build_config_report(
     config_state: ConfigState,

@@ -657,10 +657,11 @@ def configure_newest(
     *,
     min_version: int = NO_REVISION,
     pinned_version: int | None = None,
+    pinned_hash: str = "",
 ) -> AcceptedConfig[tuple[dict[str, object], dict[str, str]]]:
     """Merge and validate the newest valid document of version `min_version` or later."""
     return apply_newest_valid(
-        groups.candidates(spec.service_group, min_version, pinned_version),
+        groups.candidates(spec.service_group, min_version, pinned_version, pinned_hash),
         lambda document: merge_and_validate_config(host, spec, prepared, document),
     )
 

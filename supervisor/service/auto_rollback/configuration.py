@@ -3,7 +3,8 @@
 Like a release, a configuration version is on trial from the start or reconfiguration that applies
 it until the service has served for a while. If the service fails during the trial, its host uses
 compare-and-set to publish the text of the last good version as the group's next version. All
-members therefore roll back, and later changes are merged into a working configuration.
+members therefore roll back, and later changes are merged into a working configuration. If the ring
+does not accept that write, the member returns to the good text on its own.
 
 A version that was rolled out in batches is rolled back by its rollout instead.
 """
@@ -11,16 +12,27 @@ A version that was rolled out in batches is rolled back by its rollout instead.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from steadlib.errors import ConflictError, SteadError
 from supervisor.base import clock
-from supervisor.model.groups.config import NO_REVISION, ConfigDocument, make_config_key
+from supervisor.model.groups.config import (
+    NO_REVISION,
+    ConfigDocument,
+    ConfigId,
+    find_document,
+    make_config_key,
+)
+from supervisor.model.groups.turns import RolloutRole
+from supervisor.model.lifecycle.events import BACKOFF_STATES, Event
 from supervisor.model.spec.spec import Strategy
 from supervisor.service.interfaces import ServicePart, ServicePort
 
+DEFAULTS: Final = ConfigDocument(NO_REVISION, "")
+
 
 def find_rollback_document(
-    documents: Sequence[ConfigDocument], active_version: int, served_version: int | None
+    documents: Sequence[ConfigDocument], active_version: ConfigId, served_version: ConfigId | None
 ) -> ConfigDocument | None:
     """Return the document to roll back to after a failure with version `active_version`.
 
@@ -34,40 +46,36 @@ def find_rollback_document(
         return None
     newest = documents[0]
     # A version that belongs to a rollout is rolled back by that rollout.
-    if newest.version != active_version or newest.version == served_version or newest.uses_rollout:
+    if not active_version.matches(newest.id) or newest.uses_rollout:
         return None
-    if served_version == NO_REVISION:
-        good: ConfigDocument | None = ConfigDocument(NO_REVISION, "")
-    else:
-        good = next(
-            (document for document in documents if document.version == served_version), None
-        )
+    good = find_document([*documents, DEFAULTS], served_version)
     if good is None or good.read_error or good.text == newest.text:
         return None
     return good
 
 
 def is_good_version_failing(
-    documents: Sequence[ConfigDocument], active_version: int, served_version: int | None
+    documents: Sequence[ConfigDocument], active_version: ConfigId, served_version: ConfigId | None
 ) -> bool:
     """Return whether the failing version is the last good one or has the same text.
 
     If so, the failure has another cause and must not roll back a version that is applied in the
     meantime.
     """
-    texts = {NO_REVISION: "", **{document.version: document.text for document in documents}}
     if served_version is None:
         return False
-    has_same_text = active_version in texts and texts[active_version] == texts.get(served_version)
-    return active_version == served_version or has_same_text
+    active = find_document([*documents, DEFAULTS], active_version)
+    served = find_document([*documents, DEFAULTS], served_version)
+    has_same_text = active is not None and served is not None and active.text == served.text
+    return active_version.matches(served_version) or has_same_text
 
 
 def choose_rollback(
     documents: Sequence[ConfigDocument],
-    active_version: int,
-    served_version: int | None,
-    trial_passed_version: int | None,
-) -> tuple[int | None, ConfigDocument | None]:
+    active_version: ConfigId,
+    served_version: ConfigId | None,
+    trial_passed_version: ConfigId | None,
+) -> tuple[ConfigId | None, ConfigDocument | None]:
     """Choose the version that counts as good after a failure with version `active_version`.
 
     Return that version together with its document, or with None if nothing has to be restored.
@@ -80,6 +88,14 @@ def choose_rollback(
         if not is_good_version_failing(documents, active_version, version):
             return version, find_rollback_document(documents, active_version, version)
     return None, None
+
+
+def _to_fields(**versions: ConfigId | None) -> dict[str, object]:
+    """Return the fields of the service's record that store these versions."""
+    fields: dict[str, object] = {}
+    for name, version in versions.items():
+        fields[name], fields[f"{name}_hash"] = version or (None, "")
+    return fields
 
 
 class ConfigTrial(ServicePart):
@@ -97,10 +113,26 @@ class ConfigTrial(ServicePart):
         # A command that would have fixed the last version that was rolled back.
         self.suggested_command = ""
 
+    @property
+    def _rendered(self) -> ConfigId:
+        state = self._service.configuration.state
+        return ConfigId(state.effective_version, state.effective_hash)
+
+    @property
+    def _running(self) -> ConfigId:
+        run = self._service.records.current.run
+        return ConfigId(run.revision, run.revision_hash)
+
+    def _get_good_versions(self) -> tuple[ConfigId | None, ConfigId | None]:
+        record = self._service.records.current
+        return (
+            None if record.proven is None else ConfigId(record.proven, record.proven_hash),
+            None if record.steady is None else ConfigId(record.steady, record.steady_hash),
+        )
+
     def on_trial_passed(self) -> None:
         """Mark the current version as good after it has served for the entire trial."""
-        version = self._service.configuration.state.effective_version
-        self._service.records.save(proven=version, steady=version)
+        self._service.records.save(**_to_fields(proven=self._rendered, steady=self._rendered))
 
     def record_rollback_target(self) -> None:
         """Record the rollback target before the process receives a new version.
@@ -109,17 +141,15 @@ class ConfigTrial(ServicePart):
         """
         records = self._service.records
         if self._service.machine.serving:
-            records.save(proven=records.current.run.revision)
+            records.save(**_to_fields(proven=self._running))
 
     def inherit_status(self) -> None:
         """Mark a new version as good if it affects nothing and the previous version was good."""
-        record = self._service.records.current
-        if record.proven == record.run.revision:
-            version = self._service.configuration.state.effective_version
-            self._service.records.save(
-                proven=version,
-                steady=version if record.steady == record.run.revision else record.steady,
-            )
+        proven, steady = self._get_good_versions()
+        if proven is not None and proven.matches(self._running):
+            if steady is not None and steady.matches(self._running):
+                steady = self._rendered
+            self._service.records.save(**_to_fields(proven=self._rendered, steady=steady))
 
     def on_failure(self, reason: str, *, starting: bool, hook: str = "") -> None:
         """Roll back the configuration if it is to blame for a failure.
@@ -128,35 +158,37 @@ class ConfigTrial(ServicePart):
         reconfigured. `reason` describes the failure, and `hook` names the failed hook, if any.
         """
         service = self._service
-        # `pin` is the configuration version that a rollout has selected for this host.
+        # `pin` is the configuration version that a rollout has selected for this host. A higher
+        # version was applied without a rollout, so no rollout would roll it back.
+        pin = service.records.current.pin
+        role = service.host.rollout_driver.get_role(service.spec.service_group)
         is_managed_by_rollouts = (
-            service.spec.strategy is Strategy.ROLLING and service.records.current.pin is not None
+            service.spec.strategy is Strategy.ROLLING
+            and pin is not None
+            and (self._rendered.version <= pin or role is RolloutRole.SWITCHING)
         )
         if service.job is not None or is_managed_by_rollouts:
             return
-        documents = service.host.group_configs.documents(service.spec.service_group)
-        record = service.records.current
+        documents = service.host.group_configs.list_all(service.spec.service_group)
         # For a running process, use the version that it actually received.
-        active_version = (
-            service.configuration.state.effective_version if starting else record.run.revision
-        )
-        served_version, good_document = choose_rollback(
-            documents, active_version, record.proven, record.steady
-        )
-        if served_version != record.proven:
-            service.records.save_later(proven=served_version, steady=served_version)
+        active_version = self._rendered if starting else self._running
+        proven, steady = self._get_good_versions()
+        served_version, good_document = choose_rollback(documents, active_version, proven, steady)
+        if served_version != proven:
+            service.records.save_later(**_to_fields(proven=served_version, steady=served_version))
         if good_document is not None:
             self.suggested_command = service.port_conflict.suggested_command if starting else ""
             _ = service.error_boundary.spawn(
-                lambda: self._roll_back(documents[0].version, good_document, reason, hook),
+                lambda: self._roll_back(documents[0].id, good_document, reason, hook),
                 "configuration rollback",
             )
 
     async def _roll_back(
-        self, version: int, good_document: ConfigDocument, cause: str, hook: str
+        self, failed: ConfigId, good_document: ConfigDocument, cause: str, hook: str
     ) -> None:
         service, host = self._service, self._service.host
         group, hostname = service.spec.service_group, host.sys.hostname
+        version = failed.version
         failure = f"failed on {hostname}: {cause}"
         reason = f"version {version} {failure}"
         document = ConfigDocument(
@@ -179,12 +211,12 @@ class ConfigTrial(ServicePart):
         except ConflictError:
             return  # A newer version exists and will be tried immediately.
         except SteadError as error:
-            host.journal.write(
-                "config",
-                str(group),
-                f"{reason}; cannot roll back to {rollback_target}: {error}",
-                level="warning",
-            )
+            reason += f"; only this host is rolled back to {rollback_target}: {error}"
+            host.journal.write("config", str(group), reason, level="warning")
+            service.configuration.fall_back(failed, good_document, reason)
+            if service.machine.state in BACKOFF_STATES:
+                service.send(Event.RESTART, reason)
+            service.retry_or_rerender()
             return
         host.journal.write(
             "config",

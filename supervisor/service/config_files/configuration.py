@@ -8,16 +8,20 @@ happens after the files change, and auto_rollback/configuration.py for rollbacks
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
 from hart.runtime import service_dir
-from steadlib.errors import InputError, NotFoundError, SteadError
+from steadlib.errors import InputError, NotFoundError, SteadError, StorageError
 from supervisor.base.text import quote_log_lines
 from supervisor.model.groups.census import Census, ConfigReport
-from supervisor.model.groups.config import NO_REVISION, ConfigDocument
+from supervisor.model.groups.config import NO_REVISION, ConfigDocument, ConfigId, find_document
 from supervisor.model.lifecycle import order
 from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.model.spec.spec import BindingMode, select_binds
+from supervisor.model.storage.kept_configs import write_kept
 from supervisor.model.template_rendering.config_fallback import apply_newest_valid
 from supervisor.model.template_rendering.config_state import ConfigState, build_config_report
 from supervisor.model.template_rendering.core.binds import (
@@ -36,6 +40,16 @@ from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.model.template_rendering.secrets import list_secret_texts
 from supervisor.model.template_rendering.templates import template_paths
 from supervisor.service.interfaces import ServicePort
+
+SELECTED_KEPT: Final = 3  # This covers the desired state, the target and the state before them.
+
+
+class LocalFallback(NamedTuple):
+    """A rollback that this host could not publish."""
+
+    failed: ConfigId
+    good: ConfigDocument
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +93,8 @@ class ServiceConfiguration:
         self._previous_version = service.records.current.run.revision
         self._version_at_loss: int | None = None
         self._accepts_lost_binds = False
+        self._fallback: LocalFallback | None = None
+        self._kept_ids: set[ConfigId] = set()
 
     def accept_lost_binds(self) -> None:
         """Let the service start with the last known members of its binds, until they recover."""
@@ -91,7 +107,9 @@ class ServiceConfiguration:
         configs, group = service.host.group_configs, service.spec.service_group
         if pin := service.records.current.pin:
             try:
-                configs.candidates(group, pinned_version=pin)
+                configs.candidates(
+                    group, pinned_version=pin, pinned_hash=service.records.current.pin_hash
+                )
             except NotFoundError:
                 return f"configuration {pin} is not in this host's history"
         elif self._version_at_loss == configs.current_version(group):
@@ -104,9 +122,7 @@ class ServiceConfiguration:
     @property
     def next_document(self) -> ConfigDocument | None:
         """The configuration that the next start tries first. Raises NotFoundError if it is lost."""
-        service = self._service
-        configs, pin = service.host.group_configs, service.records.current.pin
-        return configs.candidates(service.spec.service_group, pinned_version=pin)[0]
+        return self._list_candidates(NO_REVISION)[0]
 
     def _detect_lost_version(self) -> None:
         """Notice once that the group's history ends before the version that the service last ran.
@@ -132,7 +148,8 @@ class ServiceConfiguration:
             else None
         )
         # `pin` is the configuration version that a rollout has selected, if any.
-        documents = host.group_configs.get_change_marker(group, service.records.current.pin)
+        record = service.records.current
+        documents = host.group_configs.get_change_marker(group, record.pin, record.pin_hash)
         prepared, member_id = service.run.prepared, host.sys.member_id
         routes = (
             get_proxy_routes(host, census)
@@ -174,6 +191,7 @@ class ServiceConfiguration:
                 service.host.group_configs,
                 min_version=record.run.revision,
                 pinned_version=record.pin,
+                pinned_hash=record.pin_hash,
             )
         except SteadError as error:
             self.degraded_reason = str(error)
@@ -211,11 +229,7 @@ class ServiceConfiguration:
             self._accepts_lost_binds = False
         with service.secrets.fetch_if_missing():
             accepted = apply_newest_valid(
-                host.group_configs.candidates(
-                    spec.service_group,
-                    NO_REVISION if waiting else self.state.effective_version,
-                    service.records.current.pin,
-                ),
+                self._list_candidates(NO_REVISION if waiting else self.state.effective_version),
                 lambda document: render_release(
                     host,
                     spec,
@@ -234,10 +248,53 @@ class ServiceConfiguration:
             document=accepted.document,
             rejection_reason=accepted.rejection_reason,
         )
+        if self._fallback is not None:
+            self.state = replace(
+                self.state,
+                newest_version=self._fallback.failed.version,
+                rejection_reason=self._fallback.reason,
+            )
         self.degraded_reason = "; ".join(
-            filter(None, (lost_binds_message, accepted.rejection_reason))
+            filter(None, (lost_binds_message, self.state.rejection_reason))
         )
+        self._keep_documents()
         return accepted.result
+
+    def fall_back(self, failed: ConfigId, good: ConfigDocument, reason: str) -> None:
+        """Use a good document on this host alone, for as long as the failed one is the newest."""
+        self._fallback = LocalFallback(failed, good, reason)
+
+    def _list_candidates(self, min_version: int) -> Sequence[ConfigDocument | None]:
+        service, record = self._service, self._service.records.current
+        candidates = service.host.group_configs.candidates(
+            service.spec.service_group, min_version, record.pin, record.pin_hash
+        )
+        if self._fallback and candidates[0] and candidates[0].id == self._fallback.failed:
+            return [self._fallback.good]
+        self._fallback = None
+        return candidates
+
+    def _keep_documents(self) -> None:
+        """Save what the service uses or may return to, before the ring prunes it."""
+        service, record = self._service, self._service.records.current
+        host, group = service.host, service.spec.service_group
+        needed = {
+            ConfigId(self.state.effective_version, self.state.effective_hash),
+            ConfigId(record.run.revision, record.run.revision_hash),
+            ConfigId(record.proven or NO_REVISION, record.proven_hash),
+            ConfigId(record.steady or NO_REVISION, record.steady_hash),
+            *host.group_configs.list_selected(group)[:SELECTED_KEPT],
+        } - {ConfigId(NO_REVISION)}
+        if needed <= self._kept_ids:
+            return
+        available = host.group_configs.list_all(group)
+        documents = {wanted: find_document(available, wanted) for wanted in sorted(needed)}
+        found_ids = {wanted for wanted, document in documents.items() if document is not None}
+        if not found_ids <= self._kept_ids:
+            # A full disk must not prevent a start. The next rendering tries again.
+            with suppress(StorageError):
+                write_kept(host.settings.records_dir, group, [*filter(None, documents.values())])
+                self._kept_ids = found_ids
 
     def render_dry_run(
         self,
@@ -387,6 +444,7 @@ class ServiceConfiguration:
             blocked=service.preparation.blocked_reason,
             trouble=service.reconfiguration.last_error,
         )
+        report = replace(report, active_hash=service.records.current.run.revision_hash)
         if not report.failure_reason:
             return report
         return replace(

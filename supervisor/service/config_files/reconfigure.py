@@ -226,7 +226,10 @@ class Reconfiguration(ServicePart):
         match verdict.action:
             case FileAction.NOTHING:
                 service.config_trial.inherit_status()
-                service.records.save(revision=service.configuration.state.effective_version)
+                service.records.save(
+                    revision=service.configuration.state.effective_version,
+                    revision_hash=service.configuration.state.effective_hash,
+                )
                 # The files are identical, so any other differences count as applied.
                 service.records.save(basis=rendering.inputs, term=rendering.term)
             case FileAction.REWRITE:
@@ -235,6 +238,7 @@ class Reconfiguration(ServicePart):
                     applied=rendering.digests,
                     basis=rendering.inputs,
                     revision=service.configuration.state.effective_version,
+                    revision_hash=service.configuration.state.effective_hash,
                     term=rendering.term,
                 )
             case FileAction.RESTART:
@@ -335,7 +339,7 @@ class Reconfiguration(ServicePart):
         service = self._service
         assert service.run.rendering is not None
         rendering = service.run.rendering
-        revision = service.configuration.state.effective_version
+        config_state = service.configuration.state
         start_id = service.run.process.start_id
         outcome = await service.hooks.run("reconfigure")
         if self._hook_task is asyncio.current_task():
@@ -351,7 +355,8 @@ class Reconfiguration(ServicePart):
             service.records.save(
                 applied=rendering.digests,
                 basis=rendering.inputs,
-                revision=revision,
+                revision=config_state.effective_version,
+                revision_hash=config_state.effective_hash,
                 term=rendering.term,
             )
             self._applied_rendering = None if self._is_rerender_postponed else rendering

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from supervisor.model.groups.config import ConfigDocument
+from supervisor.model.groups.config import ConfigDocument, ConfigId
 from supervisor.service.auto_rollback.configuration import (
     choose_rollback,
     find_rollback_document,
@@ -19,12 +19,12 @@ FIRST, SECOND, THIRD = (
 
 
 def test_it_is_the_last_with_which_the_service_has_worked() -> None:
-    assert find_rollback_document([THIRD, SECOND, FIRST], 3, 1) == FIRST
-    assert find_rollback_document([SECOND, FIRST], 2, 1) == FIRST
+    assert find_rollback_document([THIRD, SECOND, FIRST], ConfigId(3), ConfigId(1)) == FIRST
+    assert find_rollback_document([SECOND, FIRST], ConfigId(2), ConfigId(1)) == FIRST
 
 
 def test_without_any_configuration_it_worked_too() -> None:
-    good = find_rollback_document([FIRST], 1, 0)
+    good = find_rollback_document([FIRST], ConfigId(1), ConfigId(0))
     assert good is not None
     assert (good.version, good.text) == (0, "")
 
@@ -60,7 +60,8 @@ def test_without_any_configuration_it_worked_too() -> None:
 def test_nothing_is_rolled_back_where_it_would_not_help(
     documents: list[ConfigDocument], active: int, proven: int | None, why: str
 ) -> None:
-    assert find_rollback_document(documents, active, proven) is None, why
+    served = None if proven is None else ConfigId(proven)
+    assert find_rollback_document(documents, ConfigId(active), served) is None, why
 
 
 def test_a_version_that_fails_after_it_has_worked_is_nothing_to_return_to() -> None:
@@ -68,11 +69,13 @@ def test_a_version_that_fails_after_it_has_worked_is_nothing_to_return_to() -> N
     does not start.
     """
     back = ConfigDocument(4, FIRST.text, reverted_version=3)
-    assert is_good_version_failing([FIRST], 1, 1)
-    assert is_good_version_failing([back, THIRD, SECOND, FIRST], 4, 1), "the same text again"
-    assert is_good_version_failing([], 0, 0)
-    assert not is_good_version_failing([SECOND, FIRST], 2, 1)
-    assert not is_good_version_failing([SECOND, FIRST], 2, None)
+    assert is_good_version_failing([FIRST], ConfigId(1), ConfigId(1))
+    assert is_good_version_failing([back, THIRD, SECOND, FIRST], ConfigId(4), ConfigId(1)), (
+        "the same text again"
+    )
+    assert is_good_version_failing([], ConfigId(0), ConfigId(0))
+    assert not is_good_version_failing([SECOND, FIRST], ConfigId(2), ConfigId(1))
+    assert not is_good_version_failing([SECOND, FIRST], ConfigId(2), None)
 
 
 def test_a_version_that_served_for_a_moment_is_not_the_last_way_back() -> None:
@@ -80,10 +83,22 @@ def test_a_version_that_served_for_a_moment_is_not_the_last_way_back() -> None:
     wrong.
     """
     returned = ConfigDocument(4, SECOND.text, reverted_version=3)
-    assert choose_rollback([THIRD, SECOND, FIRST], 3, 2, 1) == (2, SECOND)
-    assert choose_rollback([returned, THIRD, SECOND, FIRST], 4, 2, 1) == (1, FIRST)
-    again = ConfigDocument(5, FIRST.text, reverted_version=4)
-    assert choose_rollback([again, returned, THIRD, SECOND, FIRST], 5, 1, 1) == (None, None), (
-        "the cause is another one"
+    assert choose_rollback([THIRD, SECOND, FIRST], ConfigId(3), ConfigId(2), ConfigId(1)) == (
+        ConfigId(2),
+        SECOND,
     )
-    assert choose_rollback([SECOND, FIRST], 2, None, None) == (None, None)
+    assert choose_rollback(
+        [returned, THIRD, SECOND, FIRST], ConfigId(4), ConfigId(2), ConfigId(1)
+    ) == (ConfigId(1), FIRST)
+    again = ConfigDocument(5, FIRST.text, reverted_version=4)
+    assert choose_rollback(
+        [again, returned, THIRD, SECOND, FIRST], ConfigId(5), ConfigId(1), ConfigId(1)
+    ) == (None, None), "the cause is another one"
+    assert choose_rollback([SECOND, FIRST], ConfigId(2), None, None) == (None, None)
+
+
+def test_a_concurrent_text_with_the_same_number_is_another_version() -> None:
+    twin = ConfigDocument(2, "crash = true")
+    assert choose_rollback([twin, SECOND], twin.id, SECOND.id, None) == (SECOND.id, SECOND)
+    assert find_rollback_document([THIRD, twin, SECOND], THIRD.id, SECOND.id) == SECOND
+    assert find_rollback_document([THIRD, twin], THIRD.id, SECOND.id) is None

@@ -26,7 +26,7 @@ from steadlib.limits import GROUP_AUTHOR_MAX, GROUP_REASON_MAX, RING_CONFIG_MAX,
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line
 from supervisor.cluster.rollout.core.document import Result, Rollout
-from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.cluster.rollout.core.target import RolloutTarget, encode_hashes
 from supervisor.gossip.messages import Record
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -126,6 +126,7 @@ class Restore:
                 "group": str(step.group),
                 "stage": step.stage,
                 "target": step.target.to_wire(),
+                **encode_hashes(target=step.target),
                 "rollout": step.rollout_id,
                 "over": step.previewed_rollout_id,
                 "expect": step.previewed_version,
@@ -188,7 +189,9 @@ def _parse_step(fields: Fields) -> RestoreStep:
     return RestoreStep(
         group=ServiceGroup.parse(fields.text("group")),
         stage=fields.integer("stage"),
-        target=RolloutTarget.from_wire(fields.table.get("target"), RESTORE_KEY),
+        target=RolloutTarget.from_wire(
+            fields.table.get("target"), RESTORE_KEY, fields.table.get("target_hash")
+        ),
         rollout_id=fields.text("rollout", most=ROLLOUT_ID_MAX),
         previewed_rollout_id=fields.text("over", most=ROLLOUT_ID_MAX),
         previewed_version=fields.integer("expect"),

@@ -53,7 +53,7 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.gossip.record_types import classify_key
 from supervisor.model.groups.census import GroupMember
-from supervisor.model.groups.config import NO_REVISION, ConfigDocument
+from supervisor.model.groups.config import NO_REVISION, ConfigDocument, hash_text
 from supervisor.model.spec.spec import ServiceGroup
 
 # The maximum number of rollouts, and of configurations, per group. Every change sends the whole
@@ -175,7 +175,8 @@ class GroupHistory:
         version = self.version_at(
             at, last_rollout.desired.config if last_rollout is not None else None
         )
-        return self._check_config(release, version)
+        desired = [last_rollout.desired] if last_rollout is not None else []
+        return self._check_config(RolloutTarget(release, version).with_hash_from(desired))
 
     def _find_uncovered_period(self, at: float) -> UnknownState | None:
         """Return the period around `at` if that time is before the history or in a gap."""
@@ -207,16 +208,17 @@ class GroupHistory:
             return sightings[-1].release
         return last_rollout.desired.release if last_rollout is not None else None
 
-    def _check_config(self, release: Ident, version: int) -> RolloutTarget | UnknownState:
+    def _check_config(self, state: RolloutTarget) -> RolloutTarget | UnknownState:
         """Return the state with this configuration, unless it was rolled back or is not kept."""
+        version = state.config_id.version
         for entry in self.configs:
             if version != NO_REVISION and entry.reverted_version == version:
                 failed = self.get_config(version)
                 applied_at = failed.at if failed is not None else 0.0
                 return UnknownState(UnknownReason.CHANGING, applied_at, entry.at)
-        if self.get_config_text(version) is None:
+        if (text := self.get_config_text(version, state.config_hash)) is None:
             return UnknownState(UnknownReason.NOT_KEPT)
-        return RolloutTarget(release, version)
+        return replace(state, config_hash=hash_text(text)) if version else state
 
     def _get_rollout_period(self, index: int) -> UnknownState:
         """Return the period of a rollout, including those it superseded or was superseded by."""
@@ -239,12 +241,13 @@ class GroupHistory:
     def get_config(self, version: int) -> PastConfig | None:
         return next((entry for entry in self.configs if entry.version == version), None)
 
-    def get_config_text(self, version: int | None) -> str | None:
+    def get_config_text(self, version: int | None, text_hash: str = "") -> str | None:
         """Return the TOML text of a version, or None if it is not retained."""
         if not version:
             return ""
         entry = self.get_config(version)
-        return entry.text if entry is not None else None
+        text = entry.text if entry is not None else None
+        return text if text is not None and text_hash in ("", hash_text(text)) else None
 
     def covers_revision(self, revision: int) -> bool:
         """Return whether a rollout revision would add nothing to the history.
@@ -300,7 +303,11 @@ class GroupHistory:
         """
         rollouts = self._merge_rollouts(revisions)
         configs = {entry.version: entry for entry in self.configs}
+        in_order = sorted(rollouts.values(), key=lambda entry: entry.last_revision)
+        hashes = dict(entry.desired.config_id for entry in in_order if entry.desired.config_hash)
         for document in documents:
+            if hashes.get(document.version) not in (None, document.id.hash):
+                continue  # The group ran a concurrent change with the same number.
             text = None if document.read_error else document.text
             configs[document.version] = PastConfig(
                 document.version,
@@ -318,7 +325,7 @@ class GroupHistory:
         return replace(
             self,
             newest_config_version=max([self.newest_config_version, *configs]),
-            rollouts=tuple(sorted(rollouts.values(), key=lambda entry: entry.last_revision)),
+            rollouts=tuple(in_order),
             configs=tuple(configs[version] for version in sorted(configs)),
         ).trim_before(documents[-1].applied_at if has_missed_versions else 0.0)
 
@@ -458,6 +465,7 @@ class GroupHistory:
                     entry.started_at,
                     entry.ended_at,
                     entry.desired.to_wire(),
+                    entry.desired.config_hash,
                 ]
                 for entry in self.rollouts
             ],
@@ -560,14 +568,14 @@ def parse_history(record: Record | None) -> GroupHistory | None:
 
 def _parse_rollout(row: Any) -> PastRollout:
     match row:
-        case [str(rollout_id), int(first), int(last), at, ended, desired, *_]:
+        case [str(rollout_id), int(first), int(last), at, ended, desired, *rest]:
             return PastRollout(
                 rollout_id,
                 first,
                 last,
                 coerce_timestamp(at),
                 coerce_timestamp(ended),
-                RolloutTarget.from_wire(desired, "history"),
+                RolloutTarget.from_wire(desired, "history", *rest[:1]),
             )
         case _:
             raise FormatError("history", "has an invalid rollout")

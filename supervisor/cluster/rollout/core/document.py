@@ -50,7 +50,7 @@ from supervisor.cluster.rollout.core.steps import (
     RevisionId,
     RolloutStep,
 )
-from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.cluster.rollout.core.target import RolloutTarget, encode_hashes
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.records.records import content_hash
 from supervisor.model.groups.packed_rollout import PACKED, pack, unpack
@@ -249,7 +249,7 @@ class Rollout:
         """
         if failed.release != base.release:
             return self.target.release in (None, failed.release)
-        return failed.config != base.config and self.target.config != base.config
+        return not failed.has_same_config(base) and not self.target.has_same_config(base)
 
     def is_same_attempt(self, report: MemberReport) -> bool:
         return (report.rollout_id, report.attempt) == (self.id, self.attempt)
@@ -265,6 +265,7 @@ class Rollout:
             "attempt": self.attempt,
             "target": self.target.to_wire(),
             "base": self.base.to_wire(),
+            **encode_hashes(target=self.target, base=self.base),
             "roster": [_encode_roster_entry(entry) for entry in self.roster],
             "policy": self.policy.to_wire(),
             "mode": str(self.mode),
@@ -405,8 +406,8 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         id=texts["id"],
         revision_id=RevisionId(record.version.major, content_hash(record)),
         attempt=attempt,
-        target=RolloutTarget.from_wire(fields.get("target"), subject),
-        base=RolloutTarget.from_wire(fields.get("base"), subject),
+        target=RolloutTarget.from_wire(fields.get("target"), subject, fields.get("target_hash")),
+        base=RolloutTarget.from_wire(fields.get("base"), subject, fields.get("base_hash")),
         roster=roster,
         policy=Policy.from_wire(fields.get("policy"), subject),
         mode=mode,

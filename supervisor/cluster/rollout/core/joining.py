@@ -50,7 +50,7 @@ def _choose_pinned_state(spec: ServiceSpec, rollout: Rollout | None) -> RolloutT
         return ANY_STATE
     if explain_opt_out(unpinned, rollout.desired, is_first_start=True):
         return ANY_STATE
-    return RolloutTarget(config=rollout.desired.config or None)
+    return replace(rollout.desired, release=None) if rollout.desired.config else ANY_STATE
 
 
 def _find_proven_release(rollout: Rollout, others: Sequence[RolloutCandidate]) -> RolloutTarget:

@@ -22,8 +22,8 @@ configuration change alone is proposed again on top of the last good state.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Iterable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 
 from hart.ident import Ident
@@ -150,13 +150,17 @@ def build_roster(
 
 def choose_base(previous: Rollout | None, candidates: Iterable[RolloutCandidate]) -> RolloutTarget:
     """Return the last good state, filling in unspecified values that all members share."""
-    members = list(candidates)
-    releases = {member.running_state.release for member in members}
-    configs = {member.running_state.config for member in members}
-    common_release = releases.pop() if len(releases) == 1 else None
-    common_config = configs.pop() if len(configs) == 1 else None
-    common = RolloutTarget(common_release, common_config)
+    states = [member.running_state for member in candidates]
+    releases = {state.release for state in states}
+    shared = _find_shared([replace(state, release=None) for state in states]) or ANY_STATE
+    common = replace(shared, release=releases.pop() if len(releases) == 1 else None)
     return previous.desired.with_defaults(common) if previous is not None else common
+
+
+def _find_shared(states: Sequence[RolloutTarget]) -> RolloutTarget | None:
+    """Return the state that all of these are equal to, if there is one."""
+    first = states[0].with_hash_from(states) if states else None
+    return first if all(state == first for state in states) else None
 
 
 def propose(
@@ -463,8 +467,7 @@ def find_common_state(
     accounted_for = {member.id for member in reachable} | set(departed)
     expected = {entry.id for entry in rollout.roster} | {member.id for member in rollout.skipped}
     missing = expected - accounted_for
-    states = {member.running_state for member in reachable}
-    return states.pop() if len(states) == 1 and not missing else None
+    return None if missing else _find_shared([member.running_state for member in reachable])
 
 
 def is_follow_up_urgent(rollout: Rollout, running: RolloutTarget) -> bool:

@@ -1,0 +1,204 @@
+"""Two configurations with one version number are never mistaken for each other."""
+
+import sys
+from dataclasses import replace
+
+import pytest
+
+from steadlib.limits import RING_CONFIG_KEPT
+from supervisor.cluster.rollout.core.document import key_of
+from supervisor.gossip.records.records import content_hash
+from supervisor.model.groups.config import ConfigDocument, make_config_key, parse_record
+from supervisor.model.spec.spec import ServiceGroup
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_operator import format_now
+from tests.sim.test_concurrent_changes import GROUP, configure, list_conflicts, run, start_web
+from tests.sim.test_ring_lock import lock, people
+
+__all__ = ["people"]
+pytestmark = pytest.mark.simulation
+WEB = ServiceGroup.parse(GROUP)
+KEY = make_config_key(WEB)
+
+
+def split(fleet, strategy, people=None):
+    """Return two members on version 1, and a host without services that is cut off from them."""
+    a, b = start_web(fleet, strategy)
+    admin = fleet.add_host(load=False, ring_snapshot="")  # A snapshot would bridge the cut.
+    fleet.wait(15)
+    if people:
+        lock(a, people)
+    run(a, "config", "apply", GROUP, "word=base")
+    fleet.wait(15)
+    fleet.isolate(admin)
+    return a, b, admin
+
+
+@pytest.fixture
+def fleet(tmp_path, monkeypatch):
+    """A fleet in which a text with `crash` wins against another one with the same number."""
+
+    def rank(record):
+        is_bad = record.key == KEY and "crash" in parse_record(record).text
+        digest = content_hash(record)
+        return bytes([is_bad]) + digest[1:] if record.key == KEY else digest
+
+    for name, module in list(sys.modules.items()):
+        if name.startswith("supervisor.") and vars(module).get("content_hash") is content_hash:
+            monkeypatch.setattr(module, "content_hash", rank)
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        yield fleet
+
+
+def diverge(fleet, member, admin):
+    run(admin, "config", "apply", GROUP, "crash=true", "--no-wait")
+    run(member, "config", "apply", GROUP, "word=good")
+    fleet.wait(15)
+
+
+def reunite(fleet, admin):
+    fleet.heal()
+    fleet.wait(120)
+    fleet.lose_host(admin)
+
+
+def reboot_alone(fleet, host):
+    fleet.isolate(host)
+    host.power_off()
+    host.power_on()
+    fleet.until_serving(word="good")
+    fleet.heal()
+
+
+def put(host, key, body):
+    host._run(host.inside.ring.put(key, body, expect=None))
+
+
+def list_versions(host):
+    return [row["version"] for row in host.ask("config history", group=GROUP)["rows"]]
+
+
+@pytest.mark.parametrize("strategy", ["rolling", "none"])
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_members_return_to_the_content_that_was_healthy(fleet, people, strategy, is_locked):
+    a, b, admin = split(fleet, strategy, people if is_locked else None)
+    diverge(fleet, a, admin)
+    reunite(fleet, admin)
+    assert a.serves(word="good")
+    assert b.serves(word="good")
+    assert list_versions(a).count(2) == 2
+    reboot_alone(fleet, a)
+
+
+def test_a_rollback_and_a_snapshot_use_the_healthy_content(fleet):
+    a, b, admin = split(fleet, "rolling")
+    diverge(fleet, a, admin)
+    reunite(fleet, admin)
+    started = len(fleet.processes)
+    run(a, "config", "apply", GROUP, "word=later")
+    run(a, "rollout", "rollback", GROUP, "--wait", "300")
+    fleet.wait(30)
+    fleet.lose_host(a)
+    fleet.lose_host(b)
+    fleet.add_host()
+    fleet.until_serving(word="good")
+    assert not any(process.config["crash"] for process in fleet.processes[started:])
+
+
+def test_a_snapshot_supplies_the_content_to_a_host_that_has_only_the_other_one(fleet):
+    a, b, admin = split(fleet, "rolling")
+    diverge(fleet, a, admin)
+    fleet.lose_host(a)
+    fleet.lose_host(b)
+    admin.settings = replace(admin.settings, ring_snapshot=a.settings.ring_snapshot)
+    admin.restart()
+    fleet.wait(30)
+    admin.load("t/web", strategy="rolling", wait_s=0)
+    fleet.wait(120)
+    assert admin.serves(word="good")
+
+
+def test_an_aborted_version_never_starts_and_the_good_one_can_be_restored(fleet):
+    a, _, admin = split(fleet, "rolling")
+    diverge(fleet, a, admin)
+    for command in ("pause", "abort"):  # This side's rollout gets the higher revision.
+        run(admin, "rollout", command, GROUP)
+    reunite(fleet, admin)
+    assert list_conflicts(a)
+    run(a, "config", "revert", GROUP, "2")
+    fleet.until_serving(word="good")
+    assert not any(process.config["crash"] for process in fleet.processes)
+
+
+@pytest.mark.parametrize("strategy", ["rolling", "none"])
+def test_the_healthy_content_outlives_the_history(fleet, strategy):
+    a, _, admin = split(fleet, strategy)
+    diverge(fleet, a, admin)
+    for number in range(RING_CONFIG_KEPT):
+        bad = ConfigDocument(0, f"crash = true # {number}", uses_rollout=strategy == "rolling")
+        put(admin, KEY, bad.encode_body())
+    a.restart()
+    reunite(fleet, admin)
+    reboot_alone(fleet, a)
+    fleet.add_host()
+    fleet.until_serving(word="good")
+
+
+@pytest.mark.parametrize(("keep", "word"), [("current", "no crash"), ("displaced", "good")])
+def test_either_side_can_be_kept_while_the_displaced_one_runs(fleet, keep, word):
+    a, _, admin = split(fleet, "rolling")
+    configure(admin, 'word = "no crash"')
+    run(a, "config", "apply", GROUP, "word=good")
+    reunite(fleet, admin)
+    assert a.serves(word="good")
+    (conflict,) = [row for row in list_conflicts(a) if row["document"] == KEY]
+    run(a, "ring", "resolve", conflict["id"], "--keep", keep)
+    fleet.wait(60)
+    assert a.serves(word=word)
+
+
+def test_members_that_rolled_out_different_content_converge(fleet):
+    start_web(fleet, "rolling", count=0)
+    a, b = fleet.add_hosts(2, ring_snapshot="")
+    fleet.wait(15)
+    fleet.partition([a], [b])
+    fleet.wait(60)
+    for host, other in ((a, b), (b, a)):
+        configure(host, f'word = "{host.name}"')
+        run(host, "rollout", "skip", GROUP, other.name)
+    fleet.wait(30)
+    assert all(host.serves(word=host.name) for host in (a, b))
+    fleet.heal()
+    fleet.wait(120)
+    assert b.serves(word=a.process().config["word"])
+    assert list_conflicts(a)
+
+
+def test_a_version_that_bypassed_the_rollouts_is_rolled_back_too(fleet):
+    """A host that knows no member of the group applies its change to all members at once."""
+    _, _, admin = split(fleet, "rolling")
+    put(admin, KEY, ConfigDocument(0, "crash = true").encode_body())
+    reunite(fleet, admin)
+    assert all(host.serves(word="base") for host in fleet.hosts)
+
+
+def test_the_hashes_survive_a_revision_by_an_older_host(fleet):
+    a, _, admin = split(fleet, "rolling")
+    diverge(fleet, a, admin)
+    rollout = a.inside.rollouts.get_rollout(WEB)
+    target, base = (replace(state, config_hash="") for state in (rollout.target, rollout.base))
+    put(a, key_of(WEB), replace(rollout, target=target, base=base).body())
+    rewritten = a.inside.rollouts.get_rollout(WEB)
+    assert rewritten.revision_id > rollout.revision_id
+    assert rewritten.body() == rollout.body()
+
+
+def test_a_restore_returns_to_the_content_that_ran(fleet):
+    a, _, admin = split(fleet, "rolling")
+    diverge(fleet, a, admin)
+    moment = format_now()
+    fleet.wait(15)
+    reunite(fleet, admin)
+    run(a, "config", "apply", GROUP, "word=later")
+    run(a, "rollout", "restore", "--at", moment, "--yes", "--wait", "300")
+    fleet.until_serving(word="good")
