@@ -199,9 +199,10 @@ def parse_depot_error(status: int, detail: str) -> ErrorCode | None:
 # Depots store this reason when they yank a release that their upstream no longer offers.
 YANKED_BY_MIRROR = "the depot that this one follows does not offer it any more"
 
-# A rollout that was started without --message stores this reason. Hosts of every release omit it
-# from the event list.
-DEFAULT_ROLLOUT_REASON = "stead deploy start"
+# The reason of a rollout that was started without --message. The ring stores the command's former
+# name, which hosts of every release omit from the event list.
+DEFAULT_ROLLOUT_REASON = "stead rollout start"
+STORED_ROLLOUT_REASON = "stead deploy start"
 
 # Hosts of every release may replace a freeze that has this author. They never replace an operator's
 # freeze.
@@ -209,4 +210,12 @@ REFRESH_FREEZE_AUTHOR = "Auto Scaling"
 
 
 def is_default_rollout_reason(reason: str) -> bool:
-    return reason in (DEFAULT_ROLLOUT_REASON, "stead deploy rollback")
+    return reason in (DEFAULT_ROLLOUT_REASON, STORED_ROLLOUT_REASON, "stead deploy rollback")
+
+
+def encode_rollout_reason(reason: str) -> str:
+    return STORED_ROLLOUT_REASON if reason == DEFAULT_ROLLOUT_REASON else reason
+
+
+def decode_rollout_reason(reason: str) -> str:
+    return DEFAULT_ROLLOUT_REASON if reason == STORED_ROLLOUT_REASON else reason

@@ -11,6 +11,9 @@ from msgspec import UNSET
 
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.projects.services import WEB_SERVER, list_possible_services
+from supervisor.model.verdict import (
+    is_serving,
+)
 
 # The status of a host's services, by name.
 Services = Mapping[str, ServiceRow]
@@ -26,12 +29,8 @@ def _flatten(services: Services) -> Iterator[tuple[str, ServiceRow]]:
                     yield f"{name} ({process.process})", row.for_process(process)
 
 
-def _is_serving(row: ServiceRow) -> bool:
-    return row.ready and row.health != "unhealthy"
-
-
 def _list_serving(services: Services) -> set[str]:
-    return {name for name, row in _flatten(services) if _is_serving(row)}
+    return {name for name, row in _flatten(services) if is_serving(row)}
 
 
 def list_down_services(service: str, services: Services) -> list[str]:
@@ -42,7 +41,7 @@ def list_down_services(service: str, services: Services) -> list[str]:
         if (row := services.get(name)) is not None
         and row.schedule is UNSET
         and row.desired != "down"
-        and not _is_serving(row)
+        and not is_serving(row)
     ]
 
 
@@ -55,9 +54,9 @@ def list_unrecovered_services(service: str, before: Services, after: Services) -
     new_rows = dict(_flatten(after))
     for name, old in _flatten(before):
         new = new_rows.get(name)
-        if _is_serving(old) and (
+        if is_serving(old) and (
             new is None
-            or not _is_serving(new)
+            or not is_serving(new)
             or (new.health == "unknown" and old.health != "unknown")
             or (new.degraded and not old.degraded)
         ):

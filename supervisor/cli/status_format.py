@@ -18,8 +18,15 @@ from steadlib.cli.duration import format_duration
 from steadlib.cli.text_layout import display_width, format_value, measure_columns, wrap
 from steadlib.messages import to_plain
 from supervisor.base.journal.history import JournalEntry, JournalLine, collapse_cycles
+from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.messages.service_status import INVALID_SPEC, ServiceRow
-from supervisor.monitoring.fleet.service_level import FAILING_STATES, StatusLevel, get_service_level
+from supervisor.model.verdict import (
+    Verdict,
+    judge_main_process,
+    judge_process,
+    label_state,
+)
+from supervisor.monitoring.fleet.service_level import StatusLevel, get_service_level
 
 # The columns of piped output, which scripts may parse.
 PIPED_COLUMNS: Final = (
@@ -205,9 +212,7 @@ def pad(text: str, width: int) -> str:
 
 def get_display_state(row: ServiceRow) -> str:
     """Return the state to display. `unhealthy` takes precedence over `ready`."""
-    if row.state == "ready" and row.health == "unhealthy":
-        return "unhealthy"
-    return format_value(row.state)
+    return label_state(format_value(row.state), judge_process(row.state, row.health))
 
 
 def format_state_age(row: ServiceRow, now: float) -> str:
@@ -254,7 +259,7 @@ def get_version(ident: str) -> str:
 def iter_reasons(row: ServiceRow) -> Iterator[str]:
     """Yield the problems and notices of a service, starting with the main cause."""
     level = get_service_level(row)
-    is_healthy = row.state == "ready" and row.health == "healthy"
+    is_healthy = judge_main_process(row) is Verdict.HEALTHY
     if level in (StatusLevel.FAILED, StatusLevel.PENDING) and not is_healthy:
         yield describe_state_reason(row)
         yield from (f"| {line}" for line in row.last_lines)
@@ -299,8 +304,8 @@ def describe_state_reason(row: ServiceRow) -> str:
             has_log_lines=bool(row.last_lines),
             is_degraded=bool(row.degraded),
         )
-    failure_reasons = [decision.reason for decision in row.why if decision.state in FAILING_STATES]
-    if row.failures and failure_reasons and row.state not in ("ready", *FAILING_STATES):
+    failure_reasons = [decision.reason for decision in row.why if decision.state in BACKOFF_STATES]
+    if row.failures and failure_reasons and row.state not in ("ready", *BACKOFF_STATES):
         reason = f"{reason}; the previous start failed: {failure_reasons[-1]}"
     return reason
 

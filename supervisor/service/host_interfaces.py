@@ -14,6 +14,8 @@ from collections.abc import Collection, Iterable, Mapping
 from random import Random
 from typing import TYPE_CHECKING, Any, Protocol
 
+from hart.ident import Ident
+
 if TYPE_CHECKING:
     from hart.config.secret_reference import SecretReference
     from hart.installed.tree import InstalledTree
@@ -61,6 +63,7 @@ class Rollouts(Protocol):
     """The callbacks through which a service takes part in rollouts."""
 
     def get_role(self, group: ServiceGroup, /) -> RolloutRole: ...
+    def list_quarantined(self, group: ServiceGroup, /) -> list[tuple[Ident, str]]: ...
     def describe_outdated(self, group: ServiceGroup, /) -> str: ...
     def before_start(self, service: Any, /) -> None: ...
     def on_failure(self, service: Any, reason: str, /) -> None: ...

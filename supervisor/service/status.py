@@ -30,6 +30,7 @@ from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.ring import lock_notices
 from supervisor.ring.conflict_notices import list_conflict_notices
 from supervisor.service.isolation.notices import list_isolation_notices
+from supervisor.service.quarantine import find_current_quarantine
 
 if TYPE_CHECKING:
     from supervisor.model.lifecycle.job_runs import Run
@@ -46,7 +47,7 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
     state_since = machine.state_since
     if machine.outage and machine.state is ServiceState.CRASH_LOOPING:
         state_since = machine.outage.since  # The time at which the failures began.
-    quarantined = choice.quarantined if choice is not None else None
+    quarantine = find_current_quarantine(service)
     process_rows = [
         build_process_row(process, to_wall_time) for _, process in sorted(service.processes.items())
     ]
@@ -79,12 +80,12 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
         lock=list_lock_notices(service) or UNSET,
         channel=spec.channel,
         strategy=str(spec.strategy),
-        update=service.records.update_message or None,
+        update=quarantine.description if quarantine else service.records.update_message or None,
         available=find_available_release(service),
         on_trial=str(choice.release)
         if choice is not None and choice.fallback_release is not None
         else None,
-        quarantined=str(quarantined) if quarantined is not None else None,
+        quarantined=str(quarantine.release) if quarantine else None,
         load_balancers=service.registration.build_status_rows(),
         awaits=service.registration.wait_reason or UNSET,
         binds=[str(bind) for bind in spec.binds],

@@ -105,7 +105,7 @@ class FakeHost:
     proposer: Proposer = field(init=False)
     remote: RemoteControl = field(init=False)
     rollout_driver: SimpleNamespace = field(
-        default_factory=lambda: SimpleNamespace(local_members={})
+        default_factory=lambda: SimpleNamespace(local_members={}, list_quarantined=lambda _: [])
     )
     records: Records = field(init=False)
     specs: SpecDir = field(init=False)

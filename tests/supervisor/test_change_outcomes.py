@@ -5,10 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from supervisor.api.gateway.metrics import collect_services
 from supervisor.cli.fleet import all_hosts
 from supervisor.model.groups import secret_reports
 from supervisor.model.secrets import sealed
 from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_service import CRASHES
 from tests.supervisor.ring.lock.keys import People
 from tests.supervisor.simulated_programs import Program, fails
 
@@ -287,3 +289,25 @@ def test_a_restart_of_all_hosts_stops_at_the_first_failure(fleet):
     # The failed member has used up the budget.
     assert restart_all(hosts[1:], "--wait", "20") == 7
     assert [host.process() for host in hosts[1:]] == processes[1:]
+
+
+@pytest.mark.parametrize("strategy", ["none", "at-once", "rolling"])
+def test_a_quarantine_is_reported_until_a_newer_release_succeeds(fleet, strategy):
+    (host,) = start_group(fleet, 1, strategy)
+    for version, files, expected in ((2, CRASHES, (11, 12, 1)), (3, {}, (0, 0, 0))):
+        release = fleet.publish(
+            f"t/web/{version}", files, channel="stable" if strategy == "at-once" else "unstable"
+        )
+        command = (
+            ("rollout", "start", GROUP, "--release")
+            if strategy == "rolling"
+            else ("svc", "load", "--force")
+        )
+        code = host.stead(*command, release, "--wait", "120").returncode
+        fleet.wait(15)
+        metrics = {
+            metric.name: metric for metric in collect_services([host.inside.services["web"]])
+        }
+        gauge = metrics["stead_service_quarantined"].samples[0].value
+        assert (code, host.stead("svc", "status", "--check").returncode, gauge) == expected
+        assert "stead deploy" not in host.stead("rollout", "status", GROUP).stdout

@@ -171,16 +171,6 @@ def get_channel_delay(host: Host, group: ServiceGroup) -> str:
     )
 
 
-def describe_quarantine(rollout: Rollout | None, release: str | None) -> str:
-    """Return why a release is quarantined after a failed rollout, or "" if it is not."""
-    if rollout is None:
-        return ""
-    for entry in rollout.quarantine:
-        if str(entry.release) == release:
-            return f"{entry.release} is quarantined: {entry.reason}"
-    return ""
-
-
 def build_status(host: Host, rollout: Rollout) -> RolloutStatus:
     """Build the overall status of a rollout, without the rows for its members."""
     situation = get_situation(host, rollout)

@@ -73,6 +73,7 @@ from supervisor.model.template_rendering.templates import list_joined_line_warni
 from supervisor.service.instance import Service
 from supervisor.service.logs.query import suggest_log_command
 from supervisor.service.manager import reconcile_all, refuse_while_stopping
+from supervisor.service.quarantine import list_quarantines
 from supervisor.service.status import build_service_row, describe_status
 from supervisor.service.takeover import retry_adoption
 
@@ -304,10 +305,10 @@ def suggest_newer_release(host: Host, spec: ServiceSpec, release: Ident) -> str:
     if newest is None or ident_key(newest.ident) <= ident_key(release):
         return ""
     rollout = host.rollouts.get_rollout(spec.service_group)
-    if rollout is not None and (
-        rollout.find_quarantine_entry(newest.ident)
-        or (rollout.open and rollout.target.release == newest.ident)
-    ):
+    if rollout is not None and rollout.open and rollout.target.release == newest.ident:
+        return ""
+    service = host.services.get(spec.name)
+    if service and any(entry.release == newest.ident for entry in list_quarantines(service)):
         return ""
     name_option = f" --name {spec.name}" if spec.instance else ""
     if spec.strategy is Strategy.ROLLING:
@@ -748,10 +749,11 @@ def find_alternative_release(host: Host, service: Service) -> Ident | None:
     choice = service.records.current.choice
     if choice is None or service.machine.state not in BACKOFF_STATES:
         return None
+    quarantined = [quarantine.release for quarantine in list_quarantines(service)]
     candidates = [
         package.ident
         for package in host.installed_packages.list(choice.release.family)
-        if package.ident not in (choice.release, choice.quarantined)
+        if package.ident not in (choice.release, *quarantined)
     ]
     older = [ident for ident in candidates if ident_key(ident) < ident_key(choice.release)]
     return max(older or candidates, key=ident_key, default=None)
@@ -801,12 +803,8 @@ def build_row_with_spec_error(host: Host, name: str) -> ServiceRow:
         )
     row = build_row(service)
     group = service.spec.service_group
-    rollout = host.rollouts.get_rollout(group)
-    quarantine_reason = deploy_view.describe_quarantine(rollout, row.available)
-    # The release failed in this group, possibly on another host.
-    if quarantine_reason and not row.quarantined:
-        row.quarantined = row.available
-        row.update = quarantine_reason
+    is_update_quarantined = row.available is not None and row.quarantined == row.available
+    quarantine_reason = row.update if is_update_quarantined else None
     row.held_back = deploy_view.get_channel_delay(host, group) or quarantine_reason or None
     if spec_error:
         # If the spec was loaded, only part of it is ignored.

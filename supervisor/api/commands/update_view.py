@@ -15,6 +15,7 @@ from supervisor.model.lifecycle import release_choice
 from supervisor.model.messages.deploy import MemberProgress, Quarantine, RolloutState, RolloutStatus
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.service import status
+from supervisor.service.quarantine import find_current_quarantine
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
@@ -48,9 +49,8 @@ def build_status(host: Host, group: ServiceGroup) -> RolloutStatus:
             else f"{choice.release} is in its trial period"
         )
         return replace(reply, result="updating", to=str(choice.release), reason=reason)
-    if choice is not None and choice.quarantined is not None:
-        release = str(choice.quarantined)
-        reason = update_message or f"{choice.quarantined} failed on this host"
+    if (quarantine := find_current_quarantine(service)) is not None:
+        release, reason = str(quarantine.release), quarantine.description
         return replace(
             reply,
             result=RolloutState.ROLLED_BACK,

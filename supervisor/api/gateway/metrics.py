@@ -32,6 +32,7 @@ from supervisor.ring.status import (
     health_counts,
     record_counts,
 )
+from supervisor.service.quarantine import find_current_quarantine
 from supervisor.service.status import list_problems
 
 if TYPE_CHECKING:
@@ -87,7 +88,6 @@ def scrape(host: Host, gateway: GatewayCounts) -> bytes:
 def _get_service_flags(instance: Service) -> dict[str, bool]:
     """Return the value of each gauge in SERVICE_FLAG_HELP."""
     machine = instance.machine
-    release_choice = instance.records.current.choice
     return {
         "wanted": instance.spec.should_run
         and not instance.spec.is_job
@@ -96,7 +96,7 @@ def _get_service_flags(instance: Service) -> dict[str, bool]:
         "ready": machine.state is ServiceState.READY,
         "serving": machine.serving,
         "degraded": bool(list_problems(instance)),
-        "quarantined": release_choice is not None and release_choice.quarantined is not None,
+        "quarantined": find_current_quarantine(instance) is not None,
         "job_failed": (
             instance.job is not None
             and instance.failure_reporter.get_for_run(instance.job.history.last_finished_run)

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from hart.ident import Ident
 from steadlib.errors import ConflictError, LimitError, SteadError, with_next
 from steadlib.limits import ROLLOUT_OBSERVER_POLL_S, ROLLOUT_POLL_S
 from supervisor.base import clock
@@ -114,6 +115,11 @@ class RolloutDriver(HostPart):
         if rollout is None or not rollout.open:
             return RolloutRole.NONE
         return RolloutRole.DUE if member is not None and member.is_due else RolloutRole.IDLE
+
+    def list_quarantined(self, group: ServiceGroup) -> list[tuple[Ident, str]]:
+        """Return the group's quarantined releases with their reasons, oldest first."""
+        rollout = self.observed.get_rollout(group)
+        return [(entry.release, entry.reason) for entry in rollout.quarantine] if rollout else []
 
     def describe_outdated(self, group: ServiceGroup) -> str:
         return self.observed.describe_outdated(group)

@@ -11,6 +11,9 @@ from typing import Final
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from supervisor.model.messages.service_status import ServiceRow
+from supervisor.model.verdict import (
+    is_serving,
+)
 
 WEB_SERVER: Final = "web-server"
 # The service group whose files announce the outcomes of cutovers to the other hosts.
@@ -37,4 +40,4 @@ def is_service_healthy(row: ServiceRow) -> bool:
     """Return whether a row of `svc status` needs no attention."""
     if row.state in ("scheduled", "running"):  # These are the normal states of a job.
         return True
-    return bool(row.ready and row.health != "unhealthy" and not row.degraded)
+    return is_serving(row) and not row.degraded

@@ -12,18 +12,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.census import Census, GroupMember, Sys
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.messages.ring import MemberRow
-from supervisor.monitoring.fleet.service_level import FAILING_STATES, StatusLevel
-
-HEALTHY_VALUES: Final = frozenset({"healthy", ""})  # Older versions do not publish their health.
+from supervisor.model.verdict import (
+    judge_member,
+    judge_process,
+    label_state,
+)
+from supervisor.monitoring.fleet.service_level import LEVELS, StatusLevel
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,11 +46,9 @@ class ServiceLine:
         `unhealthy` takes precedence over `ready`, and `crash-looping` is shown even during a
         restart.
         """
-        if self.member.state == "ready" and self.member.health == "unhealthy":
-            return "unhealthy"
-        if self.member.failing:
-            return "crash-looping"
-        return self.member.state or "unknown"
+        member = self.member
+        verdict = judge_process(member.state, member.health, keeps_failing=member.failing)
+        return label_state(member.state or "unknown", verdict)
 
 
 class HostSummary(NamedTuple):
@@ -139,24 +139,7 @@ def build_job_line(job: JobReport, sys: Sys, census_entry: GroupMember | None) -
 
 def get_status_level(member: GroupMember) -> StatusLevel:
     """Return a service's status level, based on what its host has published."""
-    return _compute_level(member.host_health, member.state, member.health, member.failing)
-
-
-# A page calls this for every service in the ring, with few distinct arguments.
-@lru_cache(maxsize=256)
-def _compute_level(presence: MemberHealth, state: str, health: str, failing: bool) -> StatusLevel:
-    if (
-        presence > MemberHealth.SUSPECT
-        or failing
-        or state in FAILING_STATES
-        or health == "unhealthy"
-    ):
-        return StatusLevel.FAILED
-    if state == "down":
-        return StatusLevel.STOPPED
-    return (
-        StatusLevel.WELL if state == "ready" and health in HEALTHY_VALUES else StatusLevel.PENDING
-    )
+    return LEVELS[judge_member(member)]
 
 
 def summarize_hosts(

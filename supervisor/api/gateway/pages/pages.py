@@ -68,6 +68,7 @@ from supervisor.base import clock
 from supervisor.base.journal import history
 from supervisor.gossip.membership.members import RingMember
 from supervisor.model.groups.jobs import JobReport, all_jobs, read_host_jobs
+from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.messages.deploy import ListRollouts
 from supervisor.model.messages.logs import GetJournal, GetLogs, LogQuery
 from supervisor.model.messages.remote import GetCallOutcome
@@ -83,7 +84,6 @@ from supervisor.monitoring.fleet.groups import (
     build_group_line,
 )
 from supervisor.monitoring.fleet.overview import HostFilter
-from supervisor.monitoring.fleet.service_level import FAILING_STATES
 from supervisor.monitoring.incidents.ring_symptoms import (
     describe_isolation,
     find_blocked_rollouts,
@@ -415,7 +415,7 @@ async def show_service(context: PageContext, member: str, name: str) -> Page:
     failure = None  # The journal entry of the latest failure.
     if row.failures:
         for decision in reversed(decisions):
-            if decision.entry.state in FAILING_STATES:
+            if decision.entry.state in BACKOFF_STATES:
                 failure = decision.entry
                 break
     service_failure = next(

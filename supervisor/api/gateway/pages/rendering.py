@@ -23,13 +23,16 @@ from steadlib.web.pages import HEADERS, STATIC, Pages, ago, shortened, static_fi
 from supervisor.base import clock
 from supervisor.base.text import summarize_names
 from supervisor.model.messages.service_status import ServiceRow
+from supervisor.model.verdict import (
+    Verdict,
+    judge_main_process,
+    judge_service,
+    label_state,
+    list_notes,
+)
 from supervisor.monitoring.fleet import groups
 from supervisor.monitoring.fleet.service_level import (
-    StatusLevel,
-    get_job_level,
     get_service_level,
-    get_stable_state,
-    list_notes,
 )
 
 NAMED_HOSTS_MAX: Final = 5  # The maximum number of hosts named in a confirmation prompt.
@@ -68,10 +71,9 @@ def format_state(row: ServiceRow) -> str:
     A scheduled job whose last run failed gets its own label, because otherwise only the color would
     show the failure.
     """
-    label = get_stable_state(row)
-    if label == "scheduled" and get_job_level(row) is StatusLevel.FAILED:
-        return "last run failed"
-    return label
+    if row.state == "scheduled" and judge_service(row) is Verdict.JOB_FAILED:
+        return str(Verdict.JOB_FAILED)
+    return label_state(row.state, judge_main_process(row))
 
 
 def sanitize_text(value: Any) -> Any:

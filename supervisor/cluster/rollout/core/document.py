@@ -279,7 +279,9 @@ class Rollout:
             "result": str(Result.ROLLED_BACK if self.result is Result.FAILED else self.result),
             "outcomes": _encode_outcomes(self.outcomes),
             "by": one_line(self.author, GROUP_AUTHOR_MAX),
-            "why": one_line(self.proposal_reason, ROLLOUT_REASON_MAX),
+            "why": one_line(
+                legacy_text.encode_rollout_reason(self.proposal_reason), ROLLOUT_REASON_MAX
+            ),
             "at": self.proposed_at,
             "ended": self.ended_at,
             "said": one_line(self.command_reason, ROLLOUT_REASON_MAX),
@@ -417,7 +419,9 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         result=Result.FAILED if result is Result.ROLLED_BACK and base_never_served else result,
         outcomes=_parse_outcomes(fields.get("outcomes"), subject),
         author=one_line(texts["by"], GROUP_AUTHOR_MAX),
-        proposal_reason=one_line(texts["why"], ROLLOUT_REASON_MAX),
+        proposal_reason=legacy_text.decode_rollout_reason(
+            one_line(texts["why"], ROLLOUT_REASON_MAX)
+        ),
         proposed_at=coerce_timestamp(fields.get("at")),
         ended_at=coerce_timestamp(fields.get("ended")),
         command_reason=one_line(texts["said"], ROLLOUT_REASON_MAX),

@@ -257,7 +257,7 @@ def _describe_member(progress: RolloutProgress, entry: RosterEntry) -> str:
         text = f"{entry.name} {progress.describe_unreachability(entry)}"
         if unreachable_s >= UNREACHABLE_BLOCKS_S:
             text += (
-                f" (stead deploy skip {progress.rollout.group} {entry.name} continues without it)"
+                f" (stead rollout skip {progress.rollout.group} {entry.name} continues without it)"
             )
         return text
     if step is None:

@@ -12,6 +12,10 @@ from typing import Final
 
 from supervisor.model.groups.census import Census, GroupMember, MemberKey
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind
+from supervisor.model.verdict import (
+    Verdict,
+    judge_member,
+)
 
 # A state change counts as recent for this long. A member's `state_changed_at` has only whole
 # seconds and would lose the order of recent events, so they are dated with the current time.
@@ -83,15 +87,10 @@ def iter_changed_members(
 
 def get_stable_state(member: GroupMember) -> str:
     """Return a member's stable state, or "" if it is in transition or unknown."""
-    if not member.is_reachable:
-        return ""
-    if member.failing or member.state == "crash-looping":
-        return "crash-looping"
-    if member.serving:
+    verdict = judge_member(member)
+    if member.serving and verdict not in (Verdict.UNREACHABLE, Verdict.CRASH_LOOPING):
         return "serves"
-    if member.state == "ready" and member.health == "unhealthy":
-        return "unhealthy"
-    return ""
+    return str(verdict) if verdict in (Verdict.CRASH_LOOPING, Verdict.UNHEALTHY) else ""
 
 
 def is_new_instance(old: GroupMember | None, new: GroupMember | None) -> bool:
@@ -113,7 +112,7 @@ def classify_change(
     if new_state != "serves":
         if new_state == old_state:
             return None
-        if new_state == "unhealthy":
+        if new_state == Verdict.UNHEALTHY:
             kind, description = EntryKind.HEALTH, "is unhealthy"
         else:
             kind, description = EntryKind.CRASH, "keeps crashing"

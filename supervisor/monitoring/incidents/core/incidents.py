@@ -25,8 +25,12 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.verdict import (
+    PROCESS_FAILURES,
+    Verdict,
+    judge_member,
+)
 from supervisor.monitoring.fleet.groups import STOPPED_ROLLOUTS, UNFINISHED_ROLLOUTS
-from supervisor.monitoring.fleet.service_level import FAILING_STATES
 
 UNHEALTHY_DELAY_S: Final = 30.0
 GROUP_DOWN_DELAY_S: Final = 5.0  # Longer than a crashed service needs to restart.
@@ -233,7 +237,7 @@ def detect_symptoms(
 
 
 def is_unhealthy(member: GroupMember) -> bool:
-    return member.is_reachable and (member.state, member.health) == ("ready", "unhealthy")
+    return judge_member(member) is Verdict.UNHEALTHY
 
 
 def is_broken(member: GroupMember) -> bool:
@@ -241,9 +245,7 @@ def is_broken(member: GroupMember) -> bool:
     return (
         not member.is_reachable
         or member.failure is not None
-        or member.failing
-        or member.state in FAILING_STATES
-        or is_unhealthy(member)
+        or judge_member(member) in PROCESS_FAILURES
     )
 
 

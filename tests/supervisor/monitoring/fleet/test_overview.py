@@ -11,6 +11,7 @@ from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure, Sys, build_census
 from supervisor.model.groups.jobs import JobReport
+from supervisor.model.verdict import Verdict
 from supervisor.monitoring.fleet.overview import (
     HostFilter,
     collapse_healthy_members,
@@ -19,7 +20,7 @@ from supervisor.monitoring.fleet.overview import (
     get_status_level,
     summarize_hosts,
 )
-from supervisor.monitoring.fleet.service_level import StatusLevel
+from supervisor.monitoring.fleet.service_level import LEVELS, StatusLevel
 from tests.supervisor.ring_records import ME, PEER, THIRD, member
 
 NAMES = {ME.id.hex(): "web-1", PEER.id.hex(): "web-2", THIRD.id.hex(): "db-1"}
@@ -130,3 +131,7 @@ def test_a_service_is_judged_by_what_its_host_says() -> None:
         (("host_health", MemberHealth.DEAD),): StatusLevel.FAILED,
     }.items():
         assert get_status_level(replace(base, **dict(change))) is level
+
+
+def test_every_verdict_has_a_level() -> None:
+    assert set(LEVELS) == set(Verdict)

@@ -10,7 +10,6 @@ import pytest
 from hart.ident import Ident
 from steadlib.errors import ConflictError, LimitError, NotFoundError
 from steadlib.limits import ROLLOUT_MEMBERS_MAX
-from supervisor.api.commands.deploy_view import describe_quarantine
 from supervisor.cluster.rollout.core.channel import (
     choose_polling_member,
     describe_channel_conflict,
@@ -457,9 +456,5 @@ def test_the_status_of_a_service_names_a_release_that_failed_in_its_group() -> N
     failed = change().with_result(
         Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
     )
-    assert describe_quarantine(failed, str(TWO)) == f"{TWO} is quarantined: it crashed"
-    assert (
-        describe_quarantine(failed, str(ONE)),
-        describe_quarantine(failed, None),
-        describe_quarantine(None, str(TWO)),
-    ) == ("", "", "")
+    assert failed.find_quarantine_entry(TWO).reason == "it crashed"
+    assert failed.find_quarantine_entry(ONE) is failed.find_quarantine_entry(None) is None

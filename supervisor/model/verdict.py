@@ -1,0 +1,102 @@
+"""Judge a service's condition for commands, metrics, incidents and pages.
+
+A published member tells only how its process is doing. A status row, which comes from the service's
+own host, adds its spec, quarantine and job runs. This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import TYPE_CHECKING, Final
+
+from steadlib.limits import CRASH_LOOP_FAILURES
+from supervisor.model.lifecycle.events import ServiceHealth, ServiceState
+from supervisor.model.messages.service_status import ServiceRow
+
+if TYPE_CHECKING:  # The census is too slow to import for `stead svc status`.
+    from supervisor.model.groups.census import GroupMember
+
+# The outcomes of a job's last run that count as failures.
+FAILED_JOB_OUTCOMES: Final = frozenset({"failed", "timed out", "not run", "unknown"})
+
+
+class Verdict(StrEnum):
+    UNREACHABLE = "unreachable"
+    INVALID_SPEC = "invalid spec"
+    CRASH_LOOPING = "crash-looping"
+    BACKOFF = "backoff"
+    UNHEALTHY = "unhealthy"
+    QUARANTINED = "quarantined"
+    JOB_FAILED = "last run failed"
+    PENDING = "pending"  # The service is starting or stopping, or its health is not known yet.
+    NOTICE = "notice"  # The service works, but something should be checked.
+    HEALTHY = "healthy"
+    STOPPED = "stopped"
+
+
+PROCESS_FAILURES: Final = frozenset({Verdict.CRASH_LOOPING, Verdict.BACKOFF, Verdict.UNHEALTHY})
+VERDICTS_BY_STATE: Final[dict[str, Verdict]] = {
+    ServiceState.CRASH_LOOPING: Verdict.CRASH_LOOPING,
+    ServiceState.BACKOFF: Verdict.BACKOFF,
+    ServiceState.DOWN: Verdict.STOPPED,
+}
+
+
+def judge_process(state: str, health: str | None, *, keeps_failing: bool = False) -> Verdict:
+    """Judge a process. `keeps_failing` identifies a crash loop even during a restart."""
+    if state == ServiceState.READY and health == ServiceHealth.UNHEALTHY:
+        return Verdict.UNHEALTHY
+    if keeps_failing:
+        return Verdict.CRASH_LOOPING
+    if state == ServiceState.READY and health == ServiceHealth.HEALTHY:
+        return Verdict.HEALTHY
+    return VERDICTS_BY_STATE.get(state, Verdict.PENDING)
+
+
+def judge_member(member: GroupMember) -> Verdict:
+    if not member.is_reachable:
+        return Verdict.UNREACHABLE
+    health = member.health or ServiceHealth.HEALTHY  # Older versions do not publish their health.
+    return judge_process(member.state, health, keeps_failing=member.failing)
+
+
+def judge_main_process(row: ServiceRow) -> Verdict:
+    keeps_failing = row.state != ServiceState.READY and row.failures >= CRASH_LOOP_FAILURES
+    return judge_process(row.state, row.health, keeps_failing=keeps_failing)
+
+
+def judge_service(row: ServiceRow) -> Verdict:
+    if row.spec_error:
+        return Verdict.INVALID_SPEC
+    if row.desired != "up":
+        return Verdict.STOPPED
+    verdict = judge_main_process(row)
+    if verdict in PROCESS_FAILURES:
+        return verdict
+    finished_runs = [run for run in row.runs or () if run.ended]
+    if finished_runs and finished_runs[-1].outcome in FAILED_JOB_OUTCOMES:
+        return Verdict.JOB_FAILED
+    if row.quarantined:
+        return Verdict.QUARANTINED
+    # A job is pending only while it has an unmet requirement.
+    is_pending = (
+        row.state == ServiceState.WAITING if row.schedule else verdict is not Verdict.HEALTHY
+    )
+    if is_pending:
+        return Verdict.PENDING
+    return Verdict.NOTICE if list_notes(row) else Verdict.HEALTHY
+
+
+def list_notes(row: ServiceRow) -> list[str]:
+    """Return the notices that an operator should review even though the service works."""
+    notes = (row.degraded, row.notice, row.data, row.held_back, row.available)
+    return [note for note in notes if note]
+
+
+def is_serving(row: ServiceRow) -> bool:
+    return row.ready and judge_main_process(row) is not Verdict.UNHEALTHY
+
+
+def label_state(state: str, verdict: Verdict) -> str:
+    """Return the word to display for a process, in which a failure takes precedence."""
+    return str(verdict) if verdict in PROCESS_FAILURES else state

@@ -1,0 +1,47 @@
+"""Find the quarantined releases of a service, whether a rollout or its own host rejected them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hart.ident import Ident
+from hart.version import ident_key
+from supervisor.model.lifecycle.release_choice import find_available_update
+from supervisor.service.interfaces import ServicePort
+
+
+@dataclass(frozen=True, slots=True)
+class Quarantine:
+    release: Ident
+    description: str
+
+
+def list_quarantines(service: ServicePort) -> list[Quarantine]:
+    """Return the releases that the service must not update to, starting with the latest failure."""
+    group_entries = service.host.rollout_driver.list_quarantined(service.spec.service_group)
+    descriptions = {
+        release: f"{release} is quarantined: {reason}"
+        for release, reason in reversed(group_entries)
+    }
+    choice = service.records.current.choice
+    if choice is not None and (failed := choice.quarantined) is not None:
+        description = service.records.update_message or f"{failed} failed on this host"
+        descriptions = {failed: description, **descriptions}
+    return [Quarantine(*entry) for entry in descriptions.items()]
+
+
+def find_current_quarantine(service: ServicePort) -> Quarantine | None:
+    """Return the quarantine that needs attention, because no newer release has succeeded."""
+    choice, head = service.records.current.choice, service.records.channel_head
+    if choice is None:
+        return None
+    for quarantine in list_quarantines(service):
+        release = quarantine.release
+        is_offered = release == find_available_update(service.spec, choice, head)
+        if (
+            is_offered
+            or release == choice.quarantined
+            or ident_key(release) > ident_key(choice.release)
+        ):
+            return quarantine
+    return None
