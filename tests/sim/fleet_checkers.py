@@ -14,11 +14,12 @@ from hart.ident import Ident
 from supervisor.base.clock import format_timestamp
 from supervisor.clouds.aws.scaling.refresh_freeze import REFRESH_FREEZE_S
 from supervisor.model.messages.deploy import RolloutState
+from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup
 from tests.sim.fleet import Fleet
 from tests.sim.fleet_host import FleetHost
 from tests.sim.fleet_operator import FILE_NAME, GROUP, Change, Kind, parse_number, read_numbers
-from tests.sim.fleet_service import Process, read_group_files
+from tests.sim.fleet_service import WRONG_PASSWORD, Process, read_group_files
 
 FAILED_RESULTS: Final = (RolloutState.ROLLED_BACK, RolloutState.FAILED)
 CONVERGENCE_S: Final = 600.0  # The time in which a fleet without faults must converge.
@@ -135,7 +136,7 @@ class RegressionChecker:
                 acknowledged[kind] = max(number, acknowledged.get(kind, 0))
 
     def _check_start(self, process: Process) -> None:
-        if process.service != "web":
+        if process.service != "web" or process.config["password"] == WRONG_PASSWORD:
             return
         for kind, number in read_numbers(process).items():
             if number < (acknowledged := self._acknowledged[process.host].get(kind, 0)):
@@ -155,7 +156,7 @@ class RollbackChecker:
         fleet.on_start.append(self._check_start)
 
     def _check_start(self, process: Process) -> None:
-        if process.service != "web":
+        if process.service != "web" or process.config["password"] == WRONG_PASSWORD:
             return
         numbers = read_numbers(process)
         previous, self._previous[process.host] = self._previous.get(process.host, numbers), numbers
@@ -265,6 +266,9 @@ def find_obstacle(fleet: Fleet, latest: Mapping[Kind, Change]) -> str:
 
 
 def is_reported_as_failed(host: FleetHost, change: Change) -> bool:
+    if change.kind is Kind.SECRET:
+        record = host.inside.records.get(sealed.record_key(GROUP, "password"))
+        return format_timestamp(sealed.parse(record.body).undoes) >= change.at
     if host.inside.services["web"].spec.strategy != "rolling":
         return is_reported_without_rollout(host, change)
     if change.kind is Kind.RELEASE:
@@ -274,7 +278,7 @@ def is_reported_as_failed(host: FleetHost, change: Change) -> bool:
     if change.kind is Kind.CONFIGURATION:
         rows: list[dict[str, Any]] = host.ask("deploy history", group=GROUP)["rows"]
         return any(row["result"] in FAILED_RESULTS and row["at"] >= change.at for row in rows)
-    return False  # The service accepts every secret and every file.
+    return False  # The service accepts every file.
 
 
 def is_reported_without_rollout(host: FleetHost, change: Change) -> bool:

@@ -17,7 +17,7 @@ from supervisor.base import clock
 from tests.sim.fleet import Fleet
 from tests.sim.fleet_aws import SECRET_RULES
 from tests.sim.fleet_host import FleetHost
-from tests.sim.fleet_service import CRASHES, LIBRARY, PEERS, Process, extend_config
+from tests.sim.fleet_service import CRASHES, LIBRARY, PEERS, WRONG_PASSWORD, Process, extend_config
 
 GROUP: Final = "web.default"
 FILE_NAME: Final = "number"
@@ -107,17 +107,19 @@ class FleetOperator:
 
         self._change(Kind.FILE, host, send)
 
-    def set_secret(self, host: FleetHost) -> None:
+    def set_secret(self, host: FleetHost, *, is_bad: bool = False) -> None:
         """Set the password. The first call also lets all future hosts read it."""
 
         def send(value: str) -> None:
             arguments = ("config", "apply", "--secret", GROUP, "password", "--no-wait")
-            if (result := host.stead(*arguments, stdin=value)).returncode:
+            if (
+                result := host.stead(*arguments, stdin=WRONG_PASSWORD if is_bad else value)
+            ).returncode:
                 raise SteadError("the secret", result.stderr)
             if Kind.SECRET not in self.latest:
                 host.ask("config secret-readers", group=GROUP, rules=SECRET_RULES)
 
-        self._change(Kind.SECRET, host, send)
+        self._change(Kind.SECRET, host, send, " (bad)" if is_bad else "")
 
     def add_bound_member(self) -> None:
         """Load the bound service on one more host, if there is one without it."""

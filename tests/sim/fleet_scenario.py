@@ -56,6 +56,7 @@ class Setup:
     has_mutual_bind: bool = False
     has_concurrent_changes: bool = False
     lasting_fault: str = ""
+    has_wrong_secret: bool = False
 
     @classmethod
     def choose(cls, chance: Random) -> Setup:
@@ -73,7 +74,7 @@ class Setup:
     def vary(self, chance: Random) -> Setup:
         """Return the setup with a combination of the properties that have defaults."""
         size = chance.choice((1, 5, *[self.size] * 8))
-        return replace(
+        varied = replace(
             self,
             size=size,
             strategy=chance.choice(("rolling", "rolling", "rolling", "at-once", "none")),
@@ -82,7 +83,9 @@ class Setup:
             has_mutual_bind=self.has_bind and chance.random() < 0.5,
             has_concurrent_changes=chance.random() < 0.3,
             lasting_fault=chance.choice(("", "dead host", "broken member")) if size > 1 else "",
+            has_wrong_secret=self.has_secret and chance.random() < 0.4,
         )
+        return replace(varied, has_bind=self.has_bind or varied.lasting_fault == "dead host")
 
     @property
     def is_rolling(self) -> bool:
@@ -119,7 +122,9 @@ class Scenario:
             else:
                 self._await_replication()
         self._converge()
-        if self.setup.has_concurrent_changes and self.setup.size > 1:
+        if self.setup.has_wrong_secret:
+            self._set_wrong_secret()
+        if self.setup.has_concurrent_changes:
             self._change_concurrently()
         if self.setup.lasting_fault == "dead host" and self.setup.survives_host_loss:
             self._abandon_host()
@@ -400,11 +405,26 @@ class Scenario:
 
     # --- Final episodes, each of which begins and ends with a converged fleet
 
+    def _set_wrong_secret(self) -> None:
+        """Set a password that crashes the service, and disturb the fleet during its rollback."""
+        self.fleet.note("scenario", "set wrong secret")
+        self.fleet.wait(TRIAL_S)
+        self.operator.set_secret(self._choose_host(), is_bad=True)
+        self._pause(5.0)
+        if self.chance.random() < 0.5:
+            self._disturb(self._choose_host())
+        else:
+            self._make_changes()
+        self._converge()
+
     def _change_concurrently(self) -> None:
         """Give the same version number to a configuration that crashes and to one that works."""
         fleet = self.fleet
         fleet.note("scenario", "change concurrently")
-        isolated, other = self.chance.sample(fleet.hosts, 2)
+        other, *rest = self.chance.sample(fleet.hosts, len(fleet.hosts))
+        # A rollout waits for an isolated member, but finishes without a host that runs nothing.
+        is_member = rest and self.chance.random() < 0.4
+        isolated = rest[0] if is_member else fleet.add_host(load=False, ring_snapshot="")
         fleet.wait(TRIAL_S)
         fleet.isolate(isolated)
         self._pause(30.0)
@@ -412,6 +432,8 @@ class Scenario:
         fleet.wait(self.chance.uniform(1.0, 90.0))
         fleet.heal()
         self._await_replication()
+        if not is_member:
+            fleet.lose_host(isolated)
         self._converge()
 
     def _abandon_host(self) -> None:
@@ -419,8 +441,11 @@ class Scenario:
         fleet = self.fleet
         fleet.note("scenario", "abandon host")
         if self.setup.has_bind:
-            self.operator.add_bound_member()
+            for _ in range(2):
+                self.operator.add_bound_member()
+            fleet.wait(REPLICATION_S)
             self._converge()
+        self._pause(30.0)
         host = self._choose_host()
         host.power_off()
         fleet.hosts.remove(host)

@@ -18,9 +18,11 @@ from tests.supervisor.simulated_holder import FIRST_PID, SimulatedHolder
 DEFAULTS: Final = DEFAULT + 'password = "none"\nport = 8080\n'
 # The addresses of the members of the optional bind `db`, separated by spaces.
 BOUND: Final = "{{#if bind.db}}{{#each bind.db.members}}{{sys.ip}} {{/each}}{{/if}}"
+WRONG_PASSWORD: Final = "rejected-password"
+CRASH: Final = '{{toJson (or cfg.crash (eq cfg.password "' + WRONG_PASSWORD + '"))}}'
 CONFIG: Final = config(
     ', "release": "{{pkg.ident}}", "password": {{toJson cfg.password}}, "db": "' + BOUND + '"'
-)
+).replace("{{toJson cfg.crash}}", CRASH)
 # The service renders its release, `word`, `password` and bind, and restarts if one changes.
 PACKAGE: Final[Mapping[str, str]] = {
     "default.toml": DEFAULTS,
@@ -31,9 +33,7 @@ PACKAGE: Final[Mapping[str, str]] = {
 }
 LIBRARY: Final[Mapping[str, str]] = {"hooks/run": ""}  # This package is not a service.
 # The files that make a release exit as soon as it starts.
-CRASHES: Final[Mapping[str, str]] = {
-    "config/service.json": CONFIG.replace("{{toJson cfg.crash}}", "true")
-}
+CRASHES: Final[Mapping[str, str]] = {"config/service.json": CONFIG.replace(CRASH, "true")}
 PEERS: Final = "{{#eachAlive svc.members}}{{sys.ip}} {{/eachAlive}}"
 
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.sim.fleet import BALANCER, simulated_fleet
-from tests.sim.fleet_service import CONFIG
+from tests.sim.fleet_service import CONFIG, CRASH
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 BIND = {"binds": ["db:db.default"]}
@@ -98,7 +98,7 @@ def test_a_changed_secret_waits_until_the_previous_host_is_healthy_at_the_balanc
 
 def test_a_secret_that_breaks_the_service_stops_at_the_first_host(fleet):
     crashes = '{{#if (eq cfg.password "bad")}}true{{else}}false{{/if}}'
-    files = {"config/service.json": CONFIG.replace("{{toJson cfg.crash}}", crashes)}
+    files = {"config/service.json": CONFIG.replace(CRASH, crashes)}
     hosts, healthy_counts = start_group(fleet, files, policy={"progress_deadline": "1m"})
     use_secret(fleet, hosts[0], healthy_counts)
     set_password(hosts[0], "bad")

@@ -24,7 +24,7 @@ from steadlib.errors import SteadError
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
 from supervisor.model.spec.spec import Strategy, Topology
 from supervisor.model.template_rendering.core import restart_or_reload
-from supervisor.model.template_rendering.core.membership import list_member_keys
+from supervisor.model.template_rendering.core.membership import is_failover
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
 from supervisor.model.template_rendering.core.timing import (
     Change,
@@ -171,7 +171,7 @@ class Reconfiguration(ServicePart):
             return False
         if timing is Timing.IN_TURN:
             may_apply = service.turn.request(
-                verdict.reason, is_failover=self._drops_a_member(rendering)
+                verdict.reason, is_failover=self._is_failover(rendering)
             )
         else:
             self._release_turn_request()
@@ -180,13 +180,14 @@ class Reconfiguration(ServicePart):
             self.delay.record_restart(verdict.reason)
         return may_apply
 
-    def _drops_a_member(self, rendering: Rendering) -> bool:
-        """Return whether the process's files may name a member that the new files do not."""
+    def _is_failover(self, rendering: Rendering) -> bool:
+        """Return whether the process's files may name a member that is gone, or lack a bind."""
         prepared, previous = self._service.run.prepared, self._service.run.rendering
         if prepared is None or previous is None:  # Another supervisor has rendered the files.
             return not self._is_new_config(rendering)
-        dropped = list_member_keys(previous.membership) - list_member_keys(rendering.membership)
-        return any(bind or prepared.templates.uses_peers for bind, _ in dropped)
+        return is_failover(
+            previous.membership, rendering.membership, uses_peers=prepared.templates.uses_peers
+        )
 
     def _describe_change(self, action: FileAction, rendering: Rendering) -> Change:
         service, previous = self._service, self._service.run.rendering

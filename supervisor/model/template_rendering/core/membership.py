@@ -73,5 +73,12 @@ def list_member_keys(membership: Mapping[str, Any]) -> set[tuple[str, str]]:
     }
 
 
+def is_failover(before: Mapping[str, Any], after: Mapping[str, Any], *, uses_peers: bool) -> bool:
+    """Return whether the new lists drop a member, or give a bind its first one."""
+    old_keys, new_keys = list_member_keys(before), list_member_keys(after)
+    has_new_bind = not dict(new_keys).keys() <= dict(old_keys).keys()
+    return has_new_bind or any(bind or uses_peers for bind, _ in old_keys - new_keys)
+
+
 def _select_living(views: Sequence[dict[str, object]]) -> list[dict[str, object]]:
     return [view for view in views if view["alive"] or view["suspect"]]
