@@ -40,3 +40,18 @@ def test_a_seed_always_produces_the_same_trace() -> None:
     first, second = run_seed(8, is_varied=False), run_seed(8, is_varied=False)
     assert first.error is None, first.describe()
     assert second.trace_hash == first.trace_hash
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(43, id="members list each other"),
+        pytest.param(27, id="one of two hosts dies"),
+        pytest.param(34, id="one member is broken"),
+        pytest.param(111, id="two configurations share a number"),
+    ],
+)
+def test_every_change_settles(seed: int) -> None:
+    outcome = run_seed(seed)
+    assert outcome.error is None, outcome.describe()
