@@ -18,6 +18,7 @@ from supervisor.base import clock
 from supervisor.model.groups.census import GroupMember, stamp_state_change
 from supervisor.model.groups.web_table import TrafficSplit
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
+from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.disclosure import public_exports
 from supervisor.model.template_rendering.rendering import build_own_member, read_exports
 from supervisor.service.interfaces import ServicePort
@@ -132,7 +133,10 @@ class PublishedState:
         try:
             if (package := self._find_package()) is None:
                 return None
-            exports = read_exports(host, spec, package, service.configuration.next_document)
+            if service.run.cfg is not None:
+                exports = collect_exports(package.metadata, service.run.cfg)
+            else:
+                exports = read_exports(host, spec, package, service.configuration.next_document)
         except (SteadError, OSError):
             return self.inactive_member  # The start reports the error.
         return GroupMember(

@@ -118,7 +118,13 @@ class ConflictSettler(HostPart):
             group = service.spec.service_group
             desired = host.rollouts.get_desired_state(group).config_id
             kept = configs.find(group, desired) if desired.version else None
-            if kept and not find_document(configs.list_all(group, with_kept=False), desired):
+            if not kept or find_document(configs.list_all(group, with_kept=False), desired):
+                continue
+            # A later change without a rollout replaces the desired configuration.
+            if (
+                configs.candidates(group, pinned_version=kept.version, pinned_hash=desired.hash)[0]
+                == kept
+            ):
                 yield Repair(f"configuration of {group}", partial(self._store_copy, group, kept))
 
     async def _store_copy(self, group: ServiceGroup, kept: ConfigDocument) -> None:

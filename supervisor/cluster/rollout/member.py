@@ -368,7 +368,7 @@ class LocalMember:
             is_checking_traffic=gate is not None and gate.is_checking,
             traffic_wait=gate.wait_reason if gate is not None else "",
             has_served=has_served,
-            is_failing=service is not None and service.machine.outage is not None,
+            is_failing=service is not None and service.machine.is_failing,
             is_leader=service is not None and self.step_down.is_leader(service),
             serving_peers=frozenset() if has_served else self._find_serving_peers(),
             is_restarting_base=self._restarts_base,

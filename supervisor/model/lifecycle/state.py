@@ -248,6 +248,12 @@ class StateMachine:
         return self.state is ServiceState.READY and self.known_health is ServiceHealth.HEALTHY
 
     @property
+    def is_failing(self) -> bool:
+        """Whether the service is down after a failure, or serves only between crashes."""
+        is_unstable = self.consecutive_failures >= CRASH_LOOP_FAILURES and not self.passed_trial
+        return self.outage is not None and (not self.serving or is_unstable)
+
+    @property
     def is_expected_to_serve(self) -> bool:
         """Whether the service is on its way to serving, and nothing suggests that it will fail."""
         return (

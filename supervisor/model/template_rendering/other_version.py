@@ -35,7 +35,8 @@ MEMBERS: Final = "members"
 LEADER: Final = "leader"
 # The value of `sys.version` in the releases that do not record which version rendered the files.
 FIRST_VERSION: Final = "0.1.0"
-VERSIONS_WITHOUT_MEMBERSHIP: Final = (FIRST_VERSION, "0.2.0")  # All their files list who serves.
+# The recorded versions whose files list only the members that serve.
+VERSIONS_WITHOUT_MEMBERSHIP: Final = ("", FIRST_STEAD_RELEASE, FIRST_VERSION, "0.2.0")
 
 
 class RenderedFiles(Protocol):
@@ -133,6 +134,10 @@ def is_caused_by_upgrade(
     inputs: Mapping[str, str],
 ) -> bool:
     """Return whether the files differ only because another version rendered them."""
+    if record.by.partition(" ")[0] in VERSIONS_WITHOUT_MEMBERSHIP and has_other_members(
+        prepared, rendering
+    ):
+        return False  # The process must learn of these members, or it would never use them.
     # First try to reproduce the recorded files exactly, and otherwise compare their inputs.
     rendered_by = record.by
     if rendered_by == FIRST_STEAD_RELEASE:
@@ -144,6 +149,14 @@ def is_caused_by_upgrade(
         return True
     differing = find_differing_inputs(record, revision, rendering.term, inputs)
     return not differing or (differing == {MEMBERS} and not depends_on_members(prepared, rendering))
+
+
+def has_other_members(prepared: PreparedRelease, rendering: Rendering) -> bool:
+    """Return whether the files list other members than those that serve."""
+    try:
+        return prepared.templates.render(rendering.context) != rendering.files
+    except InputError:
+        return True
 
 
 def depends_on_members(prepared: PreparedRelease, rendering: Rendering) -> bool:
@@ -163,8 +176,9 @@ def compute_version_digests(
     prepared: PreparedRelease, rendering: Rendering, version: str
 ) -> dict[str, str]:
     """Return the digests that the files would have with another value of `sys.version`."""
-    membership = None if version in VERSIONS_WITHOUT_MEMBERSHIP else rendering.membership
-    files = prepared.templates.render(replace_version(rendering.context, version), membership)
+    files = prepared.templates.render(
+        replace_version(rendering.context, version), rendering.membership
+    )
     return compute_file_digests(files, term=rendering.term)
 
 

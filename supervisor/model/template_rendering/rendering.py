@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from hart.config.layers import host_layers, layered
+from hart.config.declared_types import convert_to_declared_types
+from hart.config.layers import Schema, host_layers, layered
 from hart.installed.tree import InstalledPackage
 from hart.runtime.package_view import PackageView
 from steadlib.errors import InputError, TemplateError
@@ -199,4 +200,7 @@ def read_exports(
         layers.append(("group", document.parse_table(spec.service_group)))
     cfg, _ = layered(layers)
     refuse_non_finite(cfg, str(spec.service_group))
+    if metadata.schema:
+        schema = Schema.load(metadata.schema, thing=f"config.schema.json of {package.ident}")
+        cfg = convert_to_declared_types(cfg, schema)
     return context.collect_exports(metadata, cfg)

@@ -18,6 +18,7 @@ even if the hook fails.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import assert_never
 
 from steadlib.errors import SteadError
@@ -31,6 +32,7 @@ from supervisor.model.template_rendering.core.timing import (
     Timing,
     choose_timing,
     has_new_leader,
+    restore_leader,
 )
 from supervisor.model.template_rendering.other_version import (
     digest_inputs,
@@ -189,15 +191,34 @@ class Reconfiguration(ServicePart):
             previous.membership, rendering.membership, uses_peers=prepared.templates.uses_peers
         )
 
-    def _describe_change(self, action: FileAction, rendering: Rendering) -> Change:
-        service, previous = self._service, self._service.run.rendering
-        record, document = service.records.current, service.configuration.state.document
-        is_leader_new = previous is not None and has_new_leader(
-            previous.context["svc"], rendering.context["svc"]
+    def _changes_leader(self, rendering: Rendering) -> bool:
+        """Return whether the group has another leader than before, and the files depend on it."""
+        service = self._service
+        prepared, previous = service.run.prepared, service.run.rendering
+        term = service.records.current.run.term
+        if prepared is None or previous is None:
+            return rendering.term != term
+        if not has_new_leader(previous.context["svc"], rendering.context["svc"]):
+            return rendering.term != term
+        census = service.host.sync.render_census
+        if previous.context["svc"]["leader"] and prepared.templates.may_read("svc", "leader"):
+            return True  # The former leader may have left the census.
+        former = restore_leader(census, str(service.spec.service_group), previous.context["svc"])
+        render = partial(
+            service.configuration.render_dry_run, prepared, service.configuration.state.document
         )
+        try:
+            return render(census=former).digests != render(census=census).digests
+        except SteadError:
+            return True
+
+    def _describe_change(self, action: FileAction, rendering: Rendering) -> Change:
+        service = self._service
+        record, document = service.records.current, service.configuration.state.document
         return Change(
             action=action,
-            changes_leader=is_leader_new or rendering.term != record.run.term,
+            changes_leader=action in (FileAction.RESTART, FileAction.RECONFIGURE)
+            and self._changes_leader(rendering),
             changes_config=self._is_new_config(rendering),
             is_applied_at_once=document is not None
             and not document.uses_rollout

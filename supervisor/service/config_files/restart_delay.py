@@ -73,18 +73,16 @@ class RestartDelay:
         """Return an absent member, if the return of all of them makes the restart unnecessary."""
         service = self._service
         prepared, applied = service.run.prepared, service.run.rendering
-        if prepared is None or applied is None:
+        if prepared is None:
             return None
         census = service.host.sync.render_census
-        listed = {member_id for _, member_id in list_member_keys(applied.membership)}
         # A service that connects to `svc.first` needs another one now, as with a bind.
         awaits_reboots = not prepared.templates.may_read("svc", "first")
         absent = member_restarts.list_absent(service.spec, census, awaits_reboots=awaits_reboots)
-        absent = [
-            member
-            for member in absent
-            if member.sys.member_id in listed and not self._is_removed(member)
-        ]
+        absent = [member for member in absent if not self._is_removed(member)]
+        if applied is not None:  # Some hosts may have been absent since before the process started.
+            listed = {member_id for _, member_id in list_member_keys(applied.membership)}
+            absent = [member for member in absent if member.sys.member_id in listed]
         if not absent:
             return None
         try:
@@ -95,8 +93,8 @@ class RestartDelay:
             )
         except SteadError:
             return None
-        paths = prepared.templates.membership_paths
-        is_unchanged = all(assumed.files[path] == applied.files[path] for path in paths)
+        paths, digests = prepared.templates.membership_paths, service.records.current.run.applied
+        is_unchanged = all(assumed.digests[path] == digests.get(path) for path in paths)
         return absent[0] if is_unchanged else None
 
     def _is_removed(self, member: GroupMember) -> bool:

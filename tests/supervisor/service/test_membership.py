@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 
 from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_service import PEERS, extend_config
+from tests.sim.fleet_service import BOUND, PEERS, extend_config
 from tests.supervisor.simulated_programs import fails
 
 pytestmark = pytest.mark.simulation
@@ -137,3 +137,55 @@ def test_repeated_restarts_slow_down_and_are_an_incident_until_they_cease(fleet)
     assert [row["event"] for row in first.ask("incident list")["incidents"]] == ["degraded"]
     fleet.until("the incident ends", lambda: not first.ask("incident list")["incidents"])
     assert len(second.process().config["peers"].split()) == 2
+
+
+def elect(hosts, group):
+    hosts[0].stead("lease", "electorate", group, *(host.name for host in hosts))
+    hosts[0].until("there is a leader", lambda: hosts[0].inside.census.leader(group))
+    hosts[0].wait(30)
+    name = hosts[0].inside.census.leader(group).sys.hostname
+    return next(host for host in hosts if host.name == name)
+
+
+def test_a_new_leader_that_no_file_names_does_not_end_the_wait_for_a_host(fleet):
+    fleet.publish("t/web/1", LISTS_PEERS)
+    fleet.load("t/web", topology="leader")
+    hosts = fleet.add_hosts(3)
+    fleet.wait(10)
+    leader = elect(hosts, "web.default")
+    rebooting, other = (host for host in hosts if host is not leader)
+    fleet.processes.clear()
+    rebooting.shut_down()
+    fleet.wait(20)
+    leader.stead("lease", "step-down", "web.default")
+    fleet.wait(30)
+    assert leader.inside.census.leader("web.default").sys.hostname == other.name
+    assert not count_starts(fleet)
+
+
+def test_the_survivor_of_two_clients_follows_the_new_leader_of_its_bind(fleet):
+    template = "{{#if bind.db.leader}}{{bind.db.leader.sys.hostname}}{{/if}}"
+    text = extend_config(leader=template)["config/service.json"].replace(BOUND, "")
+    fleet.publish("t/web/1", {"config/service.json": text})
+    fleet.load("t/db", topology="leader")
+    hosts = fleet.add_hosts(3)
+    fleet.wait(10)
+    leader = elect(hosts, "db.default")
+    hosts.remove(leader)
+    for host in (leader, hosts[0]):
+        host.load("t/web", strategy="rolling", **BIND)
+    fleet.wait(30)
+    leader.power_off()
+    assert fleet.wait_for(lambda: any(hosts[0].serves(leader=host.name) for host in hosts), 120)
+
+
+def test_a_waiting_member_without_an_export_does_not_keep_its_peers_from_starting(fleet):
+    files = extend_config(ids="{{#each svc.members}}{{cfg.id}}{{/each}}") | {"EXPORTS": "id=id\n"}
+    fleet.publish("t/web/1", files)
+    configured, other = fleet.add_hosts(2)
+    configured.root.user_config("web").parent.mkdir(parents=True)
+    configured.root.user_config("web").write_text("id = 7")
+    other.load("t/web", wait_s=0, **BIND)
+    fleet.until("it is published", lambda: configured.inside.census.inactive)
+    configured.load("t/web")
+    assert configured.serves(ids="7")

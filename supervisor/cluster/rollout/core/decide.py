@@ -388,8 +388,8 @@ def _yield_to_followers(
     reason = f"{progress.rollout.roster[position].name} goes last because it is the leader"
     if not pending & behind:
         return RolloutDecision(RolloutAction.WAIT, reason)
-    if progress.is_rolling_back and progress.where_not(has_withdrawn) & ~reachable:
-        return None  # The rollback would stall until every member has acknowledged the new order.
+    if progress.where_not(has_withdrawn) & ~reachable:
+        return None  # The rollout would stall until every member has acknowledged the new order.
     return RolloutDecision(RolloutAction.REORDER, reason, member=leader, position=last_position)
 
 

@@ -104,7 +104,7 @@ def build_svc_view(census: Census, me: GroupMember) -> dict[str, object]:
         **NO_ELECTION,
         "me": get_member_view(me, census),
         "members": members,
-        "all_members": add_inactive(views, census, me.group, own_id=me.sys.member_id),
+        "all_members": add_inactive(views, census, me),
         "leader": leader,
         "leader_term": census.lease_token(me.group) or 0,
         "first": members[0],
@@ -183,20 +183,27 @@ def build_bind_view(bound: Sequence[GroupMember], census: Census) -> dict[str, o
         "first": get_member_view((members or bound)[0], census),
         "leader": get_leader_view(census, group),
         "members": get_member_views(members, census),
-        "all_members": add_inactive(get_group_views(census, group)[0], census, group),
+        "all_members": add_inactive(get_group_views(census, group)[0], census, bound[0]),
     }
 
 
 def add_inactive(
-    views: list[dict[str, object]], census: Census, group: ServiceGroup, own_id: str = ""
+    views: list[dict[str, object]], census: Census, example: GroupMember
 ) -> list[dict[str, object]]:
-    """Return the views together with those of the group's inactive members, except `own_id`."""
+    """Return a group's views together with those of its inactive members.
+
+    Their configurations have not been validated. A member that lacks an export of `example` is
+    omitted, because it could keep the files of all others from rendering.
+    """
     inactive = [
-        member for member in census.inactive.get(str(group), ()) if member.sys.member_id != own_id
+        member
+        for member in census.inactive.get(str(example.group), ())
+        if member.exports.keys() >= example.exports.keys()
     ]
     if not inactive:
         return views
-    return sorted([*views, *get_member_views(inactive, census)], key=itemgetter("member_id"))
+    by_id = {view["member_id"]: view for view in (*get_member_views(inactive, census), *views)}
+    return sorted(by_id.values(), key=itemgetter("member_id"))
 
 
 def get_leader_view(census: Census, group: ServiceGroup) -> dict[str, object] | None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Any
 
+from supervisor.model.groups.census import Census
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
 
 
@@ -44,6 +45,14 @@ def has_new_leader(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
     """
     has_become_known = before["leader"] is None and after["leader"] is not None
     return has_become_known or before["leader_term"] != after["leader_term"]
+
+
+def restore_leader(census: Census, group: str, svc: Mapping[str, Any]) -> Census:
+    """Return the census with the lease that the template data `svc` describes."""
+    leaders = {name: lease for name, lease in census.leaders.items() if name != group}
+    if svc["leader_term"]:
+        leaders[group] = svc["leader"]["member_id"] if svc["leader"] else "", svc["leader_term"]
+    return replace(census, leaders=leaders)
 
 
 def choose_timing(change: Change) -> Timing:

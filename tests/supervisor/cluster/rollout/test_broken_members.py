@@ -76,3 +76,12 @@ def test_a_fix_succeeds_if_it_repairs_one_of_the_broken_members(fleet, position)
     host.holder.forget_told("web", "run")
     assert finish_rollout(fleet).result is Result.DONE
     assert host.serves(release=release)
+
+
+def test_members_that_have_recovered_from_a_crash_still_stop_a_bad_release(fleet):
+    for host in fleet.hosts:
+        host.exit("web", code=1)
+    fleet.wait(15)
+    fleet.publish("t/web/2", CRASHES)
+    assert finish_rollout(fleet).result is Result.ROLLED_BACK
+    assert len({process.host for process in fleet.processes if process.config["crash"]}) == 1
