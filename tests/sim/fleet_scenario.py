@@ -16,6 +16,7 @@ from math import inf
 from random import Random
 from typing import Final
 
+from supervisor.model.spec.spec import ServiceGroup
 from tests.sim.fleet import BALANCER, Fleet
 from tests.sim.fleet_checkers import (
     BudgetChecker,
@@ -266,11 +267,13 @@ class Scenario:
         self._add_host()
         if len(self.fleet.hosts) > HOSTS_MAX:
             self._await_launch(self.fleet.hosts[-1])
+            self._await_electors()
             self.fleet.remove_host(self.fleet.hosts[0])
 
     def _lose_host(self) -> None:
         self._make_changes()
         self.fleet.wait(REPLICATION_S)
+        self._await_electors()
         # The oldest host survives, because newer ones may not be able to read the secret yet.
         self.fleet.lose_host(self.chance.choice(self.fleet.hosts[1:]))
         self._pause()
@@ -289,8 +292,24 @@ class Scenario:
             if index == changes_at:
                 self._make_changes(old_host)
             self._await_launch(self._add_host())
+            self._await_electors()
             fleet.remove_host(old_host)
         fleet.aws.is_refreshing = False
+
+    def _await_electors(self) -> None:
+        """Wait until lost electors are replaced, so that one more loss leaves a quorum."""
+        if self.setup.has_leader:
+
+            def are_present() -> bool:
+                hosts = self.fleet.hosts
+                if not all(host.is_up for host in hosts):
+                    return False
+                ids = {bytes.fromhex(host.inside.sys.member_id) for host in hosts}
+                return (
+                    set(hosts[0].inside.leases.electorate(ServiceGroup.parse(GROUP)).members) <= ids
+                )
+
+            self.fleet.until("the lost electors are replaced", are_present)
 
     def _await_launch(self, host: FleetHost) -> None:
         instance = self.fleet.aws.instances[host.name]
@@ -446,6 +465,7 @@ class Scenario:
             fleet.wait(REPLICATION_S)
             self._converge()
         self._pause(30.0)
+        self._await_electors()
         host = self._choose_host()
         host.power_off()
         fleet.hosts.remove(host)

@@ -243,7 +243,7 @@ def _find_turn_blocker(state: TurnState, inputs: TurnInputs, others: Sequence[Gr
         is_uncertain = inputs.now < state.uncertain_until.get(member.sys.member_id, -inf)
         if is_uncertain and member.is_reachable:
             restarting.append(f"{name} is not healthy at its load balancer")
-        elif is_uncertain:
+        elif is_uncertain and inputs.now < inputs.failover_since + FAILOVER_STAGGER_S:
             restarting.append(f"{name} is unreachable and may be restarting")
         elif not member.is_reachable:
             down.append(f"{name} is unreachable")
