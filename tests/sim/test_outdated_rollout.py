@@ -194,7 +194,12 @@ def test_an_earlier_revision_that_arrives_late_can_explain_the_state(fleet, monk
     records, group = new.inside.records, ServiceGroup.parse(GROUP)
     [newest, oldest] = new.inside.rollouts.revisions(group)
     choice = new.inside.services["web"].records.current
-    kept = replace(newest.desired, release=choice.choice.release, config=choice.pin)
+    kept = replace(
+        newest.desired,
+        release=choice.choice.release,
+        config=choice.pin,
+        config_hash=choice.pin_hash,
+    )
     history = records.history(document.key_of(group))
     body = replace(oldest, base=kept).body()
     late = history[-1]._replace(body=body, signature=b"late")

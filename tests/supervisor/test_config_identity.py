@@ -202,3 +202,12 @@ def test_a_restore_returns_to_the_content_that_ran(fleet):
     run(a, "config", "apply", GROUP, "word=later")
     run(a, "rollout", "restore", "--at", moment, "--yes", "--wait", "300")
     fleet.until_serving(word="good")
+
+
+def test_a_revert_stores_the_active_version_again_before_it_is_pruned(fleet):
+    a, _, _ = split(fleet, "rolling")
+    for _ in range(RING_CONFIG_KEPT - 2):
+        put(a, KEY, ConfigDocument(0, "crash = true", uses_rollout=True).encode_body())
+    assert a.stead("config", "apply", GROUP, "word=next").returncode
+    run(a, "config", "revert", GROUP, "1")
+    run(a, "config", "apply", GROUP, "word=next")
