@@ -92,10 +92,11 @@ def test_a_secret_changes_in_a_ring_with_a_version_that_takes_no_turns(tmp_path)
         first.until(
             "all are known", lambda: first.ask("deploy status")["groups"][0]["members"] == 3
         )
-        for value in ("one", "two"):  # The first value is rolled out, and the second takes turns.
+        # The first value is rolled out. The second takes turns, and h3 cannot confirm it.
+        for value, exit_code in (("one", 0), ("two", 7)):
             arguments = ("config", "apply", "--secret", GROUP, "word", "--for", "h1,h2,h3")
             result = stead(first.root, *arguments, stdin=value)
-            assert result.returncode == 0, result.stderr
+            assert result.returncode == exit_code, result.stderr
             for host in hosts:
                 host.until(
                     f"it starts with {value}",

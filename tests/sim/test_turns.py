@@ -101,7 +101,7 @@ def test_a_secret_that_breaks_the_service_stops_at_the_first_host(fleet):
     files = {"config/service.json": CONFIG.replace(CRASH, crashes)}
     hosts, healthy_counts = start_group(fleet, files, policy={"progress_deadline": "1m"})
     use_secret(fleet, hosts[0], healthy_counts)
-    set_password(hosts[0], "bad")
+    set_password(hosts[0], "bad", "--revoke-old")
     fleet.until("an incident", lambda: "degraded" in list_incident_kinds(hosts[0]), within_s=180)
     assert healthy_counts == [2]
     (broken,) = (host for host in hosts if not host.serves())
@@ -125,7 +125,7 @@ def test_a_member_that_serves_after_a_failed_turn_applies_the_corrected_secret(f
     set_password(hosts[0], "one", "--for", "h1,h2,h3")
     fleet.until("the rollout ends", lambda: count_hosts_with("one") == 3)
     fleet.wait(15)
-    set_password(hosts[0], "bad")
+    set_password(hosts[0], "bad", "--revoke-old")
     fleet.wait(30)
     assert count_hosts_with("bad") == 1
     set_password(hosts[0], "two")

@@ -335,8 +335,9 @@ def observe_secret(host: Host, location: str, stamp: float, reader_ids: set[str]
     """Return the outcome of a secret's new value on the hosts that can read it."""
     group, _, name = location.partition("/")
     service = ServiceGroup.parse(group).service
-    users = secret_reports.list_users(host.census, location)
-    members = [member for member in users if member.sys.member_id in reader_ids]
+    members = [
+        member for member in host.census.members(group) if member.sys.member_id in reader_ids
+    ]
     tally = secret_reports.tally_secret_reports(members, location, stamp)
     state, reason, hint = judge_tally(tally), str(tally), f"stead --on all svc status {service}"
     current = sealed.get_stored_secret(host.records, group, name)

@@ -46,21 +46,10 @@ def get_report(member: GroupMember, location: str) -> SecretReport | None:
     return member.secret_reports.get(make_key(location)) if member.secret_reports else None
 
 
-def list_users(census: Census, location: str) -> list[GroupMember]:
-    """Return the members of a secret's own group, and those of other groups that report on it."""
-    own_group = location.partition("/")[0]
-    return [
-        member
-        for group in census.groups
-        for member in census.members(group)
-        if group == own_group or get_report(member, location) is not None
-    ]
-
-
 def list_good_stamps(census: Census, location: str) -> set[float]:
     """Return the stamps of the values that have last worked on the reachable members."""
-    users = (member for member in list_users(census, location) if member.is_reachable)
-    return {report.good_stamp for member in users if (report := get_report(member, location))}
+    members = census.reachable_members(location.partition("/")[0])
+    return {report.good_stamp for member in members if (report := get_report(member, location))}
 
 
 def tally_secret_reports(members: Iterable[GroupMember], location: str, stamp: float) -> Tally:

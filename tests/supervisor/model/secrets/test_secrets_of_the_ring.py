@@ -136,7 +136,7 @@ def test_a_password_that_does_not_work_is_answered_with_the_reason(
     one.load("t/web")
     for value, code, said in (
         ("right", 0, "is applied"),
-        ("wrong", 11, "service web: is "),
+        ("wrong", 11, "exited with code 7"),
         ("right", 0, "in use by web"),
     ):
         given = ["--for", member(one)] if said == "is applied" else []
