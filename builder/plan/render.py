@@ -144,6 +144,7 @@ def _build_example_member(
         "suspect": False,
         "confirmed": False,
         "departed": False,
+        "removed": False,
         "cfg": {export: export for export in exports},
         "sys": sys,
         **_build_election_flags(),

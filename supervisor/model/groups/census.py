@@ -153,6 +153,7 @@ class GroupMember:
     serving: bool = False
     incarnation: int = 0  # The value that templates see as Habitat's `pkg_incarnation`.
     host_health: MemberHealth = MemberHealth.ALIVE
+    is_removed: bool = False  # Whether its departed host has left the ring, and not only shut down.
     state: str = ""
     health: str = ""
     config_report: ConfigReport = NO_REPORT
@@ -226,6 +227,7 @@ class GroupMember:
             self.is_restarting,
             self.incarnation,
             self.host_health,
+            self.is_removed,
         )
 
     @property

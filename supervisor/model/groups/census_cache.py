@@ -25,8 +25,9 @@ from typing import NamedTuple, Protocol
 
 from steadlib.errors import InputError
 from supervisor.gossip.change_log import ChangeLog, ChangeReader
+from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
-from supervisor.gossip.record_types import fact_prefix
+from supervisor.gossip.record_types import DEPARTED_KEY_PREFIX, departed_key, fact_prefix
 from supervisor.model.groups import facts
 from supervisor.model.groups.census import (
     Census,
@@ -167,6 +168,8 @@ class CensusCache:
             key.endswith("/config") or "/permit/" in key for key in keys_to_check
         ):
             changed = changed.union(self._facts_by_host)
+        if any(key.startswith(DEPARTED_KEY_PREFIX) for key in keys_to_check):
+            changed = changed.union(self._facts_by_host)
         authors = map(facts.parse_author, keys_to_check)
         return changed.union(author for author in authors if author)
 
@@ -190,9 +193,13 @@ class CensusCache:
         if health is None:
             return []
         screen = self._screen
+        departure = records.get(departed_key(host)) if health is MemberHealth.DEPARTED else None
         return [
             apply_host_state(
-                self._with_service_address(shown), health, is_stale=records.is_stale(record, host)
+                self._with_service_address(shown),
+                health,
+                is_stale=records.is_stale(record, host),
+                is_removed=has_left(departure, record.version.major),
             )
             for record, member in parsed.values()
             if isinstance(member, GroupMember)
@@ -236,11 +243,15 @@ def diff_members(
     return changes
 
 
-def apply_host_state(member: GroupMember, health: MemberHealth, *, is_stale: bool) -> GroupMember:
+def apply_host_state(
+    member: GroupMember, health: MemberHealth, *, is_stale: bool, is_removed: bool
+) -> GroupMember:
     """Return the member adjusted for the state of its host.
 
     `is_stale` is true if the fact was published before the host's latest absence from the ring.
     """
+    if is_removed:
+        member = replace(member, is_removed=True)
     if is_stale:
         return replace(
             member, host_health=health, serving=False, is_restarting=False, state="", health=""

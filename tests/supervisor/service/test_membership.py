@@ -38,6 +38,19 @@ def count_starts(fleet, service="web"):
     return Counter(process.host for process in fleet.processes if process.service == service)
 
 
+@pytest.mark.parametrize("stop", ["shut_down", "power_off"])
+def test_only_a_host_that_has_left_the_ring_is_removed(fleet, stop):
+    template = "{{#each svc.all_members}}{{#if removed}}{{sys.hostname}}{{/if}}{{/each}}"
+    first, second, _ = start_group(fleet, RELOADS | {"config/removed": template})
+    file = second.root.service("web") / "config/removed"
+    getattr(first, stop)()
+    fleet.wait(60)
+    assert file.read_text() == ""
+    second.stead("ring", "depart", "h1")
+    fleet.wait(10)
+    assert file.read_text() == "h1"
+
+
 def stop_and_start(host):
     host.ask("stop", name="web")
     host.wait(20)

@@ -287,6 +287,7 @@ def _build_member_view(member: GroupMember, *, is_leader: bool | None) -> dict[s
         "suspect": member.host_health is MemberHealth.SUSPECT,
         "confirmed": member.host_health is MemberHealth.DEAD,
         "departed": member.host_health is MemberHealth.DEPARTED,
+        "removed": member.is_removed,
         "cfg": dict(member.exports),
         "sys": build_sys_view(member.sys),
     }
