@@ -23,6 +23,7 @@ from hart.keys.cache import KeyCache
 from hart.root import Root
 from hart.toml import dumps
 from tests.builder.workshop import Workshop
+from tests.e2e.story import stead
 from tests.paths import PROJECT
 from tests.plans.another_user import another_user
 from tests.ports import free_port
@@ -78,6 +79,16 @@ class Cluster:
 
     def data(self, number: int) -> Path:
         return self.root(number).service("postgresql") / "data" / "pgdata"
+
+    def get_id(self, number: int) -> str:
+        return str(self.hosts[number].ask("sup status")["member_id"])
+
+    def read_log(self, number: int, hook: str) -> str:
+        return (self.root(number).service("postgresql") / f"logs/{hook}.log").read_text()
+
+    def run(self, number: int, *words: str) -> None:
+        result = stead(*words, env={"STEAD_ROOT": str(self.root(number).path)})
+        assert result.code == 0, result
 
     def boot(self, number: int) -> Supervised:
         ring = (
@@ -239,6 +250,88 @@ def test_a_former_leader_with_changes_of_its_own_keeps_them_and_is_not_ready(
         group.data(0).rename(group.data(0).with_name("former"))
         group.hosts[0].ask("start", name="postgresql")
         group.until_all_have(1)
+
+
+def require_confirmation(group: Cluster) -> None:
+    settings = {
+        "synchronous_standby_names": "*",
+        "wal_receiver_timeout": "8s",
+        "wal_sender_timeout": "8s",
+    }
+    for number in range(3):
+        (group.data(number) / "postgresql.auto.conf").write_text(
+            "".join(f"{name} = '{value}'\n" for name, value in settings.items())
+        )
+        os.kill(group.hosts[number].row("postgresql")["pid"], signal.SIGHUP)
+    group.until("commits wait", lambda: group.sql(0, "SHOW synchronous_standby_names") == "*")
+
+
+@needs_postgresql
+@pytest.mark.long
+def test_a_lagging_follower_is_promoted_only_with_the_confirmed_commits(tmp_path: Path) -> None:
+    """The lost leader still counts after it has departed."""
+    with cluster(tmp_path) as group:
+        require_confirmation(group)
+        _, confirming, lagging = group.hosts
+        receiver = int(group.sql(2, "SELECT pid FROM pg_stat_wal_receiver"))
+        os.kill(receiver, signal.SIGSTOP)
+        group.until("it is unhealthy", lambda: lagging.row("postgresql")["health"] == "unhealthy")
+        assert group.sql(0, "SELECT count(*) FROM pg_stat_replication") == "1"
+        assert group.sql(0, "INSERT INTO t VALUES (2) RETURNING n") == "2"
+
+        confirming.ask("stop", name="postgresql")
+        lost, survivor = group.get_id(0), group.get_id(2)
+        group.lose(0)
+        os.kill(receiver, signal.SIGCONT)
+        group.run(2, "ring", "depart", lost)
+        group.run(2, "lease", "pin", GROUP, survivor)
+        group.until(
+            "it has decided",
+            lambda: group.leader() == 2 or "accept-data-loss" in group.read_log(2, "reconfigure"),
+        )
+        assert (group.leader(), group.sql(2, "SELECT sum(n) FROM t")) == (None, "1")
+
+        confirming.ask("start", name="postgresql", wait_s=0)
+        assert group.another_leads(0) == 2
+        assert group.sql(2, "SELECT sum(n) FROM t") == "3"
+
+
+@needs_postgresql
+@pytest.mark.long
+def test_a_former_leader_with_more_wal_does_not_replace_its_successor(tmp_path: Path) -> None:
+    with cluster(tmp_path) as group:
+        require_confirmation(group)
+        for host in group.hosts[1:]:
+            host.ask("stop", name="postgresql")
+        group.sql(
+            0, "SET synchronous_commit = local; INSERT INTO t SELECT generate_series(1, 9999)"
+        )
+        group.lose(0)
+        for host in group.hosts[1:]:
+            host.ask("start", name="postgresql", wait_s=0)
+        leader = group.another_leads(0)
+        group.until("it commits", lambda: group.sql(leader, "INSERT INTO t VALUES (2) RETURNING n"))
+
+        group.hosts[0] = group.boot(0)
+        group.run(1, "lease", "pin", GROUP, group.get_id(0))
+        group.until("its successor has stepped down", lambda: group.leader() != leader)
+        declined = group.root(0).service("postgresql") / "var/declined-term"
+        group.until("it has decided", lambda: group.leader() == 0 or declined.exists())
+        assert group.leader() is None
+        group.run(1, "lease", "pin", GROUP, "--none")
+        assert group.sql(group.another_leads(0), "SELECT sum(n) FROM t") == "3"
+
+
+@needs_postgresql
+@pytest.mark.long
+def test_an_operator_can_promote_the_last_follower(tmp_path: Path) -> None:
+    with cluster(tmp_path) as group:
+        require_confirmation(group)
+        group.hosts[1].ask("stop", name="postgresql")
+        group.lose(0)
+        group.until("it refuses", lambda: "accept-data-loss" in group.read_log(2, "reconfigure"))
+        (group.root(2).service("postgresql") / "var/accept-data-loss").touch()
+        assert group.another_leads(0) == 2
 
 
 @needs_postgresql

@@ -2,6 +2,8 @@
 SET log_statement = 'none';
 SET log_min_duration_statement = -1;
 SET log_min_error_statement = 'panic';
+SET synchronous_commit = local; -- no follower can connect before its account exists
+SET default_transaction_read_only = off;
 SELECT pg_advisory_lock(1); -- the post-run and reconfigure hooks may run concurrently
 {{#if cfg.superuser_password}}
 ALTER ROLE postgres PASSWORD '{{strReplace cfg.superuser_password "'" "''"}}';

@@ -1,0 +1,145 @@
+# The functions with which the hooks follow a leader and promote a follower.
+#
+# A synchronous commit is on the leader and on W followers. If at most W members do not respond,
+# one of the others therefore has every such commit. A follower is promoted only after these others
+# have stopped receiving from the former leader, and it has caught up with all of them.
+config={{sh pkg.svc_config_path}}
+var={{sh pkg.svc_var_path}}
+me={{sh sys.member_id}}
+role=$(cat "$config/role")
+read_leader() { grep -E '^(host|port)=' "$config/leader.conf" | paste -sd ' '; }
+leader=$(read_leader)
+export PGSERVICEFILE="$config/leader.conf" PGDATABASE=postgres PGCONNECT_TIMEOUT=2
+cd {{sh pkg.svc_data_path}}/pgdata
+
+sql() { psql -XAtq -v ON_ERROR_STOP=1 -h /proc/self/cwd -p {{sh cfg.port}} -U postgres "$@"; }
+is_true() { [ "$(sql -c "SELECT $1")" = t ]; }
+is_up() { pg_isready -q -h /proc/self/cwd -p {{sh cfg.port}} -U postgres; }
+ask() { psql -XAtw -F ' ' "service=leader target_session_attrs=any $1" -c "$2" 2>/dev/null; }
+
+# Repeat a command for up to $1 seconds, until it succeeds.
+retry() {
+  deadline=$(($(date +%s) + $1))
+  shift
+  until "$@"; do
+    [ "$(date +%s)" -lt "$deadline" ] || return 1
+    sleep 0.2
+  done
+}
+
+# Print W, which is 0 for asynchronous replication.
+count_confirmations() {
+  postgres -C synchronous_standby_names -D . -c config_file="$config/postgresql.conf" |
+    sed -E 's/^ *$/0/; t; s/^ *(any|first)? *([0-9]+) *\(.*/\2/I; t; s/.*/1/'
+}
+
+# Replace the parameters that depend on the role. A new primary_conninfo ends the current stream.
+set_parameters() {
+  printf '%s\n' "$@" >"$var/role.conf.$$"
+  mv "$var/role.conf.$$" "$var/role.conf"
+  is_true "pg_reload_conf()"
+}
+
+replicate_from() {
+  set_parameters "primary_conninfo = 'service=leader $1'" "wal_retrieve_retry_interval = 1s" "${2:-}"
+}
+
+# An idle sender is asked for a message after half of wal_receiver_timeout.
+receiver="SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming' AND (
+  last_msg_receipt_time > now() - nullif(current_setting('wal_receiver_timeout'), '0')::interval) IS NOT FALSE"
+sender="format('host=%s port=%s', sender_host, sender_port)"
+is_receiving() { is_true "EXISTS ($receiver AND $sender = '$leader')"; }
+has_no_other_sender() { is_true "NOT EXISTS ($receiver AND $sender <> '$leader')"; }
+has_replayed_all() { is_true "'RecoveryRetrieveRetryInterval' IN (SELECT wait_event FROM pg_stat_activity)"; }
+has_switched() { has_replayed_all || is_receiving; }
+
+# A server that has diverged from the leader also streams briefly on each attempt. It is then on an
+# older timeline, or ahead of the leader.
+is_following() {
+  is_receiving || return 1
+  set -- $(sql -F ' ' -c "SELECT receive_start_tli, pg_last_wal_replay_lsn() FROM pg_stat_wal_receiver") \
+    $(ask replication=yes IDENTIFY_SYSTEM)
+  [ $# = 5 ] && [ "$1" = "$4" ] && is_true "'$2'::pg_lsn <= '$5'"
+}
+
+# Stop receiving from the former leader. stead.follows then tells the new one that this is done.
+switch_to_leader() {
+  ! is_true "current_setting('stead.follows', true) = '$me $leader'" || return 0
+  # A leader that steps down accepts writes until its server stops. Keep replicating them, but not
+  # for long, because the connection to a lost host also stays open.
+  retry 10 has_no_other_sender || true
+  replicate_from "$leader"
+  if retry 10 has_switched; then
+    replicate_from "$leader" "stead.follows = '$me $leader'"
+  fi
+}
+
+# WAL locations of different leaders are not comparable, so each leader first records its term in
+# a comment. A server's position is the last term that it has replayed, and then the location.
+term="coalesce(substring(shobj_description(to_regrole('replication'), 'pg_authid') FROM '^term (\d+)$')::bigint, 0)"
+position="$term * 1e20 + (pg_last_wal_replay_lsn() - '0/0')"
+
+record_term() {
+  sql <<SQL
+SET synchronous_commit = local;
+SET default_transaction_read_only = off;
+SELECT format('COMMENT ON ROLE replication IS ''term %s''', greatest($term + 1, ${LEADER_TERM:-0}))
+  WHERE to_regrole('replication') IS NOT NULL \gexec
+SQL
+}
+
+# A member that has left the group may have confirmed commits. It stays in ../replicas until this
+# server has everything that the leader has written.
+list_members() { grep . "$config/members" | cut -d ' ' -f 1 | sort; }
+list_replicas() { { list_members; cat ../replicas 2>/dev/null; } | sort -u; }
+save_replicas() { "$1" >../replicas.$$ && sync ../replicas.$$ && mv ../replicas.$$ ../replicas; }
+was_replicated() { [ -e ../replicas ] || [ -e backup_label.old ]; }
+
+update_replicas() {
+  [ -n "$(list_members)" ] && [ "$(list_members)" != "$(cat ../replicas 2>/dev/null)" ] || return 0
+  save_replicas list_replicas
+  written=$(ask "" "SELECT pg_current_wal_flush_lsn()") || return 0
+  if retry 1 is_true "NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= '$written'"; then
+    save_replicas list_members
+  fi
+}
+
+# Collect the positions of the other members, and fail if more than $1 of them are missing.
+collect_positions() {
+  positions=$(grep -v "^$me" "$config/members" | while read -r id host port; do
+    [ -n "$id" ] || continue
+    ask "host=$host port=$port" "SELECT $position, 'host=$host port=$port'
+      WHERE pg_is_in_recovery() AND current_setting('stead.follows', true) = '$id $leader'" &
+  done | sort -n)
+  missing=$(($(list_replicas | grep -cv "$me") - $(echo "$positions" | grep -c host=)))
+  [ "$missing" -le "$1" ] || ! was_replicated || [ -e "$var/accept-data-loss" ]
+}
+
+catch_up() {
+  # Wait briefly for all members, because one that is left out may be ahead and then cannot follow.
+  if ! retry 4 collect_positions 0 && ! retry 10 collect_positions "$1"; then
+    echo "error: this server is not promoted, because $missing members that may have confirmed commits did not respond"
+    echo "  next: start them. If their data is permanently lost, run: touch $var/accept-data-loss"
+    return 1
+  fi
+  set -- $(echo "$positions" | tail -n 1)
+  [ $# != 0 ] && ! is_true "$position >= $1" || return 0
+  replicate_from "$2 $3 target_session_attrs=any"
+  retry 15 is_true "$position >= $1" && return
+  echo "error: this server is not promoted, because it could not catch up with the one at $2 $3"
+  echo "  next: wait until another member is elected"
+  # A starting service keeps its lease, so stop the server. The init hook reads this file.
+  echo "${LEADER_TERM:-0}" >"$var/declined-term"
+  pg_ctl stop -s -W -D .
+  return 1
+}
+
+promote() {
+  confirmations=$(count_confirmations)
+  if [ "$confirmations" != 0 ]; then
+    catch_up "$confirmations" || return
+    # No commit may precede the record of the term.
+    replicate_from "$leader" "default_transaction_read_only = on"
+  fi
+  [ "$(cat "$config/role")" = leader ] && is_true "pg_promote(true, 50)"
+}
