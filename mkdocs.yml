@@ -71,6 +71,7 @@ nav:
           - guides/export.md
       - Operate a fleet:
           - guides/ring.md
+          - guides/clusters.md
           - guides/lock.md
           - guides/depot.md
           - guides/aws.md

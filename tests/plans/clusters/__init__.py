@@ -1,0 +1,1 @@
+"""Clustered programs on real supervisors, each host in its own network namespace."""

@@ -1,0 +1,122 @@
+"""The clustered plans keep one cluster and every acknowledged write through changes and faults."""
+
+import shutil
+
+import pytest
+
+from tests.e2e.namespaces import possible
+from tests.plans.clusters.lab import start_cluster
+from tests.plans.clusters.programs import Etcd, PostgreSQL, RabbitMQ
+
+pytestmark = [
+    pytest.mark.network,
+    pytest.mark.timeout(1800),
+    pytest.mark.skipif(bool(why := possible()), reason=why),
+]
+
+
+def roll_out(lab, release, code=0):
+    lab.run("rollout", "start", lab.group, f"--release={release}", "--wait=280", code=code)
+    lab.until(
+        "the rollout is over",
+        lambda: not lab.hosts[0].ask("deploy status", group=lab.group)["open"],
+    )
+
+
+def update(lab):
+    release = lab.install_release(2030)
+    roll_out(lab, release)
+    assert {lab.row(number)["release"] for number in lab.hosts} == {release}
+
+
+def release_a_crash(lab):
+    before = {number: lab.row(number) for number in lab.hosts}
+    roll_out(lab, lab.install_release(2031, "#!/bin/sh\nexit 1\n"), code=11)
+    assert all(lab.row(number)["release"] == row["release"] for number, row in before.items())
+    assert sum(lab.row(number)["pid"] != row["pid"] for number, row in before.items()) == 1
+
+
+def change_secrets(lab):
+    lab.password = "second"
+    for key in lab.program.secrets:
+        lab.set_secret(key)
+
+
+def copy_leader_if_diverged(lab, number):
+    """Follow PostgreSQL's README for a former leader that has unconfirmed changes."""
+    if lab.program is not PostgreSQL:
+        return
+    offset = len(lab.read_log(number, "post-run"))
+
+    def has_diverged():
+        return "not replicating" in lab.read_log(number, "post-run")[offset:]
+
+    lab.until("the member has started", lambda: lab.is_healthy(number) or has_diverged())
+    if not lab.is_healthy(number):
+        lab.run("svc", "stop", lab.name, on=number)
+        shutil.rmtree(lab.root(number).service(lab.name) / "data/pgdata")
+        lab.run("svc", "start", lab.name, on=number)
+
+
+def lose_leader(lab):
+    leader = lab.find_leader()
+    lab.crash(leader)
+    lab.wait_for_writes()
+    lab.boot(leader)
+    copy_leader_if_diverged(lab, leader)
+
+
+def cut_off_leader(lab):
+    leader = lab.find_leader()
+    lab.network.part([leader])
+    lab.until_all("notice the partition", lambda number: not lab.sees_all_hosts(number))
+    lab.wait_for_writes()
+    lab.network.heal()
+    lab.until_all("know each other", lab.sees_all_hosts)
+    copy_leader_if_diverged(lab, leader)
+
+
+def replace_host(lab):
+    lab.crash(0)
+    lab.run("ring", "depart", "h0")
+    lab.add_host(3)
+    lab.install_release(2030)
+    lab.run("config", "secret-readers", lab.group, "--add=h3")
+    lab.load(3)
+
+
+def restart_all(lab):
+    token = lab.run("sup", "token", "create", "--role=operate")
+    lab.run("--on", "all", "svc", "restart", lab.name, STEAD_SUP_TOKEN=token)
+
+
+def crash_all(lab):
+    numbers, leader = list(lab.hosts), lab.find_leader()
+    for number in numbers:
+        lab.crash(number)
+    for number in numbers:
+        lab.boot(number)
+    lab.wait_for_writes()
+    copy_leader_if_diverged(lab, leader)
+
+
+@pytest.mark.parametrize("program", [Etcd, RabbitMQ, PostgreSQL], ids=lambda program: program.name)
+def test_a_cluster_keeps_its_writes(program, tmp_path):
+    with start_cluster(program, tmp_path) as lab:
+
+        def count_starts(step):
+            """Run a step, and return how often each member was started, in ascending order."""
+            before = lab.count_starts()
+            step(lab)
+            lab.verify()
+            print(f"{step.__name__}: all {len(lab.acknowledged)} writes are stored")
+            return sorted(total - before.get(n, 0) for n, total in lab.count_starts().items())
+
+        assert count_starts(update) == [1, 1, 1]
+        assert count_starts(release_a_crash)[:2] == [0, 0]
+        assert count_starts(change_secrets) == [0, 0, 0]
+        assert count_starts(lose_leader)[:2] == [0, 0]
+        assert count_starts(cut_off_leader)[:2] == [0, 0]
+        assert count_starts(replace_host)[:2] == [0, 0]
+        assert count_starts(restart_all) == [1, 1, 1]
+        count_starts(crash_all)
