@@ -152,15 +152,19 @@ class RollbackChecker:
     def __init__(self, fleet: Fleet) -> None:
         self._fleet = fleet
         self._healthy: set[tuple[Kind, int]] = set()
-        self._previous: dict[str, dict[Kind, int]] = {}
+        self._previous: dict[str, Process] = {}
         fleet.on_start.append(self._check_start)
 
     def _check_start(self, process: Process) -> None:
         if process.service != "web" or process.config["password"] == WRONG_PASSWORD:
             return
         numbers = read_numbers(process)
-        previous, self._previous[process.host] = self._previous.get(process.host, numbers), numbers
-        is_rollback_only = all(numbers[kind] <= previous[kind] for kind in Kind)
+        last, self._previous[process.host] = self._previous.get(process.host, process), process
+        previous = read_numbers(last)
+        # Without a failure, a lower number can be a concurrent change that has just arrived.
+        is_rollback_only = last.config["crash"] and all(
+            numbers[kind] <= previous[kind] for kind in Kind
+        )
         has_healthy_parts = self._healthy >= set(numbers.items())
         for kind in (Kind.RELEASE, Kind.CONFIGURATION):
             # Two configurations can have the same `word`, and differ only in whether they crash.

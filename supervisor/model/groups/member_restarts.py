@@ -55,7 +55,8 @@ def list_absent(spec: ServiceSpec, census: Census, *, awaits_reboots: bool) -> l
 
 
 def _has_shut_down(member: GroupMember) -> bool:
-    return member.host_health is MemberHealth.DEPARTED and member.state == ServiceState.DOWN
+    is_off = member.host_health is MemberHealth.DEPARTED and not member.is_removed
+    return is_off and member.state == ServiceState.DOWN
 
 
 def assume_returned(census: Census, absent: Iterable[GroupMember]) -> Census:

@@ -7,7 +7,6 @@ from typing import Final
 
 from steadlib.errors import SteadError
 from supervisor.base import clock
-from supervisor.gossip.record_types import departed_key
 from supervisor.model.groups import member_restarts
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.template_rendering.core.membership import list_member_keys
@@ -79,7 +78,6 @@ class RestartDelay:
         # A service that connects to `svc.first` needs another one now, as with a bind.
         awaits_reboots = not prepared.templates.may_read("svc", "first")
         absent = member_restarts.list_absent(service.spec, census, awaits_reboots=awaits_reboots)
-        absent = [member for member in absent if not self._is_removed(member)]
         if applied is not None:  # Some hosts may have been absent since before the process started.
             listed = {member_id for _, member_id in list_member_keys(applied.membership)}
             absent = [member for member in absent if member.sys.member_id in listed]
@@ -96,7 +94,3 @@ class RestartDelay:
         paths, digests = prepared.templates.membership_paths, service.records.current.run.applied
         is_unchanged = all(assumed.digests[path] == digests.get(path) for path in paths)
         return absent[0] if is_unchanged else None
-
-    def _is_removed(self, member: GroupMember) -> bool:
-        key = departed_key(bytes.fromhex(member.sys.member_id))
-        return self._service.host.records.get(key) is not None
