@@ -149,8 +149,8 @@ class RegressionChecker:
 class RollbackChecker:
     """Checks that a host returns only to a release or configuration that has been healthy."""
 
-    def __init__(self, fleet: Fleet) -> None:
-        self._fleet = fleet
+    def __init__(self, fleet: Fleet, *, is_rolling: bool) -> None:
+        self._fleet, self._is_rolling = fleet, is_rolling
         self._healthy: set[tuple[Kind, int]] = set()
         self._previous: dict[str, Process] = {}
         fleet.on_start.append(self._check_start)
@@ -161,10 +161,9 @@ class RollbackChecker:
         numbers = read_numbers(process)
         last, self._previous[process.host] = self._previous.get(process.host, process), process
         previous = read_numbers(last)
-        # Without a failure, a lower number can be a concurrent change that has just arrived.
-        is_rollback_only = last.config["crash"] and all(
-            numbers[kind] <= previous[kind] for kind in Kind
-        )
+        # Without rollouts, a lower number can be a concurrent change that has just arrived.
+        may_be_rollback = self._is_rolling or last.config["crash"]
+        is_rollback_only = may_be_rollback and all(numbers[kind] <= previous[kind] for kind in Kind)
         has_healthy_parts = self._healthy >= set(numbers.items())
         for kind in (Kind.RELEASE, Kind.CONFIGURATION):
             # Two configurations can have the same `word`, and differ only in whether they crash.

@@ -108,7 +108,7 @@ class Scenario:
         self.budget = BudgetChecker(fleet, setup.max_unavailable if setup.is_rolling else inf)
         self.regressions = RegressionChecker(fleet)
         PackageChecker(fleet)
-        RollbackChecker(fleet)
+        RollbackChecker(fleet, is_rolling=setup.is_rolling)
 
     def run(self) -> None:
         self.fleet.note("scenario", str(self.setup))
