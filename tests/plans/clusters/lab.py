@@ -29,17 +29,20 @@ RING_KEY = generate_ring_key("prod", "20260101000000")
 DEADLINE_S = 240  # One step can include several elections or restarts.
 
 
-def build_packages(name, workshop):
-    """Return the archives of a plan's dependency and of the plan itself."""
+def build_packages(name, workshop, root):
+    """Return the archives of a plan's cached dependency and of the plan, built under `root`."""
+    plan = PROJECT / "plans" / name
+    options = {"environ": dict(os.environ), "formats": (PackageFormat.STEAD,), "compression": 1}
 
-    def build(directory):
-        options = {"environ": dict(os.environ), "formats": (PackageFormat.STEAD,), "compression": 1}
-        workshop.build(PROJECT / "plans" / name, **options)
-        for archive in workshop.root.artifacts.glob("*.hart"):
-            shutil.copy(archive, directory)
+    def build_dependency(directory):
+        workshop.build(plan, root=root, **options)
+        shutil.copy(*root.artifacts.glob("acme-conda-*.hart"), directory)
 
-    inputs = (f"plans/{name}", "builder", "hart")
-    return sorted(build_once("clusters", lambda: [hash_files(PROJECT, *inputs)], build).iterdir())
+    inputs = (f"plans/{name}/conda.lock", "builder/conda")
+    cached = build_once("clusters", lambda: [hash_files(PROJECT, *inputs)], build_dependency)
+    (dependency,) = cached.iterdir()
+    InstalledTree(root).install(dependency, workshop.keys.public)
+    return dependency, workshop.build(plan, root=root, **options).path
 
 
 class Lab:
@@ -49,7 +52,7 @@ class Lab:
         self.program, self.base, self.stack = program, base, stack
         self.name, self.group = program.name, f"{program.name}.default"
         self.workshop = Workshop(base)
-        self.archives = build_packages(self.name, self.workshop)
+        self.archives = build_packages(self.name, self.workshop, self.root(0))
         stack.enter_context(loopback_only())
         self.network = stack.enter_context(network(4))
         self.hosts, self.writers, self.cluster_ids = {}, [], set()
