@@ -90,6 +90,7 @@ def submit_config_change(
     request = structs.replace(
         request,
         operator_reason=message or "",
+        awaits_trial=True,
         dry_run=dry_run,
         wait_s=choose_wait(wait_s, no_wait=no_wait),
     )

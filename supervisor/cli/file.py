@@ -73,6 +73,7 @@ def file_upload(
             name=file_name,
             data=data,
             version=number,
+            awaits_trial=True,
             wait_s=choose_wait(wait_s, no_wait=no_wait),
         ),
     )

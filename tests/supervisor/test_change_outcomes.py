@@ -117,6 +117,14 @@ def test_the_same_situation_gives_the_same_exit_code(fleet, kind, strategy, plac
     assert codes == (dict.fromkeys(EXIT_CODES, 6) if is_refused else EXIT_CODES)
 
 
+@pytest.mark.parametrize("strategy", ["none", "rolling"])
+@pytest.mark.parametrize("kind", ["release", "configuration", "file", "secret"])
+def test_a_crash_soon_after_the_service_is_ready_fails_the_command(fleet, kind, strategy):
+    (member,) = start_group(fleet, 1, strategy)
+    fleet.world.after(7, lambda: member.exit("web", code=1))
+    assert make_change(kind, "right", member, member) == 11
+
+
 @pytest.mark.parametrize("is_locked", [False, True])
 @pytest.mark.parametrize("strategy", ["none", "rolling"])
 def test_a_wrong_secret_reaches_one_member_and_is_rolled_back(

@@ -49,7 +49,7 @@ from supervisor.api.commands.config_change import (
 )
 from supervisor.api.commands.deploy_view import resolve_config_group, wait_for_rollout
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.waiter import wait_for_change
+from supervisor.api.commands.waiter import include_trial, wait_for_change
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
@@ -267,7 +267,7 @@ async def apply_change(
         rollout = None
         if is_new and document.uses_rollout:
             rollout = await roll_out(host, edit, document, policy, say)
-    result = await _wait_for_members(host, edit, rollout, result, request.wait_s, say)
+    result = await _wait_for_members(host, edit, rollout, result, request, say)
     refuse_overwritten(host, edit, document)
     return result
 
@@ -299,10 +299,11 @@ async def _wait_for_members(
     edit: ConfigEdit,
     rollout: Rollout | None,
     result: ConfigResult,
-    wait_s: float,
+    request: ConfigChange,
     say: ProgressCallback,
 ) -> ConfigResult:
     """Add the rollout's status to the result or, without a rollout, the members' reports."""
+    wait_s = request.wait_s
     if rollout is not None:
         rollout_wait_s = 0 if rollout.mode is Mode.PAUSED else wait_s
         rollout_status = await wait_for_config_rollout(host, edit, rollout, rollout_wait_s, say)
@@ -314,7 +315,11 @@ async def _wait_for_members(
                 "a service starts"
             )
         observe = partial(observe_config, host, edit.group, result.version)
-        tally = (await wait_for_change(host, observe, wait_s, say)).tally
+        is_harmless = {effect.effect for effect in result.effects} == {FileAction.NOTHING}
+        observe_outcome = (
+            include_trial(observe) if request.awaits_trial and not is_harmless else observe
+        )
+        tally = (await wait_for_change(host, observe_outcome, wait_s, say)).tally
         return structs.replace(
             result,
             hosts=tally.host_count,

@@ -25,7 +25,7 @@ from steadlib.errors import ConflictError, NotFoundError
 from supervisor.api.commands.config import format_author, list_local_services
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.waiter import wait_for_change
+from supervisor.api.commands.waiter import include_trial, wait_for_change
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
@@ -98,6 +98,8 @@ async def upload(host: Host, request: UploadFile, say: ProgressCallback) -> Uplo
     result = UploadResult(str(group), name, record.version.major, len(data), changed=True)
     if request.wait_s > 0:
         observe = watch_file(host, group, name, result.version, is_new=True)
+        if request.awaits_trial and may_run_hook(host, group):
+            observe = include_trial(observe)
         outcome = await wait_for_change(host, observe, request.wait_s, say)
         result = replace(result, hosts=len(outcome.tally.rendered), awaited_members=[])
     return result
@@ -155,6 +157,12 @@ def describe_rejection_outcome(revision: int, current_file: RingFile | None) -> 
     if current_file.reverted_revision == revision:
         return f"the previous file was restored as version {current_file.revision}"
     return f"the file was replaced by version {current_file.revision}"
+
+
+def may_run_hook(host: Host, group: ServiceGroup) -> bool:
+    """Return False if this host knows that the group's release has no `file-updated` hook."""
+    releases = (service.run.prepared for service in list_local_services(host, group))
+    return all(release is None or "file-updated" in release.templates.hooks for release in releases)
 
 
 def report_local_effect(host: Host, group: ServiceGroup, say: ProgressCallback) -> None:

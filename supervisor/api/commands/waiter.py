@@ -3,19 +3,42 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from typing import Final
+
+from msgspec.structs import replace
 
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
+from supervisor.model.lifecycle.events import TRIAL_S
 
 # The time allowed between a member reporting a failure and its rollback arriving. It covers one
 # disk write and one round of gossip.
 ROLLBACK_WAIT_S: Final = 3.0
 POLL_S: Final = 1.0  # An outcome can also change because time passes.
 QUIET_WAIT_S: Final = 3.0  # How long a command waits before it reports what it is waiting for.
+
+
+def include_trial(observe: Callable[[], ChangeOutcome]) -> Callable[[], ChangeOutcome]:
+    """Keep an applied change pending for as long as a crash would roll it back."""
+    applied_at = inf
+
+    def observe_trial() -> ChangeOutcome:
+        nonlocal applied_at
+        outcome, now = observe(), clock.now()
+        if outcome.state is not ChangeState.APPLIED or not outcome.tally.rendered:
+            applied_at = inf
+            return outcome
+        applied_at = min(applied_at, now)
+        if now - applied_at >= TRIAL_S:
+            return outcome
+        reason = f"{outcome.reason}; watching for failures for {TRIAL_S:g} s"
+        return replace(outcome, state=ChangeState.PENDING, reason=reason)
+
+    return observe_trial
 
 
 async def wait_for_change(

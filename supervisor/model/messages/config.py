@@ -128,6 +128,7 @@ class ConfigChange(GroupRequest[ConfigResult], kw_only=True):
     operator_reason: str = field(name="why", default="")
     dry_run: bool = False
     wait_s: Duration = COMMAND_WAIT_S
+    awaits_trial: bool = False  # Whether to also wait while a crash would roll the change back.
     policy: dict[str, object] | None = None  # Rollout options in the format of a spec file.
 
 

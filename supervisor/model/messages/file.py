@@ -41,6 +41,7 @@ class UploadFile(GroupRequest[UploadResult], tag="file upload"):
     data: bytes
     version: Revision | None = None
     wait_s: Duration = COMMAND_WAIT_S
+    awaits_trial: bool = False  # Whether to also wait while a crash would roll the change back.
 
 
 class ListFiles(GroupRequest[FileList], tag="file list"):
