@@ -271,13 +271,13 @@ def iter_reasons(row: ServiceRow) -> Iterator[str]:
     if old_instance := row.earlier:
         yield f"old instance: process {old_instance.pid} {old_instance.reason}"
     if row.quarantined:
-        yield f"quarantine: {row.update or row.quarantined}"
+        yield f"quarantine: {row.quarantine_reason or row.update or row.quarantined}"
     if row.spec_error and row.state != INVALID_SPEC:
         yield f"spec: {row.spec_error}"
     if row.degraded:
         yield f"degraded: {row.degraded}"
     yield from list_notices(row)
-    if not row.quarantined:
+    if not row.quarantined or row.available not in (None, row.quarantined):
         if row.held_back:
             yield f"update held back: {row.held_back}"
         elif row.available:
@@ -364,7 +364,7 @@ TERMINAL_ONLY_FIELDS: Final = frozenset(
     {"last_lines", "next", "earlier", "summary", "as_root", "restarts_after_failures"}
 )
 # Display names for fields. The JSON keys are not affected.
-FIELD_LABELS: Final = {"less": "unavailable limits"}
+FIELD_LABELS: Final = {"less": "unavailable limits", "quarantine_reason": "quarantine"}
 # The fields whose values are lists that are shown with one item per line.
 MULTILINE_FIELDS: Final = ("hooks", "load_balancers", "processes", "runs", "decisions")
 DECISIONS_SHOWN: Final = 6  # The number of recent decisions to show.
@@ -401,6 +401,8 @@ def _select_detail_fields(row: ServiceRow, now: float) -> dict[str, Any]:
     }
     if fields.get("update") == row.held_back:  # Do not repeat a reason from the heading.
         fields.pop("update", None)
+    if row.quarantine_reason in (row.update, row.held_back):
+        fields.pop("quarantine_reason", None)
     nested_fields = format_nested_fields(row, now, runs=slice(-RUNS_SHOWN, None))
     fields |= {key: items for key, items in nested_fields.items() if items}
     fields = {FIELD_LABELS.get(key, key): value for key, value in fields.items()}

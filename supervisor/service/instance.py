@@ -623,6 +623,15 @@ class Service:
         ]
 
     @property
+    def are_all_processes_working(self) -> bool:
+        """Whether all long-running processes serve, and none is merely between two crashes."""
+        workers = [process.machine for process in self.processes.values() if process.job is None]
+        return all(
+            machine.serving and (machine.passed_trial or not machine.consecutive_failures)
+            for machine in (self.machine, *workers)
+        )
+
+    @property
     def are_extra_processes_down(self) -> bool:
         return all(process.is_down for process in self.processes.values())
 

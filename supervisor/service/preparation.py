@@ -102,6 +102,7 @@ class Preparation(ServicePart):
                 self.blocked_reason = str(reported_error)
                 self.is_waiting = is_waiting
                 service.configuration.record_render_error(reported_error)
+                service.secret_trial.on_blocked_start(reported_error)
                 service.post_result(
                     work_number,
                     Event.BLOCKED,

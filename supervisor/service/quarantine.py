@@ -14,20 +14,21 @@ from supervisor.service.interfaces import ServicePort
 class Quarantine:
     release: Ident
     description: str
+    has_failed: bool = True  # False if an operator has chosen to leave the release.
 
 
 def list_quarantines(service: ServicePort) -> list[Quarantine]:
     """Return the releases that the service must not update to, starting with the latest failure."""
     group_entries = service.host.rollout_driver.list_quarantined(service.spec.service_group)
-    descriptions = {
-        release: f"{release} is quarantined: {reason}"
-        for release, reason in reversed(group_entries)
+    quarantines = {
+        release: Quarantine(release, f"{release} is quarantined: {reason}", has_failed)
+        for release, reason, has_failed in reversed(group_entries)
     }
     choice = service.records.current.choice
     if choice is not None and (failed := choice.quarantined) is not None:
         description = service.records.update_message or f"{failed} failed on this host"
-        descriptions = {failed: description, **descriptions}
-    return [Quarantine(*entry) for entry in descriptions.items()]
+        quarantines = {failed: Quarantine(failed, description), **quarantines}
+    return list(quarantines.values())
 
 
 def find_current_quarantine(service: ServicePort) -> Quarantine | None:
@@ -38,7 +39,7 @@ def find_current_quarantine(service: ServicePort) -> Quarantine | None:
     for quarantine in list_quarantines(service):
         release = quarantine.release
         is_offered = release == find_available_update(service.spec, choice, head)
-        if (
+        if quarantine.has_failed and (
             is_offered
             or release == choice.quarantined
             or ident_key(release) > ident_key(choice.release)

@@ -80,12 +80,13 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
         lock=list_lock_notices(service) or UNSET,
         channel=spec.channel,
         strategy=str(spec.strategy),
-        update=quarantine.description if quarantine else service.records.update_message or None,
+        update=service.records.update_message or None,
         available=find_available_release(service),
         on_trial=str(choice.release)
         if choice is not None and choice.fallback_release is not None
         else None,
         quarantined=str(quarantine.release) if quarantine else None,
+        quarantine_reason=quarantine.description if quarantine else UNSET,
         load_balancers=service.registration.build_status_rows(),
         awaits=service.registration.wait_reason or UNSET,
         binds=[str(bind) for bind in spec.binds],

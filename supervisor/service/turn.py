@@ -21,6 +21,7 @@ from supervisor.service.interfaces import ServicePart, ServicePort
 POLL_S: Final = 0.5  # The interval between decisions while this member wants or holds a turn.
 # A reservation must last until the shutdown reaches the service. It expires if no reboot follows.
 RESERVATION_S: Final = STOP_ALL_TIMEOUT_S + 30.0
+REBOOT_CAUSE: Final = "the host is about to reboot"
 
 
 class Turn(ServicePart):
@@ -33,8 +34,7 @@ class Turn(ServicePart):
         self._state = TurnState(report=TurnReport(record.turn_round, step), began_at=clock.now())
         self._cause = ""  # The reason why the service wants a turn, or "" if it wants none.
         self._failover_since = inf
-        self._reserved_until = -inf
-        self._reservation_cause = ""
+        self._reserved_until: dict[str, float] = {}  # By cause.
         self._created_at = self._reason_changed_at = clock.now()
         self._members: tuple[GroupMember, ...] = ()  # The group at the last decision.
         self._poll_task: asyncio.Task[None] | None = None
@@ -46,7 +46,18 @@ class Turn(ServicePart):
     @property
     def is_reserved(self) -> bool:
         """Whether the service wants or holds a turn for a reboot or an operator's restart."""
-        return clock.now() < self._reserved_until
+        return bool(self._reservation_cause)
+
+    @property
+    def _reservation_cause(self) -> str:
+        causes = (cause for cause, until in self._reserved_until.items() if clock.now() < until)
+        return next(causes, "")
+
+    @property
+    def is_group_mostly_down(self) -> bool:
+        host = self._service.host
+        members = host.sync.render_census.members(self._service.spec.service_group)
+        return turns.are_most_others_down(members, host.sys.member_id)
 
     @property
     def wait_reason(self) -> str:
@@ -83,20 +94,19 @@ class Turn(ServicePart):
             self._cause = ""
             self._decide()
 
-    def reserve(self, cause: str = "the host is about to reboot") -> bool:
+    def reserve(self, cause: str = REBOOT_CAUSE) -> bool:
         """Request a turn for a reboot or a restart, and return whether the service may stop now.
 
         The turn is kept while the service continues to run, and is still held after the reboot.
         """
         if not self._carries_load and self.report.step not in HELD_STEPS:
             return True
-        self._reserved_until = clock.now() + RESERVATION_S
-        self._reservation_cause = cause
+        self._reserved_until[cause] = clock.now() + RESERVATION_S
         self._update()
         return self.report.step in HELD_STEPS
 
-    def cancel_reservation(self) -> None:
-        self._reserved_until = -inf
+    def cancel_reservation(self, cause: str = REBOOT_CAUSE) -> None:
+        self._reserved_until.pop(cause, None)
         self._update()
 
     def find_rollout_blocker(self) -> str:
@@ -138,7 +148,8 @@ class Turn(ServicePart):
     def _update(self) -> None:
         """Decide again, and have a waiting service apply its change if it may."""
         self._decide()
-        if self._cause and self._may_restart:
+        may_write_files = self._service.files.wants_turn and self.is_group_mostly_down
+        if self._cause and (self._may_restart or may_write_files):
             self._service.queue_rerender()
 
     def _decide(self) -> None:

@@ -17,8 +17,9 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import packages, settings
 from stead.project.steps.build import Builder
 from steadlib.cli.console import warn
-from steadlib.errors import ServiceError, SteadError
+from steadlib.errors import ErrorCode, ServiceError, SteadError
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService
+from supervisor.model.verdict import is_serving
 
 READY_TIMEOUT_S = 300
 DATABASE_URL_KEY = "env.DATABASE_URL"
@@ -220,11 +221,29 @@ def provide_database_url(hosts: Hosts, host: Host, taken_ports: set[int]) -> Non
                 )
                 return
     url = format_database_url(password, server_address)
-    settings.store_secret(
-        hosts, host, project.group, DATABASE_URL_KEY, url, wait=bool(hosts.running)
-    )
-    hosts.update_record(database=database_id)
+    if store_database_url(hosts, host, url):
+        hosts.update_record(database=database_id)
     host.say("set DATABASE_URL to the PostgreSQL server on this host")
+
+
+def store_database_url(hosts: Hosts, host: Host, url: str) -> bool:
+    """Store DATABASE_URL, and return False if some hosts may still need the former one.
+
+    An application that was already failing does not stop the deployment, which may repair it.
+    """
+    rows = [app_host.services[hosts.project.service] for app_host in hosts.running]
+    try:
+        settings.store_secret(
+            hosts, host, hosts.project.group, DATABASE_URL_KEY, url, wait=bool(rows)
+        )
+    except SteadError as error:
+        if error.error_code == ErrorCode.CHANGE_UNCONFIRMED and error.data.get("pending") == 0:
+            return True  # All hosts have confirmed, except those that are too old to do so.
+        if error.error_code != ErrorCode.CHANGE_FAILED or all(map(is_serving, rows)):
+            raise
+        warn(f"{error}; continuing, because the application was already failing")
+        return False
+    return True
 
 
 def format_database_url(password: str, address: str) -> str:

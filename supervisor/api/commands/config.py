@@ -314,7 +314,7 @@ async def _wait_for_members(
                 f"no service is running in {edit.group}; the configuration will be validated when "
                 "a service starts"
             )
-        observe = partial(observe_config, host, edit.group, result.version)
+        observe = partial(observe_edit, host, edit, result.version)
         is_harmless = {effect.effect for effect in result.effects} == {FileAction.NOTHING}
         observe_outcome = (
             include_trial(observe) if request.awaits_trial and not is_harmless else observe
@@ -808,6 +808,16 @@ def prepare_installed_release(host: Host, spec: ServiceSpec) -> PreparedRelease:
     return prepare_release(host, spec, host.installed_packages.get(spec.ident))
 
 
+def observe_edit(host: Host, edit: ConfigEdit, version: int) -> ChangeOutcome:
+    """Return the outcome of a version, or of a successor that also has the requested values."""
+    outcome = observe_config(host, edit.group, version)
+    if outcome.state is ChangeState.SUPERSEDED:
+        latest = host.proposer.latest_config(edit.group)
+        if latest is not None and contains_edit(latest, edit):
+            return observe_config(host, edit.group, latest.version)
+    return outcome
+
+
 def observe_config(host: Host, group: ServiceGroup, version: int) -> ChangeOutcome:
     """Return the outcome of a version that is applied without a rollout."""
     tally = acknowledgements.tally_acknowledgements(host.census.members(group), version)
@@ -829,6 +839,9 @@ def observe_config(host: Host, group: ServiceGroup, version: int) -> ChangeOutco
         reason, hint = f"{tally}; it was not rolled back", f"{undo}apply a corrected configuration"
     elif tally.superseded and host.group_configs.current_version(group) <= version:
         state = ChangeState.PENDING  # The newer version may be a rollback that has yet to arrive.
+    elif tally.superseded:
+        state = ChangeState.SUPERSEDED
+        reason = f"was replaced by version {host.group_configs.current_version(group)}"
     data = {"version": version, "accepted": len(tally.accepted), "rendered": len(tally.rendered)}
     subject = f"configuration {version} of {group}"
     return ChangeOutcome(state, subject, reason, hint, tally, CONFIG_CODES, data)

@@ -70,7 +70,12 @@ from supervisor.model.messages.config import (
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.secrets.certificate_hosts import get_allowed_readers, may_read
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.ring.admission.secret_permits import encode_rules, read_rules_text, rules_key
+from supervisor.ring.admission.secret_permits import (
+    encode_rules,
+    keeps_readers_in_rollback,
+    read_rules_text,
+    rules_key,
+)
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lookup import find_member
 from supervisor.ring.permit_secret import ensure_permit_secret
@@ -185,6 +190,8 @@ async def store_value(
         secret = dataclasses.replace(secret, at=clock.wall())  # The client's clock may be wrong.
     if allows_rollback:
         secret = secret.with_fallback(choose_fallback(host, group, name))
+        if not keeps_readers_in_rollback(host.records, group, secret):
+            secret = secret.without_history()
     if excluded := [key for key in secret.readers if not may_read(host.records, group, name, key)]:
         raise ConflictError(
             f"secret {name} of {group}",
@@ -223,9 +230,15 @@ def choose_fallback(host: Host, group: str, name: str) -> sealed.SealedSecret | 
         return None
     if secret is None:
         return None
-    good_stamps = secret_reports.list_good_stamps(host.census, f"{group}/{name}")
-    if secret.at not in good_stamps and secret.fallback and secret.fallback.at in good_stamps:
-        secret = secret.fallback  # The current value has not worked anywhere yet.
+    location = f"{group}/{name}"
+    good_stamps = secret_reports.list_good_stamps(host.census, location)
+    if secret.at not in good_stamps:  # The current value has not worked anywhere yet.
+        if secret.fallback and secret.fallback.at in good_stamps:
+            secret = secret.fallback
+        elif secret_reports.has_failed(host.census, location, secret.at):
+            return None
+    if secret.is_exposed:
+        return None
     # A host that was removed without a new data key could publish this value at any time.
     if secret.endorsement and removed_readers.get_removed_readers(host.records, group):
         return None
@@ -351,7 +364,8 @@ def observe_secret(host: Host, location: str, stamp: float, reader_ids: set[str]
     elif tally.failed:
         reason = f"{tally}; it was not rolled back"
         hint = f"store a working value: stead config apply --secret {group} {name}"
-    return ChangeOutcome(state, f"secret {name} of {group}", reason, hint, tally)
+    data = {"pending": len(tally.pending)}
+    return ChangeOutcome(state, f"secret {name} of {group}", reason, hint, tally, data=data)
 
 
 def get_revision(host: Host, group: str, name: str) -> int:
@@ -435,10 +449,11 @@ async def _update_readers(
         if (add or remove) and _is_changeable(host, group, name, secret, remove):
             added = [key for key in add if may_read(host.records, group, name, key)]
             updated = sealed.change_readers(secret, group, name, own_key, add=added, remove=remove)
-            if updated.readers.keys() != secret.readers.keys():
-                changed[name] = updated
             if set(remove) & secret.readers.keys():
                 exposed.append(name)
+                updated = dataclasses.replace(updated, is_exposed=True)
+            if updated.readers.keys() != secret.readers.keys():
+                changed[name] = updated
             secret = updated
         rows.append(
             StoredSecret(

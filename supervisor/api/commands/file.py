@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
+from math import inf
 
 from msgspec.structs import replace
 
@@ -25,10 +26,11 @@ from steadlib.errors import ConflictError, NotFoundError
 from supervisor.api.commands.config import format_author, list_local_services
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.waiter import include_trial, wait_for_change
+from supervisor.api.commands.waiter import ROLLBACK_WAIT_S, include_trial, wait_for_change
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
+from supervisor.gossip.concurrency.versions import read_current
 from supervisor.model.groups import file_reports
 from supervisor.model.groups.change_outcome import (
     ChangeOutcome,
@@ -111,6 +113,19 @@ def watch_file(
     """Return a function that observes the outcome of a file's revision."""
     awaited_ids = {member.sys.member_id for member in host.census.serving_members(group)}
     rejections: dict[str, str] = {}  # A member's report on the restored file replaces its reason.
+    removed_at = inf
+
+    def judge_removal() -> ChangeState:
+        """Tell an operator's removal from the rollback of a new file, which is no request."""
+        nonlocal removed_at
+        removed_at = min(removed_at, clock.now())
+        removal = read_current(host.records, make_file_key(group, name))
+        if removal is not None and removal.known_lineage is not None:
+            is_requested = removal.revision in removal.known_lineage.seen.values()
+            return ChangeState.SUPERSEDED if is_requested else ChangeState.ROLLED_BACK
+        # The lineage arrives separately. A rollback in a locked ring has none.
+        is_recent = clock.now() - removed_at < ROLLBACK_WAIT_S
+        return ChangeState.PENDING if is_recent else ChangeState.ROLLED_BACK
 
     def observe() -> ChangeOutcome:
         members = [
@@ -126,7 +141,9 @@ def watch_file(
         if rejections or current_revision > revision:
             files, _ = host.group_files.files(group)
             current = next((file for file in files if file.name == name), None)
-            if current is None or current.reverted_revision == revision:
+            if current is None and not rejections:
+                state = judge_removal()
+            elif current is None or current.reverted_revision == revision:
                 state = ChangeState.ROLLED_BACK
             else:
                 state = ChangeState.FAILING if rejections else ChangeState.SUPERSEDED
@@ -138,6 +155,8 @@ def watch_file(
                 causes = [current.failure]
             reason = "; ".join([*causes, describe_rejection_outcome(revision, current)])
             hint = f"stead svc logs {group.service} --hook file-updated"
+            if state is ChangeState.SUPERSEDED:
+                hint = f"stead file list {group}"
         elif file_reports.has_later_report(members, name, revision):
             state = ChangeState.PENDING  # That revision may be a rollback that has yet to arrive.
         subject = f"file {name} of {group}"

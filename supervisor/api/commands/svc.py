@@ -80,6 +80,7 @@ from supervisor.service.takeover import retry_adoption
 SETTLE_S = 1.0  # The time allowed for a service to process its events, which involves no slow work.
 # The number of consecutive failed starts after which a command stops waiting.
 MAX_FAILED_STARTS = 3
+RESTART_CAUSE = "the restart has not begun"  # The cause of a restart's reservation.
 
 
 @handler(quotes_services=True)
@@ -414,6 +415,9 @@ async def restart_one(
             await wait_for_change(
                 host, lambda: request_turn(service), request.wait_s or COMMAND_WAIT_S, say
             )
+            refuse_while_stopping(host)
+            if error := find_restart_error(host, name):  # The wait may have been long.
+                raise error
         override_stop_timeout(host, name, request)
         service.overlap.clear_failure()
         observe = watch_restart(host, service, in_turn=request.in_turn)
@@ -421,7 +425,7 @@ async def restart_one(
         await host.changed.wait_until(lambda: service.is_idle, SETTLE_S)
     finally:
         if request.in_turn:
-            service.turn.cancel_reservation()
+            service.turn.cancel_reservation(RESTART_CAUSE)
     if request.wait_s > 0:
         wait_s = request.wait_s + (service.spec.warm_up_s or 0.0)
         if request.in_turn:
@@ -431,7 +435,7 @@ async def restart_one(
 
 
 def request_turn(service: Service) -> ChangeOutcome:
-    has_turn = service.turn.reserve("the restart has not begun")
+    has_turn = service.turn.reserve(RESTART_CAUSE)
     state = ChangeState.APPLIED if has_turn else ChangeState.PENDING
     return ChangeOutcome(
         state, f"restart of {service.name}", service.turn.wait_reason, f"stead why {service.name}"
@@ -474,6 +478,8 @@ def judge_restart(service: Service, *, in_turn: bool) -> ChangeState:
         return ChangeState.PENDING
     processes = [service, *(service.starting_processes if has_started(service) else ())]
     is_in_turn = in_turn and service.turn.report.step in HELD_STEPS
+    if service.turn.is_reserved and service.machine.passed_trial:
+        is_in_turn = False  # A reboot is keeping the turn.
     is_unhealthy = service.machine.known_health is ServiceHealth.UNHEALTHY
     if any(map(is_unlikely_to_start, processes)):
         return ChangeState.FAILED
@@ -804,7 +810,7 @@ def build_row_with_spec_error(host: Host, name: str) -> ServiceRow:
     row = build_row(service)
     group = service.spec.service_group
     is_update_quarantined = row.available is not None and row.quarantined == row.available
-    quarantine_reason = row.update if is_update_quarantined else None
+    quarantine_reason = row.quarantine_reason if is_update_quarantined else None
     row.held_back = deploy_view.get_channel_delay(host, group) or quarantine_reason or None
     if spec_error:
         # If the spec was loaded, only part of it is ignored.

@@ -160,6 +160,7 @@ class ConflictSettler(HostPart):
             remove=removed,
             keeps_data_key=host.records.is_locked,
         )
+        updated = replace(updated, is_exposed=True)
         await host.ring.put(record.key, updated.encode_body(), expect=record.version.major)
         host.journal.write(
             "config",

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from steadlib.cli.console import say, warn
 from steadlib.cli.invocation import get_remote_host
-from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageError
+from steadlib.errors import ErrorCode, NotFoundError, SteadError, UnavailableError, UsageError
 from supervisor.cli.backup import this_host
 from supervisor.cli.backup.entries import (
     EntryId,
@@ -119,7 +119,12 @@ def restore(root: str | None, restoration: Restoration) -> None:
         this_host.restore(choose_root(root), restoration)
     elif entry_id.kind is EntryKind.FILE:
         assert isinstance(value, bytes)
-        send(root, UploadFile(group=entry_id.group, name=entry_id.name, data=value))
+        try:
+            send(root, UploadFile(group=entry_id.group, name=entry_id.name, data=value))
+        except UnavailableError as error:
+            if error.error_code != ErrorCode.CHANGE_UNCONFIRMED:
+                raise
+            warn(f"{error}; the file is stored, so the restore continues")
     elif entry_id.kind is EntryKind.DOCUMENT:
         assert isinstance(value, bytes)
         send(root, RestoreDocument(key=entry_id.name, body=value))

@@ -116,10 +116,11 @@ class RolloutDriver(HostPart):
             return RolloutRole.NONE
         return RolloutRole.DUE if member is not None and member.is_due else RolloutRole.IDLE
 
-    def list_quarantined(self, group: ServiceGroup) -> list[tuple[Ident, str]]:
-        """Return the group's quarantined releases with their reasons, oldest first."""
+    def list_quarantined(self, group: ServiceGroup) -> list[tuple[Ident, str, bool]]:
+        """Return each quarantined release, its reason and whether it has failed, oldest first."""
         rollout = self.observed.get_rollout(group)
-        return [(entry.release, entry.reason) for entry in rollout.quarantine] if rollout else []
+        entries = rollout.quarantine if rollout else ()
+        return [(entry.release, entry.reason, entry.has_failed) for entry in entries]
 
     def describe_outdated(self, group: ServiceGroup) -> str:
         return self.observed.describe_outdated(group)

@@ -52,6 +52,15 @@ def list_good_stamps(census: Census, location: str) -> set[float]:
     return {report.good_stamp for member in members if (report := get_report(member, location))}
 
 
+def has_failed(census: Census, location: str, stamp: float) -> bool:
+    """Return whether a reachable member reports a failure with a value."""
+    members = census.reachable_members(location.partition("/")[0])
+    reports = filter(None, (get_report(member, location) for member in members))
+    return any(
+        report.stamp == stamp and report.outcome is UpdateOutcome.FAILED for report in reports
+    )
+
+
 def tally_secret_reports(members: Iterable[GroupMember], location: str, stamp: float) -> Tally:
     def read_report(member: GroupMember) -> MemberReport:
         if member.secret_reports is None:

@@ -265,6 +265,21 @@ def _find_turn_blocker(state: TurnState, inputs: TurnInputs, others: Sequence[Gr
     return _find_minority_blocker(inputs, others, down[0])
 
 
+def are_most_others_down(members: Sequence[GroupMember], member_id: str) -> bool:
+    """Return whether more than half of the other members are down, other than for a restart."""
+    others = [
+        member
+        for member in members
+        if member.host_health is not MemberHealth.DEPARTED and member.sys.member_id != member_id
+    ]
+    down_count = sum(
+        _is_uncertain(member) or not member.serving
+        for member in others
+        if not member.is_reachable or not _describe_restart(member)
+    )
+    return 2 * down_count > len(others)
+
+
 def _find_minority_blocker(inputs: TurnInputs, others: Sequence[GroupMember], outage: str) -> str:
     """Return why a member must wait while most of the others are down, or "" if it need not."""
     if inputs.failover_since == inf:

@@ -123,6 +123,7 @@ class ServiceRow(Struct, kw_only=True):
     available: str | None = None  # A release in the channel that is available as an update.
     on_trial: str | None = None  # The new release, while it can still be rolled back.
     quarantined: str | None = None  # A release that failed and is excluded from updates.
+    quarantine_reason: str | UnsetType = UNSET
     load_balancers: list[BalancerRow] | UnsetType = UNSET
     awaits: str | UnsetType = UNSET  # The reason why the service is not receiving requests yet.
     # The `sys.ip` that the service was configured with. Only hosts with a tunnel report it.

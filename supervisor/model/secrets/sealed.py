@@ -11,6 +11,7 @@ a record `group/<service.group>/secret/<key>`, which has these keys:
     fallback      the secret that this one replaced, which a reader restores if this one fails
     undoes        in a restored secret, the `at` of the value that failed
     failure       in a restored secret, the reason
+    exposed       true if a removed reader knows the value, which then never becomes a fallback
 
 - `at` survives a change of readers, so it identifies a value without revealing anything about it.
 - A reader is identified by its member identity key, from which its encryption key is derived.
@@ -72,6 +73,7 @@ class SealedSecret:
     fallback: SealedSecret | None = None
     undoes: float = 0.0
     failure: str = ""
+    is_exposed: bool = False
 
     def to_fields(self) -> dict[str, object]:
         optional = {
@@ -79,6 +81,7 @@ class SealedSecret:
             "endorsement": self.endorsement,
             "fallback": self.fallback and self.fallback.to_fields(),
             "undoes": self.undoes,
+            "exposed": self.is_exposed,
             "failure": one_line(self.failure, FACT_REASON_MAX),
         }
         return {
@@ -148,6 +151,7 @@ def _parse_value(fields: Any) -> SealedSecret:
                 coerce_timestamp(fields.get("at")),
                 verifier if isinstance(verifier := fields.get("verifier"), bytes) else b"",
                 mac if isinstance(mac := fields.get("endorsement"), bytes) else b"",
+                is_exposed=fields.get("exposed") is True,
             )
     raise FormatError("secret", "is not a valid encrypted secret")
 
@@ -329,7 +333,9 @@ def reseal(
     The fallback is never encrypted for new readers, because any host could have attached it.
     """
     resealed = seal(group, name, value, readers, by=secret.by, at=secret.at)
-    resealed = replace(resealed, undoes=secret.undoes, failure=secret.failure)
+    resealed = replace(
+        resealed, undoes=secret.undoes, failure=secret.failure, is_exposed=secret.is_exposed
+    )
     return resealed.with_fallback(secret.fallback)
 
 

@@ -73,6 +73,17 @@ def encode_rules(text: str, author: str, at: float) -> bytes:
     return encode({"text": text, "by": author, "at": at})
 
 
+def keeps_readers_in_rollback(records: Records, group: str, secret: sealed.SealedSecret) -> bool:
+    """Return whether a secret has a fallback that its readers can read, or can request by a rule.
+
+    No host may encrypt the fallback for them unasked, because any host could have attached it.
+    """
+    if secret.fallback is None:
+        return False
+    has_rules = bool(read_rules_text(records.get(rules_key(group))))
+    return has_rules or secret.readers.keys() <= secret.fallback.readers.keys()
+
+
 def read_rules_text(record: Record | None) -> str:
     """Return the text of a rules document, or an empty string if there is none.
 

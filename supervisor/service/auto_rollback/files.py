@@ -3,7 +3,7 @@
 A group file is a file that is uploaded to a service group and distributed to all its members. Each
 upload gets the next revision number, which messages call the file's version.
 - A file is on trial from when it is written until the hook succeeds. A failure of the process
-  soon afterwards counts as a failure of the hook.
+  soon afterwards counts as a failure of the hook, provided that the service worked before.
 - If the hook fails, its host uses compare-and-set to publish the previous content as the next
   revision. A file that was new is removed.
 - Restored files and removals are not on trial, because a failure then has another cause.
@@ -91,13 +91,16 @@ class FileTrial:
         # The files that the hook has last accepted for the current process, and when.
         self._accepted: dict[str, FileOnTrial] = {}
         self._accepted_at = 0.0
+        self._was_working = False  # Whether the service worked when its files last changed.
         self.reports: dict[str, FileReport] | None = None
 
-    def begin(self, files: Sequence[RingFile], *, hook_will_run: bool) -> None:
+    def begin(
+        self, files: Sequence[RingFile], *, hook_will_run: bool, is_working: bool = True
+    ) -> None:
         """Record the files that are now on disk, and put the changed ones on trial.
 
         `hook_will_run` is true if the hook will run for changed content. Otherwise, there is no
-        trial.
+        trial. Unless the service `is_working`, only the hook can reject a file.
         """
         current = {file.name: file for file in files}
         previous = self._on_disk
@@ -105,6 +108,7 @@ class FileTrial:
         self.reports = self.reports or {}
         if current == previous:
             return
+        self._was_working = is_working
         if previous is None:  # This supervisor has not seen the previous files.
             hook_will_run = False
             previous = {}
@@ -130,6 +134,8 @@ class FileTrial:
 
     def on_failure(self, reason: str) -> None:
         """Reject the files that the failed process has just received."""
+        if not self._was_working:
+            return
         service = self._service
         period_s = max(TRIAL_S, service.spec.policy.min_healthy_s)
         recent = self._accepted if clock.now() - self._accepted_at <= period_s else {}

@@ -8,6 +8,7 @@ Undoing a rotation needs evidence, so the value stays in these cases:
 
 - The service was failing with the previous value too.
 - The release or the configuration has changed as well. That change is rolled back first.
+- The value works on another member, and this one holds no turn.
 - The host receives the value long after it was stored, unless it is the first to try it in a turn.
 
 groups/secret_reports.py defines stamps and locations.
@@ -22,7 +23,7 @@ from hashlib import blake2b
 from heapq import nlargest
 from typing import Final
 
-from steadlib.errors import SteadError
+from steadlib.errors import ConflictError, InputError, SteadError
 from steadlib.limits import FACT_REASON_MAX
 from supervisor.base import clock
 from supervisor.base.text import one_line
@@ -31,6 +32,7 @@ from supervisor.model.groups.census import SecretReport, UpdateOutcome
 from supervisor.model.groups.turns import HELD_STEPS
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.secrets import sealed
+from supervisor.ring.admission.secret_permits import keeps_readers_in_rollback
 from supervisor.ring.write_retry import retry_on_stale_write
 from supervisor.service.interfaces import ServicePort
 
@@ -45,6 +47,8 @@ class SecretTrial:
     def __init__(self, service: ServicePort) -> None:
         self._service = service
         self._failures: dict[str, tuple[float, str]] = {}  # A stamp and a reason, by location.
+        # The latest stamps when something other than their values last blocked a start.
+        self._deferred_stamps: Mapping[str, float] = {}
 
     def record_progress(self) -> None:
         """Record the values that have passed their trial."""
@@ -61,7 +65,18 @@ class SecretTrial:
 
     def on_failure(self, reason: str) -> None:
         """Handle a failure of the service with the values that it uses."""
-        stamps, records = self._service.secrets.stamps, self._service.records
+        self._record_failure(self._service.secrets.stamps, reason)
+
+    def on_blocked_start(self, error: Exception) -> None:
+        """Handle a start that could not be prepared with the latest values."""
+        if isinstance(error, InputError):
+            self._deferred_stamps = {}
+            self._record_failure(self._latest_stamps, str(error))
+        else:
+            self._deferred_stamps = self._latest_stamps
+
+    def _record_failure(self, stamps: Mapping[str, float], reason: str) -> None:
+        records = self._service.records
         if not stamps:
             return
         if stamps == records.current.good_secrets and self._has_same_basis:
@@ -99,10 +114,11 @@ class SecretTrial:
                 reason if is_newest else "the service failed",
             )
         state = service.machine.state
+        is_blocked = state is ServiceState.WAITING and service.preparation.blocked_reason
         is_deferred = (
             service.job is not None
             or state is ServiceState.DOWN
-            or (state is ServiceState.WAITING and service.preparation.blocked_reason)
+            or (is_blocked and self._deferred_stamps.get(location) == stamp)
         )
         return SecretReport(
             stamp, UpdateOutcome.ACCEPTED if is_deferred else UpdateOutcome.PENDING, good_stamp
@@ -169,17 +185,17 @@ class SecretTrial:
     def _is_to_blame(self, location: str, stamp: float) -> bool:
         if not self._has_same_basis:
             return False
-        if clock.wall() - stamp <= RECENT_S:
-            return True
-        census = self._service.host.census
-        return self._holds_turn and stamp not in secret_reports.list_good_stamps(census, location)
+        is_recent = clock.wall() - stamp <= RECENT_S
+        if stamp in secret_reports.list_good_stamps(self._service.host.census, location):
+            return is_recent and self._holds_turn
+        return is_recent or self._holds_turn
 
     async def _roll_back(self, location: str, stamp: float, reason: str) -> None:
         host = self._service.host
         group, _, name = location.partition("/")
         failure = f"failed on {host.sys.hostname}: {reason}"
         try:
-            if not await self._publish_fallback(sealed.record_key(group, name), stamp, failure):
+            if not await self._publish_fallback(group, name, stamp, failure):
                 return
             result = "restored the previous value"
         except SteadError as error:
@@ -187,15 +203,19 @@ class SecretTrial:
         host.journal.write("config", group, f"secret {name} {failure}; {result}", level="warning")
 
     @retry_on_stale_write
-    async def _publish_fallback(self, key: str, stamp: float, failure: str) -> bool:
+    async def _publish_fallback(self, group: str, name: str, stamp: float, failure: str) -> bool:
         """Restore the fallback. Return False if there is none, or the value has been replaced."""
         host = self._service.host
+        key = sealed.record_key(group, name)
         record = host.records.get(key)
         if record is None or record.body is None:
             return False
         secret = sealed.parse(record.body)
         if secret.at != stamp or secret.fallback is None:
             return False
+        is_reader = host.ring.identity.key.public_key in secret.fallback.readers
+        if not is_reader or not keeps_readers_in_rollback(host.records, group, secret):
+            raise ConflictError(f"secret {name}", "has readers that were added later")
         restored = replace(secret.fallback, undoes=stamp, failure=failure)
         await host.ring.put(key, restored.encode_body(), expect=record.version.major)
         return True

@@ -8,6 +8,8 @@ The files are written before each start and after every change.
 - The `file-updated` hook runs after a change, once the process is ready. All changes that arrive
   during a run trigger a single further run. The hook is killed when the service stops.
 - In a `rolling` group, an upload that runs the hook waits for the member's turn (see ../turn.py).
+  While most other members are down, no turn would begin. The hook stops nothing, so it then runs
+  without one.
 - If the hook rejects a file, the previous version is restored (see auto_rollback/files.py).
 - Names and sizes have already been validated in groups/files.py. Writes never follow symlinks (see
   hart/runtime/service_dir.py).
@@ -69,7 +71,11 @@ class GroupFileWriter(ServicePart):
                 prepared.account,
                 previous_paths=[f"{DIRECTORY}/{name}" for name in old_digests],
             )
-        self.trial.begin(files, hook_will_run=not force and HOOK in prepared.templates.hooks)
+        self.trial.begin(
+            files,
+            hook_will_run=not force and HOOK in prepared.templates.hooks,
+            is_working=service.are_all_processes_working,
+        )
         if digests == old_digests:
             return False
         service.records.save(files=digests)
@@ -102,10 +108,11 @@ class GroupFileWriter(ServicePart):
             return False
         files, _ = self._service.host.group_files.files(spec.service_group)
         digests = self._service.records.current.files
-        return any(
+        has_upload = any(
             not file.reverted_revision and digests.get(file.name) != compute_digest(file.data)
             for file in files
         )
+        return has_upload and not self._service.turn.is_group_mostly_down
 
     @property
     def is_settled(self) -> bool:

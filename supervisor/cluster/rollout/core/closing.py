@@ -109,7 +109,9 @@ def build_quarantine_entry(
     is_rolled_back = decision.result is Result.ROLLED_BACK or rollout.mode in ROLLBACK_MODES
     if not is_rolled_back or release is None or release == rollout.base.release:
         return None
-    return QuarantinedRelease(release, decision.reason, wall_s)
+    return QuarantinedRelease(
+        release, decision.reason, wall_s, by_command=rollout.mode in ROLLBACK_MODES
+    )
 
 
 def extend_quarantine(

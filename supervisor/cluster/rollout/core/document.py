@@ -127,6 +127,11 @@ class QuarantinedRelease:
     reason: str
     quarantined_at: float
     by_restore: bool = False  # Whether the release was replaced by a restore instead of failing.
+    by_command: bool = False  # Whether an operator has aborted or undone its rollout.
+
+    @property
+    def has_failed(self) -> bool:
+        return not self.by_restore and not self.by_command
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -303,6 +308,9 @@ class Rollout:
         by_restore = [index for index, entry in enumerate(self.quarantine) if entry.by_restore]
         if by_restore:
             encoded["by_restore"] = by_restore
+        by_command = [index for index, entry in enumerate(self.quarantine) if entry.by_command]
+        if by_command:
+            encoded["by_command"] = by_command
         return encode(encoded) if self.size <= ROLLOUT_LEGACY_MEMBERS_MAX else pack(encoded)
 
     # Building the next revision
@@ -415,7 +423,9 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         mode=mode,
         urgent=fields.get("urgent") is True,
         skipped=_parse_outcomes(fields.get("skipped"), subject),
-        quarantine=_parse_quarantine(fields.get("quarantine"), fields.get("by_restore"), subject),
+        quarantine=_parse_quarantine(
+            fields.get("quarantine"), fields.get("by_restore"), fields.get("by_command"), subject
+        ),
         result=Result.FAILED if result is Result.ROLLED_BACK and base_never_served else result,
         outcomes=_parse_outcomes(fields.get("outcomes"), subject),
         author=one_line(texts["by"], GROUP_AUTHOR_MAX),
@@ -532,7 +542,7 @@ def _parse_outcomes(value: object, subject: str) -> tuple[RolloutOutcome, ...]:
 
 
 def _parse_quarantine(
-    value: object, by_restore: object, subject: str
+    value: object, by_restore: object, by_command: object, subject: str
 ) -> tuple[QuarantinedRelease, ...]:
     rows = _parse_rows(value, widths=(3,), subject=subject)
     if not all(
@@ -554,6 +564,7 @@ def _parse_quarantine(
             one_line(reason, ROLLOUT_REASON_MAX),
             coerce_timestamp(at),
             by_restore=index in by_restore,
+            by_command=isinstance(by_command, list) and index in by_command,
         )
         for index, (release, reason, at) in enumerate(rows)
     )

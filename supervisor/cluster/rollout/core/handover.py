@@ -12,7 +12,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
-from supervisor.cluster.rollout.core.document import Mode, QuarantinedRelease, Result, Rollout
+from supervisor.cluster.rollout.core.document import (
+    ROLLBACK_MODES,
+    Mode,
+    QuarantinedRelease,
+    Result,
+    Rollout,
+)
 from supervisor.cluster.rollout.core.proposal import (
     RolloutCandidate,
     build_roster,
@@ -75,7 +81,12 @@ def abort_without_members(rollout: Rollout, now_s: float) -> Rollout:
     release = rollout.target.release
     quarantine_entry = None
     if rollout.forced_rollback_reason and release is not None and release != rollout.base.release:
-        quarantine_entry = QuarantinedRelease(release, rollout.forced_rollback_reason, now_s)
+        quarantine_entry = QuarantinedRelease(
+            release,
+            rollout.forced_rollback_reason,
+            now_s,
+            by_command=rollout.mode in ROLLBACK_MODES,
+        )
     if rollout.roster:
         rollout = rollout.with_command("all hosts in the rollout were replaced")
     aborted = rollout.with_result(Result.ABORTED, outcomes=(), bad=quarantine_entry)

@@ -1,0 +1,37 @@
+"""A new DATABASE_URL stops a deployment only if it may be at fault."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from stead.project.steps import backing_services, settings
+from steadlib.errors import ErrorCode, SteadError
+
+
+@pytest.mark.parametrize(
+    ("code", "pending", "was_ready", "is_complete"),
+    [
+        (ErrorCode.CHANGE_UNCONFIRMED, 0, True, True),
+        (ErrorCode.CHANGE_UNCONFIRMED, 1, True, None),
+        (ErrorCode.CHANGE_FAILED, 0, False, False),
+        (ErrorCode.CHANGE_FAILED, 0, True, None),
+        (ErrorCode.CHANGE_SUPERSEDED, 0, False, None),
+    ],
+)
+def test_old_and_failing_members_do_not_stop_a_deployment(
+    monkeypatch, code, pending, was_ready, is_complete
+):
+    def store_secret(*_, **__):
+        raise SteadError("secret", "is not in effect", error_code=code, pending=pending)
+
+    monkeypatch.setattr(settings, "store_secret", store_secret)
+    row = SimpleNamespace(ready=was_ready, state="ready", health="healthy", failures=0)
+    host = SimpleNamespace(services={"web": row})
+    hosts = SimpleNamespace(
+        running=[host], project=SimpleNamespace(service="web", group="web.default")
+    )
+    if is_complete is None:
+        with pytest.raises(SteadError):
+            backing_services.store_database_url(hosts, host, "url")
+    else:
+        assert backing_services.store_database_url(hosts, host, "url") is is_complete

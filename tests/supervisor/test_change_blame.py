@@ -1,0 +1,256 @@
+"""A change is neither blamed for other faults nor confused with concurrent commands."""
+
+import asyncio
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from steadlib.errors import ErrorCode, UnavailableError
+from supervisor.api.commands import table
+from supervisor.cli.backup import transfer
+from supervisor.cli.backup.entries import EntryId, EntryKind
+from supervisor.model.secrets import sealed
+from supervisor.service.quarantine import list_quarantines
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_operator import SECRET_RULES
+from tests.sim.fleet_service import CRASHES, PACKAGE
+from tests.supervisor.ring.lock.keys import People
+from tests.supervisor.simulated_programs import Program, fails
+from tests.supervisor.test_change_outcomes import (
+    GROUP,
+    PICKY,
+    get_error_code,
+    read_secret,
+    set_secret,
+    start_group,
+    upload,
+)
+
+pytestmark = pytest.mark.simulation
+
+
+@pytest.fixture
+def fleet(tmp_path, monkeypatch):
+    monkeypatch.setattr("sys.argv", ["stead", "--json"])  # Print errors as JSON.
+    with simulated_fleet(tmp_path) as fleet:
+        yield fleet
+
+
+def send_later(host, delay_s, command, **fields):
+    async def send():
+        await asyncio.sleep(delay_s)
+        await table.dispatch_request(host.inside, {"command": command, **fields}, lambda _: None)
+
+    return host.loops[-1].create_task(send())
+
+
+def get_fallback(host):
+    return sealed.get_stored_secret(host.inside.records, GROUP, "password").fallback
+
+
+def list_files(host):
+    return [row["name"] for row in host.ask("file list", group=GROUP)["rows"]]
+
+
+def test_a_member_that_was_stopped_does_not_undo_a_confirmed_rotation(fleet):
+    a, b, _ = start_group(fleet, 3)
+    b.ask("stop", name="web")
+    assert set_secret(a, "second").returncode == 0
+    b.does("web", "run", fails(1))
+    b.ask("start", name="web", wait_s=0)
+    fleet.wait(15)
+    assert read_secret(a) == "second"
+
+
+def test_a_secret_that_blocks_a_start_fails_and_its_repair_is_awaited(fleet):
+    (host,) = start_group(fleet, 1)
+    # The default is invalid too, so that the start cannot fall back to it.
+    schema = {
+        "additionalProperties": True,
+        "properties": {"password": {"type": "string", "minLength": 5}},
+    }
+    release = fleet.publish("t/web/2", PICKY | {"config.schema.json": json.dumps(schema)})
+    fleet.until_serving(release=release)
+    fleet.wait(20)
+    assert set_secret(host, "wrong", "--revoke-old").returncode == 11
+    assert set_secret(host, "tiny").returncode == 11
+    assert set_secret(host, "right").returncode == 0
+    assert host.serves(password="right")
+
+
+def test_a_member_that_waits_for_a_bind_receives_a_secret_later(fleet):
+    (host,) = start_group(fleet, 1, "none")
+    host.load(fleet.publish("t/db/1"))
+    host.load("t/web", force=True, binds=["db:db.default"])
+    fleet.wait(20)
+    host.ask("stop", name="db")
+    host.ask("stop", name="web")
+    host.ask("start", name="web", wait_s=0)
+    fleet.wait(5)
+    assert host.row("web")["state"] == "waiting"
+    assert set_secret(host, "second", "--wait", "5").returncode == 0
+
+
+@pytest.mark.parametrize("way", ["for", "add", "rule"])
+def test_a_failing_secret_takes_no_access_from_a_new_reader(fleet, way):
+    (a,) = start_group(fleet, 1, "none")
+    if way == "rule":
+        a.ask("config secret-readers", group=GROUP, rules=SECRET_RULES)
+    b = fleet.add_host(load=False)
+    fleet.wait(5)
+    a.does("web", "init", Program(code=1, after_s=25), Program())
+    set_secret(a, "second", "--no-wait", "--for", "h1,h2" if way == "for" else "h1")
+    if way == "add":
+        a.ask("config secret-readers", group=GROUP, add=["h2"])
+    b.does("web", "run", fails(1))
+    b.load("t/web", wait_s=0)
+    fleet.wait(20)
+    assert read_secret(b) == "second"
+    fleet.wait(70)
+    assert read_secret(a) == read_secret(b) == ("initial" if way == "rule" else "second")
+
+
+def test_a_value_that_failed_is_no_fallback(fleet):
+    (host,) = start_group(fleet, 1)
+    assert set_secret(host, "wrong", "--revoke-old").returncode == 11
+    assert set_secret(host, "third").returncode == 0
+    assert get_fallback(host) is None
+
+
+def test_a_value_that_a_removed_reader_knows_is_no_fallback(fleet):
+    a, b = start_group(fleet)
+    b.ask("unload", name="web")
+    a.ask("config secret-readers", group=GROUP, remove=["h2"])
+    assert set_secret(a, "second").returncode == 0
+    assert get_fallback(a) is None
+    assert set_secret(a, "third").returncode == 0
+    assert get_fallback(a) is not None
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_revocation_outlasts_a_concurrent_rollback(fleet, tmp_path, monkeypatch, is_locked):
+    (member,) = start_group(fleet, 1)
+    operator = fleet.add_host(load=False)
+    fleet.wait(5)
+    if is_locked:
+        people = People(tmp_path / "people", monkeypatch)
+        assert member.stead("ring", "lock", people.write_file("ann")).returncode == 0
+    set_secret(member, "second", "--no-wait")
+    fleet.until("the trial", lambda: member.serves(password="second"))
+    fleet.wait(2)
+    fleet.isolate(operator)
+    assert set_secret(operator, "third", "--revoke-old", "--no-wait").returncode == 0
+    member.exit("web", code=1)
+    fleet.until("the rollback", lambda: read_secret(member) == "initial", within_s=5)
+    fleet.heal()
+    fleet.until("the revocation", lambda: member.serves(password="third"))
+    assert get_fallback(member) is None
+
+
+def test_a_file_is_not_blamed_for_a_start_that_was_hanging(fleet):
+    (host,) = start_group(fleet, 1, "none")
+    host.does("web", "probe", fails(1))
+    host.ask("restart", name="web", wait_s=0)
+    fleet.wait(10)
+    upload(host, "right", "--no-wait")
+    fleet.wait(70)
+    assert host.row("web")["failures"]
+    assert list_files(host) == ["x"]
+
+
+def test_a_file_is_not_blamed_for_a_worker_that_was_crashing(fleet):
+    files = PICKY | {
+        "service.toml": PACKAGE["service.toml"] + "[process.worker]\n",
+        "hooks/process-worker": "#!/bin/sh\nsleep 100000\n",
+    }
+    (host,) = start_group(fleet, 1, "none", files)
+    (worker,) = host.inside.services["web"].processes.values()
+    host.exit(worker.name, code=1)
+    fleet.wait(3)
+    upload(host, "right", "--no-wait")
+    fleet.wait(2)
+    host.exit(worker.name, code=1)
+    fleet.wait(5)
+    assert list_files(host) == ["x"]
+
+
+@pytest.mark.parametrize("outage_s", [0, 60])
+def test_the_survivor_of_two_hosts_receives_files_without_restarting(fleet, outage_s):
+    a, b = start_group(fleet)
+    process = a.process()
+    b.power_off()
+    fleet.wait(outage_s)
+    set_secret(a, "second", "--no-wait")  # This restart must keep waiting for its turn.
+    assert upload(a, "right").returncode == 0
+    assert (a.root.service("web") / "files/x").read_text() == "right"
+    assert a.process() is process
+
+
+@pytest.mark.parametrize(("body", "code"), [(b'word = "right"', 6), (b"port = 81", 0)])
+def test_a_configuration_is_superseded_only_if_its_values_are_replaced(fleet, body, code):
+    (host,) = start_group(fleet, 1, "none")
+    send_later(host, 5, "config apply", group=GROUP, body=body, wait_s=0)
+    assert host.stead("config", "apply", GROUP, "word=slow").returncode == code
+
+
+def test_a_concurrent_removal_replaces_an_upload(fleet):
+    a, b = start_group(fleet, 2, "none")
+    send_later(b, 5, "file remove", group=GROUP, name="x")
+    assert get_error_code(upload(a, "slow")) == "change_superseded"
+
+
+def test_a_restore_continues_only_if_the_file_was_stored(monkeypatch):
+    codes = iter([ErrorCode.CHANGE_UNCONFIRMED, ErrorCode.SUPERVISOR_NOT_RUNNING])
+
+    def send(*_):
+        raise UnavailableError("file", "timed out", error_code=next(codes))
+
+    monkeypatch.setattr(transfer, "send", send)
+    restoration = SimpleNamespace(entry_id=EntryId(EntryKind.FILE, GROUP, "x"), value=b"")
+    transfer.restore(None, restoration)
+    with pytest.raises(UnavailableError):
+        transfer.restore(None, restoration)
+
+
+@pytest.mark.parametrize("command", ["abort", "rollback", "restore"])
+def test_a_deliberate_rollback_passes_the_status_check(fleet, command):
+    (host,) = start_group(fleet, 1)
+    fleet.wait(120)
+    release = fleet.publish("t/web/2", PICKY, channel="unstable")
+    host.stead("rollout", "start", GROUP, "--release", release)
+    fleet.until_serving(release=release)
+    fleet.wait(0 if command == "abort" else 20)
+    options = ("--at", "100s", "--yes") if command == "restore" else ()
+    result = host.stead("rollout", command, GROUP, *options, "--wait", "120")
+    assert result.returncode == 0, result.stderr
+    fleet.wait(70)
+    service = host.inside.services["web"]
+    assert [str(entry.release) for entry in list_quarantines(service)] == [release]
+    assert host.stead("svc", "status", "--check").returncode == 0
+
+
+def test_a_quarantine_does_not_hide_the_latest_update_message(fleet):
+    (host,) = start_group(fleet, 1)
+    release = fleet.publish("t/web/2", CRASHES, channel="unstable")
+    host.stead("rollout", "start", GROUP, "--release", release, "--wait", "120")
+    fleet.wait(70)
+    row = host.row("web")
+    assert row["update"] == host.inside.services["web"].records.update_message
+    assert release in row["quarantine_reason"]
+
+
+def test_a_restart_is_validated_again_when_its_turn_begins(fleet):
+    a, b = start_group(fleet)
+    b.ask("reserve turns", wait_s=30)
+    send_later(a, 5, "stop", name="web", wait_s=0)
+    assert a.stead("svc", "restart", "web", "--in-turn").returncode == 6
+
+
+def test_a_restart_keeps_the_reservation_of_a_reboot(fleet):
+    a, b = start_group(fleet)
+    a.ask("reserve turns", wait_s=30)
+    assert a.stead("svc", "restart", "web", "--in-turn").returncode == 0
+    process = b.process()
+    assert b.stead("svc", "restart", "web", "--in-turn", "--wait", "20").returncode == 7
+    assert b.process() is process
