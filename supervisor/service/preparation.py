@@ -53,6 +53,7 @@ def _format_hint(error: Exception) -> str:
 
 
 STOP_POLL_S: Final = 0.1
+HABITAT_ELECTION_MIN: Final = 3  # The number of members with which Habitat elects a leader.
 
 
 class Preparation(ServicePart):
@@ -163,6 +164,7 @@ class Preparation(ServicePart):
         self._require_dependencies()
         self.require_leader()
         prepared = cached or self._prepare_and_cache_release(package, read_at)
+        self._require_founding_members(prepared)
         try:
             rendering = service.configuration.render(prepared, waiting=True)
         except SecretsUnreadError as error:
@@ -265,6 +267,31 @@ class Preparation(ServicePart):
                 f"service {service.name}",
                 f"is waiting for a leader of {group}: "
                 f"{service.host.leases.explain_no_leader(group)}",
+            )
+
+    def _require_founding_members(self, prepared: PreparedRelease) -> None:
+        """Raise NotYetError if a Habitat package would found its cluster with too few members.
+
+        Such a package relies on its peers being loaded once there is a leader. In Stead, hosts can
+        vote without having loaded the service.
+        """
+        service, group = self._service, self._service.spec.service_group
+        if (
+            service.spec.topology is not Topology.LEADER
+            or prepared.package.metadata.strict_templates
+            or not prepared.templates.may_read("svc", "members")
+            or service.records.current.run.release is not None
+        ):
+            return
+        census, elector_count = service.host.census, service.host.leases.count_electors(group)
+        if census.members(group):  # A member has already started.
+            return
+        loaded = sum(member.is_reachable for member in census.inactive.get(str(group), ()))
+        if loaded < (required := min(HABITAT_ELECTION_MIN, elector_count)):
+            raise NotYetError(
+                f"service {service.name}",
+                f"is waiting for {required} members of {group}, of which {loaded} are loaded",
+                next="load the service on more hosts, or declare a smaller electorate",
             )
 
     @property

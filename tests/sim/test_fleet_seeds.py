@@ -49,6 +49,8 @@ def test_a_seed_always_produces_the_same_trace() -> None:
         pytest.param(43, id="members list each other"),
         pytest.param(27, id="one of two hosts dies"),
         pytest.param(34, id="one member is broken"),
+        pytest.param(68, id="a bad release follows a crash"),
+        pytest.param(47, id="a host dies in its turn"),
         pytest.param(111, id="two configurations share a number"),
     ],
 )

@@ -49,8 +49,8 @@ from supervisor.api.commands.config_change import (
 )
 from supervisor.api.commands.deploy_view import resolve_config_group, wait_for_rollout
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.waiter import include_trial, wait_for_change
 from supervisor.api.host import Host
+from supervisor.api.waiter import include_trial, wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import Request

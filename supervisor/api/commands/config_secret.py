@@ -38,8 +38,8 @@ from supervisor.api.commands.config import (
 from supervisor.api.commands.config_change import ConfigEdit
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.waiter import wait_for_change
 from supervisor.api.host import Host
+from supervisor.api.waiter import wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from steadlib.errors import NotFoundError
 from steadlib.limits import GROUP_REASON_MAX
 from supervisor.api.commands import update_view
-from supervisor.api.commands.waiter import wait_for_change
 from supervisor.api.host import Host
+from supervisor.api.waiter import wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import Progress

@@ -26,8 +26,8 @@ from steadlib.errors import ConflictError, NotFoundError
 from supervisor.api.commands.config import format_author, list_local_services
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.waiter import ROLLBACK_WAIT_S, include_trial, wait_for_change
 from supervisor.api.host import Host
+from supervisor.api.waiter import ROLLBACK_WAIT_S, include_trial, wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.gossip.concurrency.versions import read_current

@@ -100,7 +100,9 @@ def describe_election(host: Host, group: ServiceGroup) -> Election:
             )
         )
     participant = leases.local_electors.get(group)
-    if participant is None:
+    if participant is None and leases.own_member_id in electorate.members:
+        local_state = "this host is about to vote"
+    elif participant is None:
         local_state = "this host is not a voting member"
     else:
         local_state = participant.voting_error or participant.lease.status_reason

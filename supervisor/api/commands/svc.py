@@ -36,8 +36,8 @@ from supervisor.api.backing_services.unbound import find_needs, find_unbound, su
 from supervisor.api.commands import admission, bundle, deploy_view, host_file, name_suggestions
 from supervisor.api.commands.capabilities import warn_about_unenforced_settings
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.waiter import QUIET_WAIT_S, wait_for_change
 from supervisor.api.host import Host
+from supervisor.api.waiter import QUIET_WAIT_S, wait_for_change
 from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback

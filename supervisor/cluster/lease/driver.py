@@ -179,6 +179,10 @@ class Leases(HostPart):
     def electorate(self, group: ServiceGroup) -> Electorate | None:
         return documents.read_electorate(self.host.records.get(documents.electorate_key(group)))
 
+    def count_electors(self, group: ServiceGroup) -> int:
+        electorate = self.electorate(group)
+        return len(electorate.members) if electorate is not None else 0
+
     def has_quorum(self, group: ServiceGroup) -> bool:
         """Return whether a majority of the electors is known to be alive.
 

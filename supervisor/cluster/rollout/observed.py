@@ -73,7 +73,7 @@ class ObservedRollouts:
         self._revision_summaries: dict[ServiceGroup, dict[bytes, RevisionSummary | None]] = {}
         # The groups whose stored rollout looked outdated at startup and is not trusted yet.
         self.distrusted: dict[ServiceGroup, StoredState] = {}
-        host.group_configs.list_selected = self._list_selected_configs
+        host.group_configs.set_selection_reader(self._list_selected_configs)
 
     def ignore_if_outdated(self, group: ServiceGroup, stored: StoredState) -> None:
         """Hide a rollout from every reader on this host if it predates the service's state."""

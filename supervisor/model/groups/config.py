@@ -203,6 +203,9 @@ class GroupConfigs:
         self._records, self._read_kept = records, read_kept
         self.list_selected: Callable[[ServiceGroup], Sequence[ConfigId]] = lambda _: ()
 
+    def set_selection_reader(self, read: Callable[[ServiceGroup], Sequence[ConfigId]]) -> None:
+        self.list_selected = read
+
     def list_stored(self, group: ServiceGroup) -> list[ConfigDocument]:
         """Return the ring's documents, newest first, including those that share a number."""
         history = self._records.history(make_config_key(group))

@@ -67,8 +67,9 @@ class StateTrial(ServicePart):
         machine = service.machine
         record = service.records.current
         if self._started_state is not None:
+            # One crash after a long run does not make a state a bad one.
             is_failing = machine.state in BACKOFF_STATES or (
-                machine.should_run and machine.consecutive_failures > 0
+                machine.should_run and machine.consecutive_failures > 0 and not machine.was_stable
             )
             service.records.save(
                 good=record.good.after_replacement(

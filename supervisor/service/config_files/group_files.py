@@ -44,8 +44,12 @@ class GroupFileWriter(ServicePart):
         self._task: asyncio.Task[None] | None = None
         self._is_hook_due = False
         self.trial = FileTrial(service)
-        self.wants_turn = False
+        self._wants_turn = False
         self.last_error = ""  # The last error in reading or writing the files, or "".
+
+    @property
+    def wants_turn(self) -> bool:
+        return self._wants_turn
 
     @property
     def reports(self) -> dict[str, FileReport] | None:
@@ -89,11 +93,11 @@ class GroupFileWriter(ServicePart):
     def refresh(self, prepared: PreparedRelease) -> None:
         """Write the changed files of a running service and run the `file-updated` hook."""
         service = self._service
-        self.wants_turn = self._needs_turn(prepared) and not service.turn.request(
+        self._wants_turn = self._needs_turn(prepared) and not service.turn.request(
             "a file has changed"
         )
         try:
-            changed = not self.wants_turn and self.write(prepared, force=False)
+            changed = not self._wants_turn and self.write(prepared, force=False)
         except (SteadError, OSError) as error:
             self._report_error(f"cannot write the group's files: {error}")
             return
@@ -129,7 +133,7 @@ class GroupFileWriter(ServicePart):
 
     def before_stop(self) -> None:
         """Cancel the hook, since the next process will find the files already in place."""
-        self._is_hook_due = self.wants_turn = False
+        self._is_hook_due = self._wants_turn = False
         if self._task is not None:
             self._task.cancel()
             self._task = None

@@ -57,9 +57,9 @@ class SecretsInUse:
         """Adopt the latest stamp of each secret whose latest value is in use."""
         newest = self._service.host.secrets.values
         stamps = {
-            reference.name: newest.stamps.get(reference, 0.0)
-            for reference in self._values_in_use
-            if reference.source == RING
+            secret.name: newest.stamps.get(secret, 0.0)
+            for secret in self._values_in_use
+            if secret.source == RING
         }
         for reference, value in self._values_in_use.items():
             is_outdated = newest.values.get(reference) != value or reference in newest.unreadable

@@ -41,7 +41,7 @@ class Stage:
         self.sync = CensusSync(host)
         self.show(Census)
         one: Any = SimpleNamespace(
-            published=SimpleNamespace(last_member=None),
+            published=SimpleNamespace(last_member=None, inactive_member=None),
             job=None,
             inputs_changed=lambda _: self.looks.append(self.state),
         )

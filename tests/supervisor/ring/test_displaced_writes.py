@@ -142,6 +142,11 @@ def test_a_configuration_that_another_host_has_stored_as_the_same_version_is_an_
         groups, documents = made.host.inside.group_configs, made.host.inside.group_configs.documents
         with (
             patch.object(groups, "documents", lambda group: [theirs] if documents(group) else []),
+            patch.object(
+                made.host.inside.proposer,
+                "latest_config",
+                lambda group: theirs if documents(group) else None,
+            ),
             pytest.raises(
                 ConflictError,
                 match=(

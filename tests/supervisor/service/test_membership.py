@@ -202,3 +202,14 @@ def test_a_waiting_member_without_an_export_does_not_keep_its_peers_from_startin
     fleet.until("it is published", lambda: configured.inside.census.inactive)
     configured.load("t/web")
     assert configured.serves(ids="7")
+
+
+def test_a_habitat_package_waits_for_three_members_if_the_electorate_comes_first(fleet):
+    fleet.publish("t/web/1", LISTS_PEERS | HABITAT)
+    hosts = fleet.add_hosts(3)
+    fleet.wait(10)
+    assert hosts[0].stead("lease", "electorate", "web.default", "h1", "h2", "h3").returncode == 0
+    for host in hosts:
+        host.load("t/web", topology="leader", wait_s=0)
+        fleet.wait(30)
+    assert [len(process.config["peers"].split()) for process in fleet.processes] == [3, 3, 3]
