@@ -185,6 +185,9 @@ class Turn(ServicePart):
             member_id=service.host.sys.member_id,
             members=self._members,
             rebooting=[member for member in rebooting if member.group == group],
+            inactive=service.host.sync.render_census.inactive.get(str(group), ()),
+            is_cluster=service.run.prepared is not None
+            and service.run.prepared.templates.uses_peers,
             policy=service.spec.policy,
             now=clock.now(),
             wants_turn=self._wants_turn,

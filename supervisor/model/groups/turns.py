@@ -61,6 +61,8 @@ class TurnInputs:
     member_id: str
     members: Sequence[GroupMember]
     rebooting: Sequence[GroupMember] = ()  # See `Census.rebooting`.
+    inactive: Sequence[GroupMember] = ()  # See `Census.inactive`.
+    is_cluster: bool = False  # Whether the service's templates name its peers.
     policy: Policy
     now: float
     wants_turn: bool = False
@@ -227,7 +229,7 @@ def _request_turn(state: TurnState, inputs: TurnInputs, others: Sequence[GroupMe
     if state.report.step is not TurnStep.WAITING:
         state = _acknowledge(state, others, TurnStep.IDLE)
         state = replace(state, report=TurnReport(state.report.round + 1, TurnStep.WAITING))
-    if wait_reason := _find_turn_blocker(state, inputs, others):
+    if wait_reason := _find_turn_blocker(state, inputs, others) or _find_quorum_blocker(inputs):
         return replace(state, wait_reason=wait_reason)
     report = TurnReport(state.report.round, TurnStep.ACTIVE)
     return replace(state, report=report, began_at=inputs.now, healthy_since=None)
@@ -278,6 +280,21 @@ def are_most_others_down(members: Sequence[GroupMember], member_id: str) -> bool
         if not member.is_reachable or not _describe_restart(member)
     )
     return 2 * down_count > len(others)
+
+
+def _find_quorum_blocker(inputs: TurnInputs) -> str:
+    """Name a member without which an operator's restart would cost a cluster its majority."""
+    if not (inputs.is_cluster and inputs.is_reserved) or inputs.failover_since != inf:
+        return ""
+    others = [
+        member
+        for member in (*inputs.members, *inputs.inactive)
+        if member.sys.member_id != inputs.member_id and not member.is_removed
+    ]
+    down = [member for member in others if not (member.serving and member.is_reachable)]
+    if not down or 2 * (len(others) - len(down)) > len(others) + 1:
+        return ""
+    return f"{down[0].sys.hostname} is not serving, and the cluster must keep a majority"
 
 
 def _find_minority_blocker(inputs: TurnInputs, others: Sequence[GroupMember], outage: str) -> str:

@@ -213,3 +213,21 @@ def test_a_habitat_package_waits_for_three_members_if_the_electorate_comes_first
         host.load("t/web", topology="leader", wait_s=0)
         fleet.wait(30)
     assert [len(process.config["peers"].split()) for process in fleet.processes] == [3, 3, 3]
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_restart_in_turn_leaves_a_cluster_its_majority(fleet, is_lost):
+    first, _, third = start_group(fleet, RELOADS, strategy="rolling")
+    if is_lost:
+        third.power_off()
+    else:
+        third.ask("stop", name="web")
+    fleet.wait(20)
+    restart = ("svc", "restart", "web", "--in-turn", "--wait", "30")
+    assert first.stead(*restart).returncode == 7
+    assert not count_starts(fleet)
+    if is_lost:
+        third.power_on()
+    else:
+        third.ask("start", name="web")
+    assert first.stead(*restart).returncode == 0
