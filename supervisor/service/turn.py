@@ -16,6 +16,7 @@ from supervisor.model.groups import turns
 from supervisor.model.groups.census import Census, GroupMember, TurnReport, TurnStep
 from supervisor.model.groups.turns import HELD_STEPS, RolloutRole, TurnInputs, TurnState
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.spec.spec import Strategy
 from supervisor.service.interfaces import ServicePart, ServicePort
 
 POLL_S: Final = 0.5  # The interval between decisions while this member wants or holds a turn.
@@ -186,7 +187,8 @@ class Turn(ServicePart):
             members=self._members,
             rebooting=[member for member in rebooting if member.group == group],
             inactive=service.host.sync.render_census.inactive.get(str(group), ()),
-            is_cluster=service.run.prepared is not None
+            is_cluster=service.spec.strategy is Strategy.ROLLING
+            and service.run.prepared is not None
             and service.run.prepared.templates.uses_peers,
             policy=service.spec.policy,
             now=clock.now(),

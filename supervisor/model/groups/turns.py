@@ -62,7 +62,7 @@ class TurnInputs:
     members: Sequence[GroupMember]
     rebooting: Sequence[GroupMember] = ()  # See `Census.rebooting`.
     inactive: Sequence[GroupMember] = ()  # See `Census.inactive`.
-    is_cluster: bool = False  # Whether the service's templates name its peers.
+    is_cluster: bool = False  # Whether it is a rolling group whose templates name its peers.
     policy: Policy
     now: float
     wants_turn: bool = False
