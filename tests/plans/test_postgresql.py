@@ -152,7 +152,7 @@ class Cluster:
 
 
 @contextmanager
-def cluster(base: Path) -> Iterator[Cluster]:
+def cluster(base: Path, *, is_pinned: bool = True) -> Iterator[Cluster]:
     if os.geteuid() == 0 and not another_user():
         pytest.skip("PostgreSQL does not run as root")
     with ExitStack() as stack:
@@ -169,9 +169,13 @@ def cluster(base: Path) -> Iterator[Cluster]:
             group=GROUP,
             hosts=[host.ask("sup status")["member_id"] for host in made.hosts],
         )
+        if is_pinned:  # This saves the elections of members without data.
+            made.run(0, "lease", "pin", GROUP, made.get_id(0))
         for host in made.hosts:
             host.load("acme/postgresql", wait_s=0, force=host is first, topology="leader")
         made.until_all_have(1)
+        if is_pinned:
+            made.run(0, "lease", "pin", GROUP, "--none")
         yield made
 
 
@@ -180,7 +184,7 @@ def test_followers_copy_the_leader_and_one_of_them_succeeds_it(tmp_path: Path) -
     """No member without data leads, a former leader follows, and data that the leader lacks is kept
     and reported.
     """
-    with cluster(tmp_path) as group:
+    with cluster(tmp_path, is_pinned=False) as group:
         leader = group.leader()
         assert leader == 0  # the only one that had data
         group.hosts[0].ask("lease step-down", group=GROUP, wait_s=60)
@@ -313,6 +317,9 @@ def test_a_former_leader_with_more_wal_does_not_replace_its_successor(tmp_path: 
         group.until("it commits", lambda: group.sql(leader, "INSERT INTO t VALUES (2) RETURNING n"))
 
         group.hosts[0] = group.boot(0)
+        group.until("it has tried", lambda: "not replicating" in group.read_log(0, "post-run"))
+        # Even a brief stream would confirm the successor's commits up to this server's position.
+        assert "started streaming" not in group.read_log(0, "run")
         group.run(1, "lease", "pin", GROUP, group.get_id(0))
         group.until("its successor has stepped down", lambda: group.leader() != leader)
         declined = group.root(0).service("postgresql") / "var/declined-term"

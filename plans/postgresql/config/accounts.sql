@@ -13,6 +13,7 @@ ALTER ROLE postgres PASSWORD NULL;
 {{#if cfg.replication_password}}
 SELECT 'CREATE ROLE replication' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'replication') \gexec
 ALTER ROLE replication LOGIN REPLICATION PASSWORD '{{cfg.replication_password}}';
+GRANT CONNECT ON DATABASE postgres TO replication; -- members compare their positions there
 {{/if}}
 {{#each cfg.accounts}}
 SELECT 'CREATE ROLE "{{@key}}"' WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '{{@key}}') \gexec

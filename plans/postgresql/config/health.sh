@@ -11,6 +11,8 @@ elif is_receiving || is_true "NOT pg_is_in_recovery() AND EXISTS (SELECT FROM pg
   rm -f "$var/accept-data-loss"
   update_replicas
 elif [ "$role" = follower ]; then
+  # The promotion may have taken longer than the reconfigure hook waits.
+  (flock -n 9 && read_role && [ "$role" = follower ] && report_switch && follow_leader) 9>"$var/role.lock"
   # Nothing can be received until the leader is promoted.
   [ "$(ask "" "SELECT pg_is_in_recovery()")" = t ] || fail "this follower is not receiving from the leader"
 fi

@@ -6,9 +6,11 @@
 config={{sh pkg.svc_config_path}}
 var={{sh pkg.svc_var_path}}
 me={{sh sys.member_id}}
-role=$(cat "$config/role")
-read_leader() { grep -E '^(host|port)=' "$config/leader.conf" | paste -sd ' '; }
-leader=$(read_leader)
+read_role() {
+  role=$(cat "$config/role")
+  leader=$(grep -E '^(host|port)=' "$config/leader.conf" | paste -sd ' ')
+}
+read_role
 export PGSERVICEFILE="$config/leader.conf" PGDATABASE=postgres PGCONNECT_TIMEOUT=2
 cd {{sh pkg.svc_data_path}}/pgdata
 
@@ -41,7 +43,7 @@ set_parameters() {
 }
 
 replicate_from() {
-  set_parameters "primary_conninfo = 'service=leader $1'" "wal_retrieve_retry_interval = 1s" "${2:-}"
+  set_parameters "primary_conninfo = '${1:+service=leader $1}'" "wal_retrieve_retry_interval = 1s" "${2:-}"
 }
 
 # An idle sender is asked for a message after half of wal_receiver_timeout.
@@ -51,27 +53,37 @@ sender="format('host=%s port=%s', sender_host, sender_port)"
 is_receiving() { is_true "EXISTS ($receiver AND $sender = '$leader')"; }
 has_no_other_sender() { is_true "NOT EXISTS ($receiver AND $sender <> '$leader')"; }
 has_replayed_all() { is_true "'RecoveryRetrieveRetryInterval' IN (SELECT wait_event FROM pg_stat_activity)"; }
-has_switched() { has_replayed_all || is_receiving; }
+has_switched() { is_true "current_setting('stead.follows', true) = '$me $leader'"; }
+ask_leader() { ask "$leader target_session_attrs=primary replication=yes" "$1"; }
+is_leader_promoted() { ask_leader IDENTIFY_SYSTEM >/dev/null; }
 
-# A server that has diverged from the leader also streams briefly on each attempt. It is then on an
-# older timeline, or ahead of the leader.
-is_following() {
-  is_receiving || return 1
-  set -- $(sql -F ' ' -c "SELECT receive_start_tli, pg_last_wal_replay_lsn() FROM pg_stat_wal_receiver") \
-    $(ask replication=yes IDENTIFY_SYSTEM)
-  [ $# = 5 ] && [ "$1" = "$4" ] && is_true "'$2'::pg_lsn <= '$5'"
+# Connect to the leader, if its history contains this server's position. A server that has diverged
+# would stream briefly on each attempt, and confirm commits that it does not have.
+follow_leader() {
+  has_switched || return 1
+  ! grep -q service=leader "$var/role.conf" || return 0
+  # The arguments become this server's system ID and timeline, and the leader's with its location.
+  set -- $(sql -F ' ' -d replication=yes -c IDENTIFY_SYSTEM | cut -d ' ' -f 1,2) $(ask_leader IDENTIFY_SYSTEM)
+  [ $# = 5 ] && [ "$1" = "$3" ] || return 1
+  end=$5
+  [ "$2" = "$4" ] || end=$(ask_leader "TIMELINE_HISTORY $4" | sed '1s/^[^ ]* //' | grep "^$2[[:space:]]" | cut -f 2)
+  is_true "pg_last_wal_replay_lsn() <= '${end:-0/0}'" && replicate_from "$leader" "stead.follows = '$me $leader'"
 }
+is_following() { follow_leader && is_receiving; }
 
 # Stop receiving from the former leader. stead.follows then tells the new one that this is done.
 switch_to_leader() {
-  ! is_true "current_setting('stead.follows', true) = '$me $leader'" || return 0
+  ! has_switched || return 0
   # A leader that steps down accepts writes until its server stops. Keep replicating them, but not
   # for long, because the connection to a lost host also stays open.
   retry 10 has_no_other_sender || true
-  replicate_from "$leader"
-  if retry 10 has_switched; then
-    replicate_from "$leader" "stead.follows = '$me $leader'"
-  fi
+  replicate_from ""
+  retry 10 report_switch || true # The health check tries again.
+}
+report_switch() {
+  has_switched && return
+  is_true "current_setting('primary_conninfo') = ''" && has_replayed_all &&
+    replicate_from "" "stead.follows = '$me $leader'"
 }
 
 # WAL locations of different leaders are not comparable, so each leader first records its term in
@@ -93,7 +105,7 @@ SQL
 list_members() { grep . "$config/members" | cut -d ' ' -f 1 | sort; }
 list_replicas() { { list_members; cat ../replicas 2>/dev/null; } | sort -u; }
 save_replicas() { "$1" >../replicas.$$ && sync ../replicas.$$ && mv ../replicas.$$ ../replicas; }
-was_replicated() { [ -e ../replicas ] || [ -e backup_label.old ]; }
+was_replicated() { [ -e ../replicas ] || [ ! -e "$var/standalone" ]; }
 
 update_replicas() {
   [ -n "$(list_members)" ] && [ "$(list_members)" != "$(cat ../replicas 2>/dev/null)" ] || return 0
@@ -119,7 +131,7 @@ catch_up() {
   # Wait briefly for all members, because one that is left out may be ahead and then cannot follow.
   if ! retry 4 collect_positions 0 && ! retry 10 collect_positions "$1"; then
     echo "error: this server is not promoted, because $missing members that may have confirmed commits did not respond"
-    echo "  next: start them. If their data is permanently lost, run: touch $var/accept-data-loss"
+    echo "  next: start them, and revert any new replication_password. If their data is permanently lost, run: touch $var/accept-data-loss"
     return 1
   fi
   set -- $(echo "$positions" | tail -n 1)
@@ -139,7 +151,7 @@ promote() {
   if [ "$confirmations" != 0 ]; then
     catch_up "$confirmations" || return
     # No commit may precede the record of the term.
-    replicate_from "$leader" "default_transaction_read_only = on"
+    replicate_from "" "default_transaction_read_only = on"
   fi
-  [ "$(cat "$config/role")" = leader ] && is_true "pg_promote(true, 50)"
+  [ "$(cat "$config/role")" = leader ] && touch "$var/promoting" && is_true "pg_promote(true, 50)"
 }
