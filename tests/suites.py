@@ -51,7 +51,7 @@ SUITES = {
     "released": Suite(("released",), dist="load"),
     "builder": Suite(("builder", "hart")),
     "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3),
-    "clusters": Suite(("plans/clusters",), workers=1),
+    "clusters": Suite(("plans/clusters",), workers=2, dist="load"),
     "depot": Suite(("depot",)),
     "supervisor": Suite(("supervisor",)),
     "fleet": Suite(("e2e",)),

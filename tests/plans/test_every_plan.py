@@ -40,7 +40,10 @@ def parameters() -> list[Any]:
             f"PLANS: {', '.join(sorted(unknown))} not found in plans/, which has {', '.join(known)}"
         )
     marks = (pytest.mark.network, pytest.mark.timeout(900))
-    special = {SMALLEST: (), "postgresql": (*marks, pytest.mark.long)}
+    special = {
+        SMALLEST: (),
+        **dict.fromkeys(("postgresql", "rabbitmq"), (*marks, pytest.mark.long)),
+    }
     return [pytest.param(name, marks=special.get(name, marks)) for name in names]
 
 

@@ -6,5 +6,7 @@ export RABBITMQ_MNESIA_BASE="$HOME" RABBITMQ_MNESIA_DIR="$HOME/node" RABBITMQ_LO
 export LC_ALL=C.UTF-8 RABBITMQ_CTL_ERL_ARGS="+sbwt none +sbwtdcpu none +sbwtdio none" # No busy waiting
 
 # The hooks read these values from here, because a changed hook would restart the service.
+bootstrap={{#if cfg.bootstrap}}true{{else}}false{{/if}}
+addresses="{{#each svc.all_members}}{{#unless removed}} {{sys.ip}}:{{cfg.port}}{{/unless}}{{/each}}"
 cookie={{sh cfg.cookie}}
 password={{sh cfg.admin_password}}

@@ -41,6 +41,8 @@ def build_packages(name, workshop, root):
     inputs = (f"plans/{name}/conda.lock", "builder/conda")
     cached = build_once("clusters", lambda: [hash_files(PROJECT, *inputs)], build_dependency)
     (dependency,) = cached.iterdir()
+    root.artifacts.mkdir(parents=True, exist_ok=True)
+    shutil.copy(dependency, root.artifacts)
     InstalledTree(root).install(dependency, workshop.keys.public)
     return dependency, workshop.build(plan, root=root, **options).path
 
@@ -228,6 +230,10 @@ def start_cluster(program, base):
             if program.topology == "leader":
                 lab.run("lease", "pin", lab.group, "--none")
             lab.until("the client has logged in", lambda: lab.ask(0, "prepare") is None)
+            if program.later_settings:
+                lab.run(
+                    "config", "apply", lab.group, *program.later_settings, "--min-healthy-time=1s"
+                )
             lab.verify()
             yield lab
         finally:

@@ -4,6 +4,7 @@ import json
 from base64 import b64decode, b64encode
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
+from typing import ClassVar
 
 import psycopg
 
@@ -30,6 +31,7 @@ def request(address, method, path, body, authorization=""):
 
 class Etcd:
     name = "etcd"
+    later_settings = ("initial_size=0",)
     secrets = ("root_password",)
     fixed_secrets = ()
     settings = ()
@@ -71,11 +73,13 @@ class Etcd:
 
 class RabbitMQ:
     name = "rabbitmq"
+    later_settings = ("bootstrap=false",)
     secrets = ("admin_password",)
     fixed_secrets = ("cookie",)
     settings = ()
     topology = "standalone"
     queue = "queues/%2F/numbers"
+    received: ClassVar[set[int]] = set()
 
     def __init__(self, address, password):
         self.address, self.login = address, "Basic " + encode(f"admin:{password}")
@@ -84,8 +88,8 @@ class RabbitMQ:
         return request(f"{self.address}:15672", method, f"/api/{path}", body or None, self.login)
 
     def prepare(self):
-        # Reading requeues the messages, which counts toward the delivery limit.
-        arguments = {"x-queue-type": "quorum", "x-delivery-limit": -1}
+        self.received.clear()
+        arguments = {"x-queue-type": "quorum"}
         self.call("PUT", self.queue, durable=True, arguments=arguments)
 
     def write(self, number):
@@ -96,9 +100,13 @@ class RabbitMQ:
             raise HTTPException("The message was not routed.")
 
     def read(self):
-        options = {"count": 100_000, "ackmode": "ack_requeue_true", "encoding": "auto"}
-        messages = self.call("POST", f"{self.queue}/get", **options)
-        return {int(message["payload"]) for message in messages}
+        """Consume the queue, and return all numbers received so far. Rereading takes too long."""
+        options = {"count": 20, "ackmode": "ack_requeue_false", "encoding": "auto"}
+        while True:
+            messages = self.call("POST", f"{self.queue}/get", **options)
+            self.received.update(int(message["payload"]) for message in messages)
+            if len(messages) < options["count"]:
+                return self.received
 
     def identify_cluster(self):
         return self.call("GET", "global-parameters/internal_cluster_id")["value"]
@@ -107,11 +115,14 @@ class RabbitMQ:
         return self.call("GET", self.queue)["leader"].endswith(f"@{self.address}")
 
     def list_replicas(self):
-        return [node.split("@")[1] for node in self.call("GET", self.queue)["members"]]
+        queue = self.call("GET", self.queue)
+        assert sorted(queue["online"]) == sorted(queue["members"])
+        return [node.split("@")[1] for node in queue["members"]]
 
 
 class PostgreSQL:
     name = "postgresql"
+    later_settings = ()
     secrets = ("superuser_password", "replication_password")
     fixed_secrets = ()
     settings = ("listen=*", "settings.synchronous_standby_names=ANY 1 (*)")

@@ -1,6 +1,7 @@
 """The clustered plans keep one cluster and every acknowledged write through changes and faults."""
 
 import shutil
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -25,7 +26,11 @@ def roll_out(lab, release, code=0):
 
 def update(lab):
     release = lab.install_release(2030)
-    roll_out(lab, release)
+    with ThreadPoolExecutor() as pool:
+        rollout = pool.submit(roll_out, lab, release)
+        while wait([rollout], timeout=0.3).not_done:
+            assert sum(lab.row(number)["state"] != "ready" for number in lab.hosts) <= 1
+        rollout.result()
     assert {lab.row(number)["release"] for number in lab.hosts} == {release}
 
 
@@ -106,6 +111,7 @@ def test_a_cluster_keeps_its_writes(program, tmp_path):
 
         def count_starts(step):
             """Run a step, and return how often each member was started, in ascending order."""
+            lab.wait_for_writes()  # Reading has emptied RabbitMQ's queue.
             before = lab.count_starts()
             step(lab)
             lab.verify()
@@ -113,7 +119,7 @@ def test_a_cluster_keeps_its_writes(program, tmp_path):
             return sorted(total - before.get(n, 0) for n, total in lab.count_starts().items())
 
         assert count_starts(update) == [1, 1, 1]
-        assert count_starts(release_a_crash)[:2] == [0, 0]
+        assert count_starts(release_a_crash) in ([0, 0, 2], [0, 0, 3])  # It may be retried once.
         assert count_starts(change_secrets) == [0, 0, 0]
         assert count_starts(lose_leader)[:2] == [0, 0]
         assert count_starts(cut_off_leader)[:2] == [0, 0]
