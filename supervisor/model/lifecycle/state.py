@@ -249,7 +249,9 @@ class StateMachine:
 
     @property
     def is_failing(self) -> bool:
-        """Whether the service is down after a failure, or serves only between crashes."""
+        """Whether the service has a lasting failure, or serves only between crashes."""
+        if self.consecutive_failures == 1 and self.is_expected_to_serve:
+            return False
         is_unstable = self.consecutive_failures >= CRASH_LOOP_FAILURES and not self.passed_trial
         return self.outage is not None and (not self.serving or is_unstable)
 
