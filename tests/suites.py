@@ -55,7 +55,13 @@ SUITES = {
     "depot": Suite(("depot",)),
     "supervisor": Suite(("supervisor",)),
     "fleet": Suite(("e2e",)),
-    "examples": Suite(name_files("e2e/", "demo", "story", "ec2_example"), workers=2),
+    "examples": Suite(
+        (
+            *name_files("e2e/", "demo", "story", "ec2_example"),
+            "e2e/test_tutorials.py::test_a_tutorial_does_what_it_says[first-rollout]",
+        ),
+        workers=2,
+    ),
     "benchmarks": Suite(("e2e/test_benchmarks.py",), dist="load"),
     "proxy": Suite(("e2e/test_web_server.py", "supervisor/cluster/certificates"), workers=3),
     "aws": Suite(("stead/aws", "steadlib/clouds", "supervisor/clouds")),

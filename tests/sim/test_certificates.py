@@ -128,7 +128,7 @@ def run_seed(seed: int) -> World:
     return world
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in (1, 2))])
 def test_there_is_always_a_valid_certificate_and_few_requests(seed: int) -> None:
     run_seed(seed)
 
