@@ -204,6 +204,8 @@ class Turn(ServicePart):
     @property
     def _is_group_known(self) -> bool:
         """Whether the census is complete, or the hosts that it lacks have had time to restart."""
+        if len(self._members) > 1:  # Other hosts' facts are not stored, so one has responded.
+            return True
         ring = self._service.host.ring
         is_recent = clock.now() - self._created_at < self._service.spec.policy.deadline_s
         return not (is_recent and ring.had_peers and not ring.list_peers())

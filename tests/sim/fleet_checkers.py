@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
+from dataclasses import replace
 from enum import StrEnum
 from typing import Any, Final
 
@@ -269,6 +270,9 @@ def find_obstacle(fleet: Fleet, latest: Mapping[Kind, Change]) -> str:
 
 
 def is_reported_as_failed(host: FleetHost, change: Change) -> bool:
+    if change.kind is Kind.SECRET and host.serves(password="none"):
+        # The first secret also changes the configuration, and is rolled back with it.
+        change = replace(change, kind=Kind.CONFIGURATION)
     if change.kind is Kind.SECRET:
         record = host.inside.records.get(sealed.record_key(GROUP, "password"))
         return format_timestamp(sealed.parse(record.body).undoes) >= change.at

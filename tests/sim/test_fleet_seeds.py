@@ -52,6 +52,7 @@ def test_a_seed_always_produces_the_same_trace() -> None:
         pytest.param(68, id="a bad release follows a crash"),
         pytest.param(47, id="a host dies in its turn"),
         pytest.param(298, id="a bad release follows a wrong secret"),
+        pytest.param(269, id="the survivor has recently restarted"),
         pytest.param(111, id="two configurations share a number"),
     ],
 )
