@@ -240,7 +240,7 @@ def test_a_former_leader_with_changes_of_its_own_keeps_them_and_is_not_ready(
         )
         subprocess.run([*control, "stop"], check=True)
         # A diverged server reports that it is streaming for a moment during each attempt.
-        (group.data(0) / "postgresql.auto.conf").write_text("wal_retrieve_retry_interval = 1ms\n")
+        (group.data(0) / "postgresql.auto.conf").write_text("wal_retrieve_retry_interval = 50ms\n")
         log = group.root(0).service("postgresql") / "logs" / "post-run.log"
         before = len(log.read_text())
         group.hosts[0] = group.boot(0)
