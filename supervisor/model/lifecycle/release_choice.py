@@ -151,9 +151,19 @@ def find_available_update(
     return None if is_older and spec.condition is not Condition.TRACK_CHANNEL else available.release
 
 
-def expire_quarantine(choice: ReleaseChoice, head: Ident | None) -> ReleaseChoice:
-    """Lift the quarantine if the channel's head is no longer the failed release."""
-    return replace(choice, quarantined=None) if head != choice.quarantined else choice
+def expire_quarantine(
+    choice: ReleaseChoice, previous_head: Ident | None, head: Ident | None
+) -> ReleaseChoice:
+    """Lift the quarantine once the channel has moved on from the failed release.
+
+    A release that was loaded by name may never have been the head, so a different head is not
+    enough: it must have changed, or be newer.
+    """
+    if choice.quarantined is None or head == choice.quarantined:
+        return choice
+    has_changed = previous_head not in (None, head)
+    is_newer = head is not None and ident_key(head) > ident_key(choice.quarantined)
+    return replace(choice, quarantined=None) if has_changed or is_newer else choice
 
 
 def updates_automatically(spec: ServiceSpec) -> bool:

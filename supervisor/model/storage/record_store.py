@@ -244,7 +244,8 @@ class RecordStore:
         else:
             self.current = replace(self.current, available=replace(before, seen_at=at))
         if self.current.choice is not None:
-            choice = release_choice.expire_quarantine(self.current.choice, release)
+            previous = before.release if before else None
+            choice = release_choice.expire_quarantine(self.current.choice, previous, release)
             if choice != self.current.choice:
                 self.save(choice=choice)
 

@@ -110,10 +110,14 @@ def test_after_a_loss_no_release_is_taken_because_it_is_there() -> None:
 def test_a_quarantine_ends_when_the_channel_has_another_release() -> None:
     """Also when the one that failed comes back after that: somebody has promoted it again."""
     failed = ReleaseChoice(release=release(2), quarantined=release(3))
-    assert expire_quarantine(failed, release(3)) == failed
+    assert expire_quarantine(failed, release(3), release(3)) == failed
+    for previous_head in (None, release(2)):  # The failed release was never the head.
+        assert expire_quarantine(failed, previous_head, release(2)) == failed
     assert "until channel stable has another release" in decide(SPEC, failed, release(3)).reason
     for head in (release(2), release(4), None):
-        assert decide(SPEC, expire_quarantine(failed, head), release(3)).target == release(3)
+        assert decide(
+            SPEC, expire_quarantine(failed, release(3), head), release(3)
+        ).target == release(3)
 
 
 @pytest.mark.parametrize(
