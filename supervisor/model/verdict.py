@@ -20,6 +20,15 @@ if TYPE_CHECKING:  # The census is too slow to import for `stead svc status`.
 FAILED_JOB_OUTCOMES: Final = frozenset({"failed", "timed out", "not run", "unknown"})
 
 
+class Level(StrEnum):
+    """The result of a check, from worst to best. Only FAILED alerts or changes an exit code."""
+
+    FAILED = "failed"
+    AT_RISK = "at risk"  # The project serves, but without one of its protections.
+    UNVERIFIED = "unverified"  # The check could not be made, or has too little evidence.
+    PASSED = "passed"
+
+
 class Verdict(StrEnum):
     UNREACHABLE = "unreachable"
     INVALID_SPEC = "invalid spec"

@@ -27,6 +27,7 @@ from supervisor.model.groups.jobs import JobReport
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.verdict import (
     PROCESS_FAILURES,
+    Level,
     Verdict,
     judge_member,
 )
@@ -102,6 +103,7 @@ class Symptom:
     report_after_s: float = 0.0
     down_groups: tuple[str, ...] = ()
     may_be_partitioned: bool = False
+    level: Level = Level.FAILED  # Only a failure becomes an incident.
 
     @property
     def host_label(self) -> str:
