@@ -133,6 +133,7 @@ class Hosts(ExitStack):
         self.configured: list[Host] = []
         self.leaving: list[Host] = []
         self.unreachable: dict[Login, SteadError] = {}
+        self.without_supervisor: set[Login] = set()  # The unreachable hosts that accept a login.
         self.project_record = Record()
         self.forked_hosts: list[str] = []
         self.is_locked = False
@@ -172,6 +173,11 @@ class Hosts(ExitStack):
             (host for host in self.configured if host.id == self.project_record.data_host),
             self.configured[0],
         )
+
+    def get_recorded_login(self, host: Host) -> str:
+        """Return the login by which the hosts know a host. This user may log in differently."""
+        member = self.project_record.hosts.get(host.id)
+        return member.login if member else str(host.ssh.login)
 
     def log_in(self, logins: Sequence[Login]) -> list[Ssh]:
         """Log in to hosts over SSH and return the connections that succeeded.
@@ -248,6 +254,7 @@ class Hosts(ExitStack):
             host.refresh_services()
         except UnavailableError as error:
             self.unreachable[host.ssh.login] = error
+            self.without_supervisor.add(host.ssh.login)
             self.configured.remove(host)
 
     def read_record(self) -> None:

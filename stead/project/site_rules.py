@@ -11,6 +11,9 @@ from typing import Final
 
 from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import Project
+from stead.project.health.visitor import Visit
+from supervisor.model.projects.checks import Check, CheckKind
+from supervisor.model.verdict import Level
 
 PASSWORD_KEY: Final = "password-sha256"  # noqa: S105  This is the name of a key.
 MAINTENANCE_KEY: Final = "maintenance"
@@ -58,12 +61,29 @@ def describe_routing_error(project: Project, response: SiteResponse) -> str:
 
 
 def describe_page_error(project: Project, response: SiteResponse) -> str:
-    """Describe the application's response if it is a failure, or else return "".
-
-    401, 403 and 404 are normal for a home page. Frameworks such as Django return 400 for a domain
-    that they do not know.
-    """
-    if not project.checks_home_page or not (response.status == 400 or response.status >= 500):
+    """Describe the application's response if it is a failure, or else return ""."""
+    if not project.checks_home_page or not is_page_error(response.status):
         return ""
     hint = ", so the application may not accept this domain" if response.status == 400 else ""
-    return f"returns HTTP {response.status} for /{hint}"
+    return f"returns HTTP {response.status} for its home page{hint}"
+
+
+def is_page_error(status: int) -> bool:
+    """Return whether a status code is a failure of a home page.
+
+    401, 403 and 404 are normal. Frameworks such as Django return 400 for an unknown domain.
+    """
+    return status == 400 or status >= 500
+
+
+def judge_visit(project: Project, visit: Visit, place: str, *, judges_page: bool) -> Check:
+    """Judge what a visitor without a password got. Without `judges_page`, any response passes."""
+    outcome = f"fails ({visit.error})" if visit.error else f"returns HTTP {visit.status}"
+    saw = f"{visit.url.partition('?')[0]} {place} {outcome}"
+    if visit.error or (judges_page and is_page_error(visit.status)):
+        return Check(kind=CheckKind.SITE, saw=saw, command=project.format_command("logs"))
+    needs_password = project.requires_password and not project.allowed_networks
+    if judges_page and needs_password and visit.status < 300:
+        saw += " without the password"
+        return Check(kind=CheckKind.OTHER, saw=saw, command=project.format_command("up"))
+    return Check(kind=CheckKind.SITE, result=Level.PASSED, saw=saw)

@@ -9,7 +9,6 @@ import asyncio
 import hashlib
 import http.client
 import socket
-import ssl
 from typing import Final
 
 from stead.project.agent.control import send
@@ -21,20 +20,13 @@ from stead.project.agent_protocol.operations import (
     TryWebhook,
 )
 from stead.project.agent_protocol.replies import SiteResponse
+from stead.project.health.visitor import start_tls
 from supervisor.base import clock
 from supervisor.model.messages.ring import GetRingStatus
 from supervisor.monitoring.notifications.core.chat import detect_format
 from supervisor.monitoring.notifications.core.events import Event, EventKind
 
 RESPONSE_TIMEOUT_S: Final = 35.0  # The reverse proxy waits up to 30 s for a service.
-
-
-def start_tls(connection: socket.socket, domain: str) -> ssl.SSLSocket:
-    """Start TLS without verification, because the host may not trust the project's CA."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context.wrap_socket(connection, server_hostname=domain)
 
 
 def get_served_fingerprint(request: ProbeCertificate) -> str:

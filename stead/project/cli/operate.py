@@ -1,4 +1,4 @@
-"""The `stead status`, `logs`, `run` and `down` commands.
+"""The `stead logs`, `run` and `down` commands.
 
 Each is a shortcut that runs lower-level commands on the hosts of the project in the current
 directory. The project record holds the project's state and deployment history, and is stored on the
@@ -18,68 +18,38 @@ from typing import Any
 
 import click
 from click import Context
-from msgspec import Struct
 
-from stead.project import site_rules
 from stead.project.agent_protocol.operations import ReadLogs
 from stead.project.cli.options import env_option, show_equivalent_command, yes_option
 from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import BACKUPS_DISABLED, PROJECT_FILE, Login
+from stead.project.configuration.project_file import PROJECT_FILE, Login
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.preflight import PROGRAM
 from stead.project.ssh_transport.old_agent import format_logs_command
 from stead.project.steps import (
-    abandoned_hosts,
     application,
-    backups,
-    capabilities,
-    health,
     operators,
-    private_network,
-    refresh,
-    settings,
     states,
-    web,
 )
 from steadlib.cli import declare
 from steadlib.cli.console import (
-    say,
-    show_fields,
-    show_json,
     show_lines,
     show_outcome,
-    show_rows,
-    warn,
 )
-from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option
 from steadlib.cli.text_layout import escape_controls
-from steadlib.errors import EXIT_DIFFERS, NotFoundError, UsageError
+from steadlib.errors import NotFoundError, UsageError
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.base.duration import normalize_time
-from supervisor.model.groups.web_routes import can_be_certified
-from supervisor.model.messages.deploy import GetRollout, RolloutState
 from supervisor.model.messages.service import StopService
-from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects.services import (
     WEB_SERVER,
-    is_service_healthy,
     select_project_services,
 )
-from supervisor.monitoring.notifications import message
 
 host_option = click.option("--host", metavar="HOST", help="Use only this host of the project.")
-
-
-class StatusRow(Struct):
-    host: str
-    service: str
-    state: str
-    release: str | None = None
-    because: str = ""  # The reason why the service is not healthy.
-    well: bool = False  # Whether the service is healthy.
 
 
 def reject_service_name(context: Context, _: object, name: str | None) -> None:
@@ -116,254 +86,6 @@ def connect_hosts(
         hosts.close()
         raise
     return hosts
-
-
-@declare.command(
-    "status", "Show the status of this project on all its hosts", section=declare.Section.DEPLOY
-)
-@no_service_argument
-@env_option
-@json_option
-def status(environment: str, *, as_json: bool) -> int:
-    """Show the release, the services on each host, the certificates and the last backup.
-
-    The exit code is 12 if something needs attention, such as failing requests, repeated crashes, a
-    full disk or a lost host. The problems are printed first, starting with the likely cause.
-    Warnings, such as a limit that is not in force or a reboot that is due, do not affect the exit
-    code.
-
-    This is equivalent to running `stead svc status`, `rollout status` and `certificate list` on the
-    hosts.
-    """
-    with connect_hosts(environment, "stead svc status", is_quiet=True) as hosts:
-        project = hosts.project
-        if not hosts.running:
-            for error in hosts.unreachable.values():
-                warn(str(error))
-        host = hosts.choose_running_host()
-        rows = build_service_rows(hosts)
-        overview, other_problems = build_overview(hosts, host)
-        # This comes first, because the other hosts take some seconds to notice the loss.
-        problems = describe_missing_data_host(hosts)
-        problems += private_network.list_problems(hosts)
-        problems += health.list_host_problems(hosts)
-        problems += [
-            f"{row.service} on {row.host} is {'degraded' if row.state == 'ready' else row.state}"
-            for row in rows
-            if not row.well
-        ]
-        if "maintenance" not in overview:
-            certificates = web.list_certificates(host) if project.domains else {}
-            secure_domains = [name for name, row in certificates.items() if row.expires]
-            problems += health.list_site_problems(hosts, secure_domains)
-        is_failing = bool(problems) and not hosts.unreachable
-        problems += other_problems
-        overview = {"health": "needs attention" if problems else "healthy", **overview}
-        warnings = capabilities.list_host_warnings(hosts) + operators.list_warnings(hosts)
-        if not problems:  # The check can be slow, and must not delay the diagnosis of an outage.
-            warnings += refresh.list_outdated_warnings(hosts)
-        if as_json:
-            show_json({**overview, "services": rows, "problems": problems, "warnings": warnings})
-        else:
-            for problem in (*problems, *warnings):
-                warn(problem)
-            show_equivalent_command(["svc", "status"], "each host")
-            show_fields(overview, as_json=False)
-            show_rows(
-                rows,
-                ("host", "service", "state", "release", "because"),
-                as_json=False,
-                empty_message="",
-            )
-            if is_failing:
-                say(f"next: {project.format_command('logs')}")
-    return EXIT_DIFFERS if problems else 0
-
-
-def build_service_rows(hosts: Hosts) -> list[StatusRow]:
-    service = hosts.project.service
-    rows: list[StatusRow] = []
-    shared = (WEB_SERVER, NETWORK_SERVICE) if hosts.uses_private_network else (WEB_SERVER,)
-    for host in hosts.configured:
-        names: list[str] = []
-        if service in host.services:
-            names.append(service)
-        else:
-            rows.append(StatusRow(host.label, service, "not loaded"))
-        names += [
-            name
-            for name in (*select_project_services(service, host.services), *shared)
-            if name in host.services and name != service
-        ]
-        for name in names:
-            row = host.services[name]
-            is_healthy = is_service_healthy(row)
-            release = application.format_short_release(row.release) if row.release else None
-            reason = "" if is_healthy else row.because
-            rows.append(
-                StatusRow(host.label, name, row.state, release, because=reason, well=is_healthy)
-            )
-    return rows + [
-        StatusRow(login.label, service, "unreachable", because=error.cause)
-        for login, error in hosts.unreachable.items()
-    ]
-
-
-def build_overview(hosts: Hosts, host: Host) -> tuple[dict[str, object], list[str]]:
-    """Return the project-wide status fields by their displayed names, and a list of problems."""
-    project = hosts.project
-    problems = list_database_url_warnings(hosts, host)
-    problems += filter(None, [hosts.describe_fork()])
-    problems += describe_unlisted_hosts(hosts)
-    problems += [
-        f"{login.label} is back online and runs {project.service} with other data; "
-        f"next: {project.format_command('up')}"
-        for login in abandoned_hosts.list_running(hosts)
-    ]
-    release = host.services[project.service].release
-    overview: dict[str, object] = {
-        "project": f"{project.name}, {project.environment}",
-        "release": release,
-    }
-    if (deployment := hosts.project_record.find_deployment(release)) is not None:
-        age = describe_duration(max(0, round(clock.wall() - deployment.at)))
-        overview["deployed"] = f"{deployment.source} by {deployment.by}, {age} ago"
-    if restore_summary := describe_restore(hosts):
-        overview["restore"] = restore_summary
-    if rollout_summary := describe_incomplete_rollout(hosts, host):
-        overview["rollout"] = rollout_summary
-    if project.domains and web.read_rules(hosts).get(site_rules.MAINTENANCE_KEY):
-        overview["maintenance"] = f"on; to end it: {project.format_command('maintenance off')}"
-    overview["addresses"], certificate_problems = describe_domains(hosts, host)
-    problems += certificate_problems
-    if project.backup_schedule != BACKUPS_DISABLED and is_backup_host_connected(hosts):
-        backup_fields, backup_problems = describe_backups(hosts)
-        overview |= backup_fields
-        problems += backup_problems
-    has_webhook = message.URL_SECRET_NAME in host.list_secrets(message.SECRETS_GROUP)
-    overview["notifications"] = (
-        "sent to a webhook"
-        if has_webhook
-        else f"no webhook; to configure one: {project.format_command('notify')}"
-    )
-    return overview, problems
-
-
-def is_backup_host_connected(hosts: Hosts) -> bool:
-    """Return whether the one host that knows about the backups is reachable."""
-    if data_host := hosts.project_record.data_host:
-        return data_host == hosts.data_host.id
-    return hosts.project.hosts[0] not in hosts.unreachable
-
-
-def describe_restore(hosts: Hosts) -> str:
-    """Describe the last restore if it was rolled back or is unfinished, and otherwise return ""."""
-    record = hosts.project_record
-    if (failed := record.rolled_back_restore) is not None:
-        return (
-            f"the restore of backup {failed.backup} by {failed.by} at "
-            f"{clock.format_timestamp(failed.at)} was rolled back"
-        )
-    if record.unfinished_restore:
-        return (
-            f"backup {record.restored_backup} was restored; "
-            f"to finish the remaining steps, run: {hosts.project.format_command('up')}"
-        )
-    return ""
-
-
-def describe_missing_data_host(hosts: Hosts) -> list[str]:
-    record = hosts.project_record
-    member = record.hosts.get(record.data_host)
-    if member is None or any(host.id == record.data_host for host in hosts.connected):
-        return []
-    if Login.parse(member.login) not in hosts.project.hosts:
-        return []  # It is reported as an unlisted host.
-    host_options = "".join(f" --host {host.ssh.login}" for host in hosts.configured)
-    restore = f"{hosts.project.format_command('restore')}{host_options}"
-    return [
-        f"the host with the data, {member.login}, is missing; if it is permanently lost: {restore}"
-    ]
-
-
-def describe_unlisted_hosts(hosts: Hosts) -> list[str]:
-    """Return a problem for each host that is in the project record but not in stead.toml."""
-    configured_labels = {login.label for login in hosts.project.hosts}
-    unconnected_logins = [
-        member.login
-        for host_id, member in hosts.project_record.hosts.items()
-        if host_id not in {peer.id for peer in hosts.connected}
-    ]
-    return [
-        f"{login} belongs to the project but is not listed in {PROJECT_FILE}; next: "
-        f"{advise_unlisted_host(hosts, login)}"
-        for login in unconnected_logins
-        if Login.parse(login).label not in configured_labels
-    ]
-
-
-def describe_incomplete_rollout(hosts: Hosts, host: Host) -> str:
-    """Describe the last rollout, or return "" if there is none or it has succeeded."""
-    rollout = host.send(GetRollout(group=hosts.project.group))
-    if not rollout.rollout_id or rollout.result == RolloutState.DONE:
-        last_states = hosts.project_record.states[-1:]
-        rollbacks = [state for state in last_states if state.command == "rollback"]
-        return f"rolled back by {rollbacks[0].by}" if rollbacks else ""
-    if rollout.is_manual_rollback:
-        return f"rolled back by {rollout.by}"
-    return f"{rollout.result}: {rollout.reason}"
-
-
-def describe_backups(hosts: Hosts) -> tuple[dict[str, object], list[str]]:
-    """Return the status fields `backup` and, if there are notes, `backup_notes`, and problems."""
-    state, now_s = backups.read_backup_state(hosts)
-    has_location = bool(state.place)
-    fields: dict[str, object] = {"backup": state.summarize(now_s) if has_location else "not set up"}
-    problems: list[str] = []
-    if warning := backups.get_backup_warning(hosts, state, now_s):
-        next_command = hosts.project.format_command("backup" if has_location else "up")
-        problems.append(f"{warning}; next: {next_command}")
-    if state.notes:
-        fields["backup_notes"] = list(state.notes)
-    return fields, problems
-
-
-def describe_domains(hosts: Hosts, host: Host) -> tuple[list[str], list[str]]:
-    """Return the URL of each of the project's domains, and the problems with their certificates."""
-    project = hosts.project
-    certificates = web.list_certificates(host) if project.domains else {}
-    addresses: list[str] = []
-    problems: list[str] = []
-    for domain in project.domains:
-        row = certificates.get(domain)
-        if row and row.expires:  # The expiry date is None until a certificate is issued.
-            addresses.append(f"https://{domain}, certificate expires {row.expires}")
-        else:
-            addresses.append(f"http://{domain}")
-        if project.certificate_authority == "none":
-            continue
-        if row:
-            if row.warning or not row.expires:
-                reason = row.warning or row.state or "not issued"
-                problems.append(f"certificate for {domain}: {reason}")
-        elif can_be_certified(domain):
-            problems.append(f"certificate for {domain}: not issued")
-    return addresses, problems
-
-
-def advise_unlisted_host(hosts: Hosts, login: str) -> str:
-    project = hosts.project
-    if any(
-        member.login == login and member.departed for member in hosts.project_record.hosts.values()
-    ):
-        return (
-            f"if the host is back online, run {project.format_command('up')} to stop it; "
-            f"if it is permanently lost: {project.format_command('host remove')} --forget {login}"
-        )
-    return (
-        hosts.project_record.unfinished_restore
-        or f"git pull; or, to remove the host: {project.format_command('host remove')} {login}"
-    )
 
 
 @declare.command(
@@ -503,24 +225,6 @@ def run(command: tuple[str, ...], host: str | None, environment: str) -> int:
         args = ["svc", "exec", hosts.project.service, *command]
         show_equivalent_command(args, target.label)
         return target.ssh.run_attached([PROGRAM, *args])
-
-
-def list_database_url_warnings(hosts: Hosts, host: Host) -> list[str]:
-    """Return a warning if the project has a database but DATABASE_URL is not set.
-
-    Without the variable, the application may write to SQLite instead.
-    """
-    project = hosts.project
-    if not hosts.project_record.database or not project.database:
-        return []
-    if "DATABASE_URL" in settings.read_applied_config(host, project.group).get("env", {}):
-        return []
-    return [
-        (
-            f"DATABASE_URL is not set, so {project.service} is not using its PostgreSQL database; "
-            f"next: {project.format_command('up')}"
-        )
-    ]
 
 
 @declare.command(

@@ -9,9 +9,10 @@ from msgspec import Struct
 
 from stead.project import history
 from stead.project.agent_protocol.operations import GetInventory
-from stead.project.cli.operate import connect_hosts, list_database_url_warnings
+from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, show_equivalent_command
 from stead.project.configuration import variables
+from stead.project.health.examination import check_database_url
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import application, claims, settings, states
 from stead.project.steps.rollout_progress import follow_rollout
@@ -245,5 +246,5 @@ def show_rollback_result(
     if reverted_keys:
         text += f"; reverted: {', '.join(reverted_keys)}"
     show_outcome({"release": release, "changed": reverted_keys}, text, as_json=as_json)
-    for problem in list_database_url_warnings(hosts, host):
-        warn(problem)
+    for check in check_database_url(hosts, host):
+        warn(check.summary)

@@ -12,8 +12,9 @@ from stead.project import site_rules
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option
 from stead.project.configuration.project_file import PROJECT_FILE
+from stead.project.health import inside
 from stead.project.hosts import Hosts
-from stead.project.steps import health, web
+from stead.project.steps import web
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_lines, show_outcome
 from steadlib.cli.options import json_option
@@ -91,7 +92,7 @@ def lock_and_change_rule(hosts: Hosts, command_name: str, key: str, value: str) 
             next=f"{project.format_command('up')} --domain DOMAIN",
         )
     hosts.lock(command_name)
-    if value and (outdated := health.list_outdated_proxies(hosts)):
+    if value and (outdated := inside.list_outdated_proxies(hosts)):
         raise ConflictError(
             f"the reverse proxy on {', '.join(outdated)}",
             "is not running, or is too old for this command",

@@ -46,6 +46,7 @@ ENVIRONMENT_KEYS: Final = (
     "hosts-at-once",
     "traffic-check",
     "check-home-page",
+    "check-from-outside",
     "jobs",
     "allow-from",
     "password",
@@ -144,6 +145,7 @@ class Project:
     rollout_batch_size: int | None = None  # The batch size of a rollout.
     traffic_check: TrafficCheck = TrafficCheck.ERRORS
     checks_home_page: bool = True  # Whether an error for the path / is a failure of the project.
+    checks_from_outside: bool = True  # Whether other machines test the hosts' web ports.
     jobs: str = ""  # A value of JobMode, or empty if the project has not chosen one.
     placement: Mapping[str, tuple[Login, ...]] = field(default_factory=dict)  # By process.
     canonical_domain: str = ""
@@ -185,6 +187,7 @@ class Project:
             "healthy-for": self.health_check_period,
             "hosts-at-once": self.rollout_batch_size,
             "traffic-check": self.traffic_check,
+            "check-from-outside": self.checks_from_outside,
             "database": self.database,
             "private-network": self.private_network,
             "certificates": self.certificate_authority,
@@ -306,6 +309,7 @@ def build_project(fields: Fields, environment: str) -> Project:
         rollout_batch_size=parse_hosts_at_once(fields),
         traffic_check=fields.choice("traffic-check", TrafficCheck, TrafficCheck.ERRORS),
         checks_home_page=fields.flag("check-home-page", True),
+        checks_from_outside=fields.flag("check-from-outside", True),
         jobs=fields.choice("jobs", JobMode, JobMode.ONCE) if "jobs" in fields else "",
         placement=parse_placement(fields.subtable("run-on"), hosts),
         canonical_domain=parse_canonical_domain(fields),

@@ -106,6 +106,20 @@ class Ssh:
             command_line.append(encode_command(command))
         return command_line
 
+    def find_direct_address(self) -> str:
+        """Return the name or address at which this machine reaches the host's own ports.
+
+        Return "" if SSH goes through a jump host, a proxy command or a forwarded port.
+        """
+        config = self._config
+        if any(config.get(option, "none") != "none" for option in ("proxyjump", "proxycommand")):
+            return ""
+        port = config.get("port", "22")
+        # The variable's last field is the port at which the connection has arrived.
+        if port != "22" and self.run("echo $SSH_CONNECTION", as_root=False).split()[-1:] != [port]:
+            return ""
+        return config.get("hostname", "")
+
     def become_root(self) -> None:
         """Connect to the host and determine how to run commands as root.
 

@@ -6,12 +6,18 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.errors import ErrorCode, SteadError
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
+from supervisor.model.projects.checks import Check, CheckKind
 from supervisor.model.projects.services import WEB_SERVER, select_project_services
-from supervisor.monitoring.capabilities.rules import WEB_PORTS, Requirements, compare
+from supervisor.model.verdict import Level
+from supervisor.monitoring.capabilities.rules import Requirements, compare
 
 
 def list_host_warnings(hosts: Hosts) -> list[str]:
-    """Return one warning for each finding, which names all hosts that have the finding."""
+    return [check.summary for check in check_hosts(hosts)]
+
+
+def check_hosts(hosts: Hosts) -> list[Check]:
+    """Return one check for each finding, which names all hosts that have the finding."""
     labels_by_finding: dict[HostFinding, list[str]] = {}
     all_findings = map_concurrently(hosts.configured, lambda host: examine_host(hosts, host))
     for host, findings in zip(hosts.configured, all_findings, strict=True):
@@ -19,7 +25,13 @@ def list_host_warnings(hosts: Hosts) -> list[str]:
             if finding.level is not FindingLevel.OK:
                 labels_by_finding.setdefault(finding, []).append(host.label)
     return [
-        f"{', '.join(labels)}: {finding.description}, so {finding.impact}; next: {finding.fix}"
+        Check(
+            kind=CheckKind.OTHER,
+            result=Level.UNVERIFIED if finding.check == "host" else Level.AT_RISK,
+            subject=finding.check,
+            saw=f"{', '.join(labels)}: {finding.description}, so {finding.impact}",
+            advice=finding.fix,
+        )
         for finding, labels in labels_by_finding.items()
     ]
 
@@ -44,10 +56,8 @@ def build_requirements(hosts: Hosts, host: Host) -> Requirements:
     if project.domains:
         names.add(WEB_SERVER)
     reboot_command = project.format_command("host reboot")
-    web_ports = WEB_PORTS[:1] if project.certificate_authority == "none" else WEB_PORTS
     return Requirements(
         services=[row for name, row in host.services.items() if name in names],
-        public_ports=web_ports if project.domains else (),
         needs_private_network=len(project.hosts) > 1 and not hosts.uses_private_network,
         setup_command=project.format_command("up"),
         reboot_command=reboot_command,

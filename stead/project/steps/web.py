@@ -19,6 +19,7 @@ from stead.project.agent_protocol.operations import (
 from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
+from stead.project.health.outside import OutsideCheck
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import authority, settings, tls_keys
 from steadlib import legacy_text
@@ -31,7 +32,9 @@ from supervisor.model.messages.certificate import (
     RenewCertificates,
 )
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService
+from supervisor.model.projects.checks import Check
 from supervisor.model.projects.services import WEB_SERVER
+from supervisor.model.verdict import Level
 
 PROXY_GROUP: Final = authority.PROXY_GROUP
 CERTIFICATE_TIMEOUT_S: Final = 120.0
@@ -113,7 +116,33 @@ def await_addresses(hosts: Hosts) -> list[str]:
         )
         scheme = "https" if uses_tls else "http"
         urls.append(f"{scheme}://{domain}")
+    require_visitors_served(hosts)
     return urls
+
+
+def visit_site(hosts: Hosts, domains: Mapping[str, bool], timeout_s: float) -> list[Check]:
+    """Visit the site from this machine. `domains` maps each domain to whether it has HTTPS."""
+    if not domains:
+        return []
+    judges_page = (
+        hosts.project.checks_home_page
+        and serves_home_page(hosts)
+        and not read_rules(hosts).get(site_rules.MAINTENANCE_KEY)
+    )
+    return OutsideCheck(hosts, domains, judges_page=judges_page, timeout_s=timeout_s).run()
+
+
+def require_visitors_served(hosts: Hosts) -> None:
+    """Raise ServiceError if a visit from this machine fails, and warn if one proves nothing."""
+    project = hosts.project
+    domains = dict.fromkeys(project.domains, project.certificate_authority != "none")
+    checks = visit_site(hosts, domains, PROBE_TIMEOUT_S)
+    failure = next((check for check in checks if check.result is Level.FAILED), None)
+    for check in checks:
+        if check.result is not Level.PASSED and check is not failure:
+            warn(f"{check.result}: {check.summary}")
+    if failure is not None:
+        raise ServiceError(project.service, f"is deployed, but {failure.saw}", next=failure.remedy)
 
 
 def list_certificates(host: Host) -> dict[str, CertificateRow]:

@@ -9,8 +9,6 @@ class Firewall(Struct, kw_only=True):
     """An active host firewall."""
 
     name: str  # "ufw" or "firewalld".
-    # The ranges of TCP ports that it accepts from some address, or None if they are unknown.
-    open_ports: list[tuple[int, int]] | None = None
 
 
 class HostCapabilities(Struct, kw_only=True):

@@ -69,7 +69,7 @@ class Problem(Struct, kw_only=True):
 
 
 class GetProjectProblems(Request[list[Problem]], tag="project problems"):
-    """List the problems of a project that this host knows about."""
+    """List the outages of a project. Only clients and hosts without `CheckProject` use this."""
 
     required_role = OperatorRole.VIEW
     service: str

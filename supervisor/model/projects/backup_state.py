@@ -69,6 +69,10 @@ class BackupState(Struct, frozen=True, kw_only=True):
         return is_due or bool(self.problem) or self.has_failed_test
 
     @property
+    def is_on_data_host(self) -> bool:
+        return self.place.startswith(("/", "file:"))
+
+    @property
     def has_failed_test(self) -> bool:
         """Whether the last restore test failed."""
         return [*self.tests.values()][-1:] == [False]
@@ -110,7 +114,7 @@ class BackupState(Struct, frozen=True, kw_only=True):
 
     def summarize(self, now_s: float) -> str:
         if not self.saved:
-            return f"no backup from this host yet (destination: {self.place})"
+            return f"no backup from the data host yet (destination: {self.place})"
         tested = (
             f"last restore test {describe_age(self.tested, now_s)}"
             if self.tested

@@ -152,6 +152,28 @@ class Record(Struct, frozen=True, kw_only=True):
     def from_wire(cls, value: object) -> Record:
         return from_plain(value, cls, thing="the project record")
 
+    @property
+    def only_login(self) -> str:
+        """The login of the project's host if it has just one, or else ""."""
+        logins = [member.login for member in self.hosts.values() if not member.departed]
+        return logins[0] if len(logins) == 1 else ""
+
+    @property
+    def data_login(self) -> str:
+        return self.hosts[self.data_host].login if self.data_host in self.hosts else ""
+
+    @property
+    def web_port(self) -> int:
+        return 80 if self.certificates == "none" else 443
+
+    @property
+    def checks_from_outside(self) -> bool:
+        return not self.states or self.states[-1].settings.get("check-from-outside") != "false"
+
+    def is_data_host(self, member_id: str) -> bool:
+        data_host = self.hosts.get(self.data_host)
+        return data_host.member_id == member_id if data_host else len(self.hosts) == 1
+
     def find_deployment(self, release: str | None) -> Deployment | None:
         return next(
             (deployment for deployment in self.deployments if deployment.release == release), None

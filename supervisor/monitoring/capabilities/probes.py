@@ -13,8 +13,7 @@ from typing import Final
 from hart.installed.c_library import get_host_glibc, get_host_glibcxx
 from steadlib.linux import procfs
 from steadlib.linux.needrestart import NEEDRESTART_PATH
-from supervisor.model.messages.capabilities import HostCapabilities
-from supervisor.monitoring.capabilities.firewall import find_firewall
+from supervisor.model.messages.capabilities import Firewall, HostCapabilities
 
 UNIT_FILES: Final = ("etc/systemd/system/stead.service", "usr/lib/systemd/system/stead.service")
 SELINUX_MODES: Final = {"1": "enforcing", "0": "permissive"}
@@ -46,11 +45,19 @@ def probe_host(root: Path = Path("/")) -> HostCapabilities:
             or read("proc/sys/user/max_user_namespaces") == "0"
         ),
         needrestart_applies=needrestart_applies,
-        firewall=find_firewall(root / "etc"),
+        firewall=Firewall(name=name) if (name := find_firewall(root)) else None,
         c_library=get_host_glibc(),
         cxx_library=get_host_glibcxx(),
         is_reboot_due=(root / "run/reboot-required").exists() or has_newer_kernel(root),
     )
+
+
+def find_firewall(root: Path = Path("/")) -> str:
+    """Return "ufw" or "firewalld" if it is enabled, so that advice can use its commands."""
+    if re.search(rb'(?m)^ENABLED="?yes', procfs.read_proc_file(f"{root}/etc/ufw/ufw.conf")):
+        return "ufw"
+    unit = root / "etc/systemd/system/multi-user.target.wants/firewalld.service"
+    return "firewalld" if os.path.lexists(unit) else ""
 
 
 def read_program_label(unit: str) -> str:

@@ -18,7 +18,6 @@ from supervisor.model.messages.service_status import ServiceRow
 OK: Final = FindingLevel.OK
 WARN: Final = FindingLevel.WARN
 FREEZE_IMPACT: Final = "a leaking service can freeze the host"
-WEB_PORTS: Final = (80, 443)
 # The SELinux types of files below an unknown top-level directory and in home directories. The
 # targeted policy does not let systemd execute them.
 UNEXECUTABLE_LABELS: Final = frozenset({"default_t", "admin_home_t", "user_home_t"})
@@ -33,7 +32,6 @@ class Requirements:
     """
 
     services: Sequence[ServiceRow] = ()
-    public_ports: Sequence[int] = ()
     needs_private_network: bool = False
     setup_command: str = "stead sup install"
     reboot_command: str = "systemctl reboot"
@@ -132,22 +130,6 @@ def check_updates(host: HostCapabilities, requirements: Requirements) -> Iterato
 
 
 def check_network(host: HostCapabilities, requirements: Requirements) -> Iterator[HostFinding]:
-    if (firewall := host.firewall) is not None:
-        closed_ports = [
-            port
-            for port in requirements.public_ports
-            if firewall.open_ports is not None
-            and not any(first <= port <= last for first, last in firewall.open_ports)
-        ]
-        for port in closed_ports:
-            fix = f"ufw allow {port}/tcp"
-            if firewall.name == "firewalld":
-                fix = f"firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload"
-            summary = f"{firewall.name} does not accept connections to port {port}"
-            impact = "users cannot reach the services"
-            yield HostFinding("firewall", WARN, summary, impact, f"as root on the host: {fix}")
-        if not closed_ports:
-            yield HostFinding("firewall", OK, f"{firewall.name} is active")
     if not host.address:
         return
     if not ip_address(host.address).is_global:

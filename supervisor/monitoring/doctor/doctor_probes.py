@@ -77,7 +77,6 @@ def collect_facts(root: Root, environ: Mapping[str, str]) -> Facts:
         installed_version=get_own_version(),
         key_cache=str(cache.path),
         root=str(root.path),
-        listening_ports=frozenset(listener.port for listener in read_listeners("tcp")),
         services_on_public_depot=tuple(
             sorted(name for name, spec in read_specs(root).items() if spec.url == PUBLIC_DEPOT)
         ),

@@ -22,8 +22,7 @@ from steadlib.sizes import format_size
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.model.messages.capabilities import HostCapabilities
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.model.projects.services import WEB_SERVER
-from supervisor.monitoring.capabilities.rules import WEB_PORTS, Requirements, compare
+from supervisor.monitoring.capabilities.rules import Requirements, compare
 from supervisor.ring.addresses import is_usable
 
 PLAUSIBLE_TIME_RANGE: Final = (
@@ -150,7 +149,6 @@ class Facts:
     unit_properties: dict[str, str] | None = None  # The properties of stead.service.
     capabilities: HostCapabilities | None = None
     services: tuple[ServiceRow, ...] = ()
-    listening_ports: frozenset[int] = frozenset()
 
 
 def check_other_roots(facts: Facts) -> Iterator[HostFinding]:
@@ -755,9 +753,7 @@ def check_systemd(facts: Facts) -> Iterator[HostFinding]:
 
 def check_capabilities(facts: Facts) -> Iterator[HostFinding]:
     if facts.capabilities is not None:
-        has_proxy = any(row.service == WEB_SERVER for row in facts.services)
-        ports = [port for port in WEB_PORTS if has_proxy and port in facts.listening_ports]
-        requirements = Requirements(services=facts.services, public_ports=ports)
+        requirements = Requirements(services=facts.services)
         yield from compare(facts.capabilities, requirements)
 
 

@@ -22,10 +22,13 @@ from supervisor.cluster.certificates.status import (
 )
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.storage.announced_services import read_announced_services
+from supervisor.monitoring.capabilities.probes import find_firewall
+from supervisor.monitoring.incidents import project_views
 from supervisor.monitoring.incidents.core import findings
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.failed_joins import check_joins
-from supervisor.monitoring.incidents.project_checks import check_projects
+from supervisor.monitoring.incidents.port_watch import PortWatch
+from supervisor.monitoring.incidents.project_checks import check_projects, load_projects
 from supervisor.monitoring.incidents.service_watch import ServiceWatch
 from supervisor.monitoring.incidents.unapplied_changes import (
     check_conflicts,
@@ -54,43 +57,62 @@ class SymptomWatch(HostPart):
         self._host, self._other_checks = host, other_checks
         self._symptoms: dict[str, Symptom] = {}
         self.service_watch = ServiceWatch(host)
+        self._port_watch = PortWatch(host)
+        self._projects_fact = b""
+        self._lock = asyncio.Lock()
 
     def facts(self) -> dict[str, bytes]:
         """Return the records that this host publishes, by name."""
-        if not self._symptoms:
-            return {}
-        return {findings.FACT_NAME: findings.encode_symptoms(self._symptoms.values())}
+        facts = {project_views.FACT_NAME: self._projects_fact} if self._projects_fact else {}
+        if self._symptoms:
+            hostname = self._host.sys.hostname
+            facts[findings.FACT_NAME] = findings.encode_symptoms(self._symptoms.values(), hostname)
+        return facts
 
     async def run(self) -> None:
-        host = self._host
-        await host.sync.wait_for_initial_sync(SYNC_TIMEOUT_S)
+        await self._host.sync.wait_for_initial_sync(SYNC_TIMEOUT_S)
         while True:
-            symptoms = await check_projects(host)
-            symptoms += check_certificates(host)
-            symptoms += check_unapplied_changes(host)
-            symptoms += check_conflicts(host)
-            symptoms += check_lock(host)
-            # The services that the host's bootstrap loads matter only if a load has failed.
-            if host.load_errors:
-                bootstrap_services = await asyncio.to_thread(read_announced_services, host.root.sup)
-                symptoms += check_joins(host, bootstrap_services)
-            else:
-                symptoms += check_joins(host, ())
-            # A wait is not reported if the checks above already report its service.
-            reported = {(symptom.group, symptom.topic) for symptom in symptoms if symptom.host}
-            symptoms += [
-                symptom
-                for check in self._other_checks
-                for symptom in check()
-                if reported.isdisjoint({(symptom.group, ""), (symptom.group, symptom.topic)})
-            ]
-            symptoms += await self.service_watch.check()
-            before = self._symptoms
-            self._symptoms = {symptom.key: self._keep_start_time(symptom) for symptom in symptoms}
-            if before != self._symptoms:
-                host.sync.publish()
-                host.changed.notify_all()
+            await self.check()
             await asyncio.sleep(HOST_WATCH_S)
+
+    async def check(self) -> list[Symptom]:
+        """Run all checks now, and publish and return their symptoms."""
+        async with self._lock:
+            await self._run_checks()
+            return list(self._symptoms.values())
+
+    async def _run_checks(self) -> None:
+        host = self._host
+        projects = await load_projects(host)
+        symptoms = await self._port_watch.check(projects)
+        symptoms += check_projects(host, projects)
+        symptoms += check_certificates(host)
+        symptoms += check_unapplied_changes(host)
+        symptoms += check_conflicts(host)
+        symptoms += check_lock(host)
+        # The services that the host's bootstrap loads matter only if a load has failed.
+        if host.load_errors:
+            bootstrap_services = await asyncio.to_thread(read_announced_services, host.root.sup)
+            symptoms += check_joins(host, bootstrap_services)
+        else:
+            symptoms += check_joins(host, ())
+        # A wait is not reported if the checks above already report its service.
+        reported = {(symptom.group, symptom.topic) for symptom in symptoms if symptom.host}
+        symptoms += [
+            symptom
+            for check in self._other_checks
+            for symptom in check()
+            if reported.isdisjoint({(symptom.group, ""), (symptom.group, symptom.topic)})
+        ]
+        symptoms += await self.service_watch.check()
+        before = (self._symptoms, self._projects_fact)
+        self._projects_fact = b""
+        if projects:
+            self._projects_fact = project_views.encode_fact(projects, find_firewall())
+        self._symptoms = {symptom.key: self._keep_start_time(symptom) for symptom in symptoms}
+        if before != (self._symptoms, self._projects_fact):
+            host.sync.publish()
+            host.changed.notify_all()
 
     def _keep_start_time(self, symptom: Symptom) -> Symptom:
         previous = self._symptoms.get(symptom.key)

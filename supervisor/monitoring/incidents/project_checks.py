@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -27,14 +28,18 @@ from supervisor.model.groups.jobs import all_jobs, read_host_jobs
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects.backup_state import BackupState
+from supervisor.model.projects.checks import build_returned_host_check
 from supervisor.model.projects.record import Record
 from supervisor.model.projects.services import WEB_SERVER, is_service_healthy
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.verdict import is_serving
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom, is_broken
-from supervisor.service.status import build_service_row
+from supervisor.monitoring.incidents.core.verdict import RETURNED_TOPIC
+from supervisor.service.status import build_service_row, list_problems
 
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
+    from supervisor.service.host_interfaces import HostPort
     from supervisor.service.instance import Service
 
 # The grace period for problems that a deployment or restore may cause temporarily.
@@ -44,12 +49,12 @@ CHANGE_GRACE_S: Final = 600.0
 BACKUP_GRACE_S: Final = 30.0
 # All other states are transient.
 STABLE_STATES: Final = (ServiceState.DOWN, ServiceState.WAITING, ServiceState.READY)
+StoredProject = tuple[str, Record, BackupState]  # The first item is the application's service.
 
 
-async def check_projects(host: ServicesHost) -> list[Symptom]:
+def check_projects(host: ServicesHost, projects: Iterable[StoredProject]) -> list[Symptom]:
     """Return the problems of all projects that this host belongs to."""
     symptoms: dict[str, Symptom] = {}
-    projects = await asyncio.to_thread(read_projects, host.root.path / "projects")
     for service, record, backup in projects:
         if service in host.services or host.census.reachable_members(f"{service}.default"):
             for symptom in ProjectCheck(host, service, record).run(backup):
@@ -57,7 +62,11 @@ async def check_projects(host: ServicesHost) -> list[Symptom]:
     return list(symptoms.values())
 
 
-def read_projects(directory: Path) -> list[tuple[str, Record, BackupState]]:
+async def load_projects(host: HostPort) -> list[StoredProject]:
+    return await asyncio.to_thread(read_projects, host.root.path / "projects")
+
+
+def read_projects(directory: Path) -> list[StoredProject]:
     """Read each project's record and backup state. A corrupt backup state is treated as empty."""
     projects = []
     for path in sorted(directory.glob("*/record.json")):
@@ -93,7 +102,7 @@ class ProjectCheck:
         if (
             job is None
             and self._record.backup_at
-            and (backup.place or self._is_data_host())
+            and (backup.place or self._record.is_data_host(self._host.sys.member_id))
             and not self._has_job_elsewhere()
         ):
             yield self._build_symptom(
@@ -117,15 +126,6 @@ class ProjectCheck:
                 is_local=True,
                 report_after_s=BACKUP_GRACE_S,
             )
-
-    def _is_data_host(self) -> bool:
-        """Return whether this is the host that stores the project's data."""
-        data_host = self._record.hosts.get(self._record.data_host)
-        return (
-            data_host.member_id == self._host.sys.member_id
-            if data_host
-            else len(self._record.hosts) == 1
-        )
 
     def _has_job_elsewhere(self) -> bool:
         return any(
@@ -155,12 +155,15 @@ class ProjectCheck:
             row = build_service_row(service, lambda at: at + clock.wall() - clock.now())
             if not is_service_healthy(row):
                 if service.spec.should_run:
-                    cause = service.secrets.redact(row.because)
+                    is_degraded = is_serving(row)
+                    state = "degraded" if is_degraded else row.state
+                    detail = list_problems(service)[0] if is_degraded else row.because
+                    cause = service.secrets.redact(detail)
                     next_step = self._format_command(f"--on {self._host.sys.hostname} why {name}")
                 else:
-                    cause = "it was stopped"
+                    state, cause = row.state, "it was stopped"
                     next_step = self._format_command("up")
-                reason = f"{name} is {row.state}: {cause}"
+                reason = f"{name} is {state}: {cause}"
                 yield self._build_symptom(
                     reason,
                     next_step,
@@ -183,15 +186,22 @@ class ProjectCheck:
         )
 
     def _check_hosts(self) -> Iterator[Symptom]:
-        health_by_member_id = {member.id.hex(): member.health for member in self._host.ring.members}
+        members = {member.id.hex(): member for member in self._host.ring.members}
         for project_host in self._record.hosts.values():
+            member = members.get(project_host.member_id)
+            if project_host.departed and member and member.health <= MemberHealth.SUSPECT:
+                check = build_returned_host_check(
+                    self._service_name, self._record, project_host.login
+                )
+                symptom = self._build_symptom(
+                    check.saw, check.command, topic=RETURNED_TOPIC, report_after_s=0.0
+                )
+                yield replace(symptom, host=member.announcement.name)
+                continue
             if project_host.departed:
                 reason = "was removed, but could not be stopped"
                 next_step = self._format_command(f"host remove --forget {project_host.login}")
-            elif (
-                health_by_member_id.get(project_host.member_id, MemberHealth.DEPARTED)
-                is MemberHealth.DEPARTED
-            ):
+            elif member is None or member.health is MemberHealth.DEPARTED:
                 reason = "belongs to the project, but its supervisor is stopped"
                 next_step = self._format_command("up")
             else:

@@ -20,6 +20,7 @@ from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core import findings, host_problems
 from supervisor.monitoring.incidents.core.incidents import (
     Symptom,
@@ -74,7 +75,7 @@ def iter_halted_rollout_symptoms(
 
 
 def iter_host_symptoms(host: HostPort) -> Iterator[Symptom]:
-    """Yield the symptoms that reachable hosts have published, starting with resource problems."""
+    """Yield the failures that reachable hosts have published, starting with resource problems."""
     for member in host.ring.members:
         record = host.records.get(f"{fact_prefix(member.id)}{host_problems.FACT_NAME}")
         if record is not None and record.body is not None and member.health <= MemberHealth.SUSPECT:
@@ -83,7 +84,7 @@ def iter_host_symptoms(host: HostPort) -> Iterator[Symptom]:
                 build_host_symptom(kind, group, member.announcement.name, clamp_start_time(failure))
                 for (kind, group), failure in problems
             )
-    yield from read_published_symptoms(host)
+    yield from (item for item in read_published_symptoms(host) if item.level is Level.FAILED)
 
 
 def read_published_symptoms(host: HostPort) -> Iterator[Symptom]:

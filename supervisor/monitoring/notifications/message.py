@@ -79,7 +79,7 @@ RESOLVED_TEMPLATES: Final = {
     EventKind.UNHEALTHY: "{group} on {host} is healthy again, or was stopped",
     EventKind.GROUP_DOWN: "{group} is up again, or was stopped",
     EventKind.JOB_FAILED: "Job {job} on {host} succeeded again, or was stopped",
-    EventKind.HOST_LOST: "{hosts_are} reachable again, or no longer in the ring",
+    EventKind.HOST_LOST: "{hosts_are} {outcome}",
     EventKind.DISK_FULL: "The disk on {host} is no longer reported as full",
     EventKind.OUT_OF_MEMORY: "Memory on {host}{for_group} is no longer reported as low",
     EventKind.CLOCK: "The clock on {host} is no longer reported as wrong",
@@ -143,6 +143,7 @@ def _build_placeholders(detail: Mapping[str, str], since: datetime | None) -> di
         "service": detail.get("group", "").partition(".")[0],
         "next": f"stead config history {detail.get('group')}",  # Other events have their own.
         "time": f"{since:%H:%M} UTC" if since is not None else "",
+        "outcome": "reachable again, or no longer in the ring",
         **detail,
     }
     # An event that concerns several hosts has the details `hosts` and `host_count`. The same

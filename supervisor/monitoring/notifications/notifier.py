@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
@@ -33,8 +34,10 @@ from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.settings import format_listen_address
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.monitoring.incidents.core.incidents import Incident, update_incidents
-from supervisor.monitoring.incidents.project_checks import read_projects
+from supervisor.monitoring.incidents.core.incidents import Incident, IncidentKind, update_incidents
+from supervisor.monitoring.incidents.core.verdict import link_causes
+from supervisor.monitoring.incidents.project_checks import load_projects
+from supervisor.monitoring.incidents.project_views import view_projects
 from supervisor.monitoring.incidents.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.monitoring.notifications.core import incident_rules
 from supervisor.monitoring.notifications.core.alerts import Alert, update_alerts
@@ -134,7 +137,7 @@ class Notifier(HostPart):
             self._host.records.get(incident_rules.RECORD_KEY)
         )
         previous_state, self._last_state = self._last_state, self._snapshot_ring(now)
-        alert_events = self._update_alerts(self._last_state, rules, now)
+        alert_events = await self._update_alerts(self._last_state, rules, now)
         if previous_state is None or self._own_report is None:
             self._start_monitoring(now)  # The first check only sets the baseline.
             return
@@ -153,7 +156,7 @@ class Notifier(HostPart):
         await self._dispatch([*self._pending_events, *new_events], self._own_report, now)
 
     async def _add_project_details(self, events: Sequence[Event]) -> list[Event]:
-        projects = await asyncio.to_thread(read_projects, self._host.root.path / "projects")
+        projects = await load_projects(self._host)
         records = {service: record for service, record, _ in projects}
 
         def list_releases(event: Event) -> set[str]:
@@ -163,15 +166,34 @@ class Notifier(HostPart):
 
         return [add_project_details(event, records, list_releases(event)) for event in events]
 
-    def _update_alerts(self, state: RingState, rules: IncidentRules, now: float) -> list[Event]:
+    async def _update_alerts(
+        self, state: RingState, rules: IncidentRules, now: float
+    ) -> list[Event]:
         """Update the incidents and alerts from the current symptoms, and return the due events."""
         rollout_statuses = {group: rollout.status for group, rollout in state.rollouts.items()}
         symptoms, unrecovered_keys = collect_all_symptoms(
             self._host, self._rollouts, rollout_statuses
         )
+        if symptoms:
+            symptoms = link_causes(symptoms, (await view_projects(self._host)).values())
         self._incidents = update_incidents(self._incidents, symptoms, unrecovered_keys, now)
         self._alerts, events = update_alerts(self._alerts, self._incidents, rules, now)
-        return events
+        return [self._add_host_outcome(event) for event in events]
+
+    def _add_host_outcome(self, event: Event) -> Event:
+        """Say whether the lost hosts of a resolved alert have returned or were removed."""
+        if event.detail.get("event") != IncidentKind.HOST_LOST:
+            return event
+        labels = set(event.detail.get("hosts", event.detail.get("host", "")).split(", "))
+        returned = labels & {
+            f"{member.announcement.name} ({member.id.hex()[:8]})"
+            for member in self._host.ring.members
+            if member.health <= MemberHealth.SUSPECT
+        }
+        if returned and returned != labels:
+            return event
+        outcome = "reachable again" if returned else "no longer in the ring"
+        return replace(event, detail={**event.detail, "outcome": outcome})
 
     def _start_monitoring(self, now: float) -> None:
         """Publish this host's first report, which makes it a candidate for sending."""

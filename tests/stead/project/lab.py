@@ -104,8 +104,12 @@ class Lab:
         (folder / "ssh_config").write_text(
             f"IdentityFile {folder}/key\nUserKnownHostsFile {folder}/known_hosts\nBatchMode yes\n"
         )
+        # For a command outside the lab's network, this script is a jump host. It says so, and the
+        # command then sends nothing to the hosts' addresses by itself.
         (folder / "bin/ssh").write_text(
-            f'#!/bin/sh\nexec {shlex.join(self.inside)} /usr/bin/ssh -F {folder}/ssh_config "$@"\n'
+            f'#!/bin/sh\n[ "$1" != -G ] || [ /proc/self/ns/net -ef {self.network} ] || '
+            "echo proxyjump lab\n"
+            f'exec {shlex.join(self.inside)} /usr/bin/ssh -F {folder}/ssh_config "$@"\n'
         )
         (folder / "bin/ssh").chmod(0o755)
 

@@ -37,11 +37,20 @@ from supervisor.model.messages.monitoring import (
     SetIncidentRules,
     SilenceRow,
 )
+from supervisor.model.messages.project import CheckProject, ProjectReport
+from supervisor.model.projects.backup_state import BackupState
+from supervisor.model.projects.checks import RANKS, CheckKind
+from supervisor.model.projects.record import Record
+from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core import verdict
 from supervisor.monitoring.incidents.core.incidents import Symptom
-from supervisor.monitoring.incidents.core.service_problems import CRASHES_TOPIC, RESPONSES_TOPIC
 from supervisor.monitoring.incidents.finding_watch import SymptomWatch
-from supervisor.monitoring.incidents.ring_symptoms import collect_all_symptoms, get_rollout_statuses
+from supervisor.monitoring.incidents.project_views import build_view, view_projects
+from supervisor.monitoring.incidents.ring_symptoms import (
+    collect_all_symptoms,
+    get_rollout_statuses,
+    read_published_symptoms,
+)
 from supervisor.monitoring.notifications.core import incident_rules
 from supervisor.monitoring.notifications.core.alerts import build_alert_detail, find_earliest
 from supervisor.monitoring.notifications.core.incident_rules import (
@@ -93,19 +102,28 @@ async def show_incidents(host: Host, request: ListIncidents, _: ProgressCallback
 async def list_project_problems(
     host: Host, request: GetProjectProblems, _: ProgressCallback
 ) -> list[Problem]:
-    # The published responses and crashes may predate a fix, so each host checks its own again.
-    symptoms = [
-        symptom
-        for symptom in list_symptoms(host)
-        if symptom.topic not in (CRASHES_TOPIC, RESPONSES_TOPIC)
+    report = await build_project_report(host, request.service)
+    return [
+        Problem(rank=check.rank, key=check.saw, text=check.saw)
+        for check in report.checks
+        if check.result is Level.FAILED and check.rank <= RANKS[CheckKind.JOB]
     ]
-    symptoms += await host.parts[SymptomWatch].service_watch.check()
-    hostnames = {
-        member.announcement.name
-        for member in host.ring.members
-        if member.id.hex() in request.members
-    }
-    return verdict.list_problems(symptoms, request.service, {host.sys.hostname, *hostnames})
+
+
+@handler()
+async def check_project(host: Host, request: CheckProject, _: ProgressCallback) -> ProjectReport:
+    return await build_project_report(host, request.service)
+
+
+async def build_project_report(host: Host, service: str) -> ProjectReport:
+    # What the other hosts have published may predate a fix, so the client asks each of them.
+    symptoms = await host.parts[SymptomWatch].check()
+    published_keys = {symptom.key for symptom in read_published_symptoms(host)}
+    symptoms += [symptom for symptom in list_symptoms(host) if symptom.key not in published_keys]
+    project = (await view_projects(host)).get(service)
+    project = project or build_view(host, service, Record(), BackupState())
+    checks = verdict.build_checks(symptoms, project)
+    return ProjectReport(checks=list(checks.values()), backup=project.backup)
 
 
 def list_symptoms(host: Host) -> list[Symptom]:

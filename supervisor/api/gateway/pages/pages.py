@@ -84,6 +84,7 @@ from supervisor.monitoring.fleet.groups import (
     build_group_line,
 )
 from supervisor.monitoring.fleet.overview import HostFilter
+from supervisor.monitoring.incidents.project_checks import load_projects
 from supervisor.monitoring.incidents.ring_symptoms import (
     describe_isolation,
     find_blocked_rollouts,
@@ -245,7 +246,7 @@ async def show_home(context: PageContext) -> Page:
         "more_incidents": len(incidents[HOME_ROWS:]),
         "lately": recent_changes[:HOME_ROWS],
         "ring": host.ring.name,
-        "projects": [*await project.list_projects(context)],
+        "projects": [service for service, _, _ in await load_projects(host)],
         "totals": overview.compute_totals(summaries, host.census),
         "zones": sorted({line.zone for line in summaries if line.zone}),
         "rollouts": rollout_groups[:PAGE_SIZE],

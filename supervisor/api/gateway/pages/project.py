@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from steadlib.errors import NotFoundError
@@ -13,44 +12,39 @@ from supervisor.api.gateway.pages.context import PageContext
 from supervisor.base import clock
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.messages.deploy import GetRollout, RolloutState, RolloutStatus
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.record import Record, State
+from supervisor.model.projects.checks import VERDICTS, group_by_cause, judge_project
+from supervisor.model.projects.record import State
 from supervisor.model.projects.services import list_possible_services
+from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core import verdict
-from supervisor.monitoring.incidents.core.incidents import Symptom
-from supervisor.monitoring.incidents.project_checks import read_projects
+from supervisor.monitoring.incidents.project_views import view_projects
+from supervisor.monitoring.incidents.ring_symptoms import read_published_symptoms
 
 REVERTIBLE_COMMANDS: Final = ("up", "set")
-
-
-async def list_projects(context: PageContext) -> dict[str, tuple[Record, BackupState]]:
-    projects = await asyncio.to_thread(read_projects, context.host.root.path / "projects")
-    return {service: (record, backup) for service, record, backup in projects}
 
 
 async def show(context: PageContext, service: str) -> tuple[str, dict[str, object]]:
     """Return the template name and the template's values for a project's page."""
     host, group = context.host, f"{service}.default"
-    projects = await list_projects(context)
+    projects = await view_projects(host)
     if service not in projects:
         raise NotFoundError(f"project {service}", "is not on this host", next="see / for all hosts")
-    record, backup = projects[service]
+    project = projects[service]
+    record, backup = project.record, project.backup
     members = host.census.reachable_members(group)
     status = None
     if members:
         status = await context.send(GetRollout(group=group))
     releases = sorted({str(member.pkg) for member in members})
-    domains = sorted({name for member in members if member.web for name in member.web.domains})
-    member_ids = {member.member_id for member in record.hosts.values()}
-    hostnames = {host.sys.hostname} | {
-        member.announcement.name for member in host.ring.members if member.id.hex() in member_ids
-    }
+    symptoms = [*list_symptoms(host), *read_published_symptoms(host)]
+    checks = group_by_cause(verdict.build_checks(symptoms, project).values(), record.data_login)
     return "project.html", {
         "service": service,
         "group": group,
-        "problems": list_problems(list_symptoms(host), service, hostnames, domains),
+        "checks": checks,
+        "verdict": VERDICTS[judge_project(checks) if checks else Level.PASSED],
         "serving": len(host.census.serving_members(group)),
-        "domains": domains,
+        "domains": project.domains,
         "scheme": "http" if record.certificates == "none" else "https",
         "running": [(release, record.find_deployment(release)) for release in releases],
         "status": status,
@@ -66,20 +60,6 @@ async def show(context: PageContext, service: str) -> tuple[str, dict[str, objec
         "members": members,
         "figures": await metrics.build_group_graphs(context, group),
     }
-
-
-def list_problems(
-    symptoms: Sequence[Symptom], service: str, hostnames: Collection[str], domains: Collection[str]
-) -> list[str]:
-    """Describe a project's outages, followed by its other incidents, such as a failed backup."""
-    problems = [problem.text for problem in verdict.list_problems(symptoms, service, hostnames)]
-    groups = {f"{name}.default" for name in list_possible_services(service)}
-    for symptom in symptoms:
-        is_outage = bool(verdict.list_problems([symptom], service, hostnames))
-        if (symptom.group in groups and not is_outage) or symptom.topic in domains:
-            location = f" on {symptom.host}" if symptom.host else ""
-            problems.append(f"{symptom.kind}{location}: {symptom.failure.reason}")
-    return problems
 
 
 def can_roll_back(states: Sequence[State], status: RolloutStatus) -> bool:

@@ -39,6 +39,7 @@ DOWN_IN_ROLLOUT_S: Final = 60.0
 HOST_PROBLEM_DELAY_S: Final = 20.0  # Longer than the interval between a host's checks of itself.
 # How long a wait for another party may last before it is reported. This allows for slow starts.
 WAIT_DEADLINE_S: Final = 600.0
+RECOVERY_S: Final = 120.0  # How long a symptom may outlast its cause.
 RING_GROUP: Final = "stead.ring"  # The group of incidents that concern no service.
 RECENT_S: Final = 86_400.0  # A change within this period is considered a possible cause.
 MAX_REASONS_LISTED: Final = 3  # The maximum number of distinct failure reasons listed for a group.
@@ -104,6 +105,10 @@ class Symptom:
     down_groups: tuple[str, ...] = ()
     may_be_partitioned: bool = False
     level: Level = Level.FAILED  # Only a failure becomes an incident.
+    # In a project, `link_causes` in verdict.py sets the remaining fields.
+    command: str = ""  # The command in `next_step`, without the advice.
+    cause_key: str = ""  # The key of the symptom that explains this one.
+    cause_wait_s: float = 0.0  # How long an alert waits for such a symptom to appear.
 
     @property
     def host_label(self) -> str:
@@ -144,6 +149,7 @@ class Incident:
     last_seen_at: float
     is_reported: bool
     is_active: bool = True  # Whether the symptom is currently present.
+    explained_at: float = 0.0  # The last time at which the symptom had a cause.
 
 
 def update_incidents(
@@ -173,7 +179,12 @@ def update_incidents(
         tracked_symptom = symptom
         if previous is not None and was_reported:  # Keep the cause that was reported.
             tracked_symptom = replace(symptom, failure=previous.symptom.failure)
+        explained_at = now if symptom.cause_key else 0.0
+        if previous and not symptom.cause_key and abs(now - previous.explained_at) < RECOVERY_S:
+            explained_at = previous.explained_at
+            tracked_symptom = replace(tracked_symptom, cause_key=previous.symptom.cause_key)
         incidents[symptom.key] = Incident(
+            explained_at=explained_at,
             symptom=tracked_symptom,
             first_seen_at=first_seen,
             last_seen_at=now,

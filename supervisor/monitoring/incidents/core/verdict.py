@@ -1,77 +1,214 @@
-"""Select the symptoms that affect a project, and order them so that the likely cause is first.
+"""Turn the symptoms that affect a project into checks, each with the project's own remedy.
 
 This module performs no I/O.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final
 
-from supervisor.model.messages.monitoring import Problem
-from supervisor.model.projects.services import WEB_SERVER, list_project_groups
+from msgspec import structs
+
+from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.projects import checks
+from supervisor.model.projects.backup_state import BackupState
+from supervisor.model.projects.checks import Check, CheckKind
+from supervisor.model.projects.record import Record
+from supervisor.model.projects.services import WEB_SERVER, list_possible_services
+from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.core.service_problems import CRASHES_TOPIC, RESPONSES_TOPIC
+from supervisor.monitoring.notifications.core.projects import adapt_command
 
-HOST_KINDS: Final = (IncidentKind.HOST_LOST, IncidentKind.DISK_FULL, IncidentKind.OUT_OF_MEMORY)
-# The pairs of kind and topic that concern a service. A problem can cause those that follow it.
-SERVICE_KINDS: Final = (
-    (IncidentKind.GROUP_DOWN, ""),
-    (IncidentKind.CRASH_LOOP, ""),
-    (IncidentKind.DEGRADED, CRASHES_TOPIC),
-    (IncidentKind.UNHEALTHY, ""),
-    (IncidentKind.DEGRADED, RESPONSES_TOPIC),
-    (IncidentKind.JOB_FAILED, ""),
-)
-
-
-def list_problems(
-    symptoms: Iterable[Symptom], service: str, hostnames: Collection[str]
-) -> list[Problem]:
-    """Return the problems of the project that runs `service` on the given hosts."""
-    application, *databases = list_project_groups(service)
-    groups = [*databases, f"{WEB_SERVER}.default", application]  # Dependencies come first.
-    problems = []
-    for symptom in symptoms:
-        if symptom.host and symptom.host not in hostnames:
-            continue
-        if not symptom.group and symptom.kind in HOST_KINDS:
-            rank = HOST_KINDS.index(symptom.kind)
-            text = _describe_host(symptom, groups)
-        elif symptom.group in groups and (symptom.kind, symptom.topic) in SERVICE_KINDS:
-            rank = len(HOST_KINDS) + groups.index(symptom.group) * len(SERVICE_KINDS)
-            rank += SERVICE_KINDS.index((symptom.kind, symptom.topic))
-            text = _describe_service(symptom)
-        else:
-            continue
-        key = f"{symptom.key}/{symptom.process}"
-        problems.append(Problem(rank=rank, key=key, text=text))
-    return merge_problems(problems)
+RETURNED_TOPIC: Final = "returned host"
+PORT_TOPIC: Final = "closed port"
+SHORTAGES: Final = {
+    IncidentKind.DISK_FULL: CheckKind.DISK,
+    IncidentKind.OUT_OF_MEMORY: CheckKind.MEMORY,
+}
+PROCESS_KINDS: Final = (IncidentKind.GROUP_DOWN, IncidentKind.CRASH_LOOP, IncidentKind.UNHEALTHY)
+# A service fails at once, whereas a lost host, a broken tunnel or a full disk takes up to this long
+# to be noticed. The alerts of the following kinds wait for such a cause.
+CAUSE_WAIT_S: Final = 45.0
+WAITING_KINDS: Final = checks.DATA_EFFECTS | {CheckKind.PROXY}
+COMMAND: Final = re.compile(r"stead [^;,]*")  # A next step that consists of one command.
 
 
-def merge_problems(problems: Iterable[Problem]) -> list[Problem]:
-    """Sort problems, and list those that several hosts report only once."""
-    unique = {problem.key: problem for problem in problems}
-    return sorted(unique.values(), key=lambda problem: (problem.rank, problem.key))
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProjectView:
+    """A project as one host sees it. The last three fields identify hosts by their member IDs."""
+
+    service: str
+    record: Record
+    backup: BackupState = field(default_factory=BackupState)
+    domains: Collection[str] = ()
+    serving_groups: Collection[str] = ()
+    hostnames: Mapping[str, str]
+    running_ids: Collection[str] = ()
+    firewalls: Mapping[str, str] = field(default_factory=dict)
+
+    def find_member_id(self, symptom: Symptom) -> str | None:
+        """Return the project's host that a symptom concerns, if there is one."""
+        for member_id, hostname in self.hostnames.items():
+            if hostname == symptom.host and member_id.startswith(symptom.member_id_prefix):
+                return member_id
+        return None
+
+    def build_lost_host_check(self, login: str) -> Check:
+        survivors = [
+            host.login
+            for host in self.record.hosts.values()
+            if host.member_id in self.running_ids and not host.departed
+        ]
+        return checks.build_lost_host_check(
+            self.service, self.record, login, survivors, self.backup
+        )
 
 
-def _describe_host(symptom: Symptom, groups: Collection[str]) -> str:
-    if symptom.kind is not IncidentKind.HOST_LOST:
-        return f"{symptom.kind} on {symptom.host}: {symptom.failure.reason}"
-    down = [group.partition(".")[0] for group in symptom.down_groups if group in groups]
-    consequence = f", and no other host runs {', '.join(down)}" if down else ""
-    return f"{symptom.host} is unreachable{consequence}"
+def build_checks(symptoms: Iterable[Symptom], project: ProjectView) -> dict[Symptom, Check]:
+    """Return the check for each symptom that affects the project, the most severe first."""
+    severity = {kind: rank for rank, kind in enumerate(PROCESS_KINDS)}
+    ordered = sorted(symptoms, key=lambda item: (severity.get(item.kind, len(severity)), item.key))
+    return {symptom: check for symptom in ordered if (check := _build_check(symptom, project))}
 
 
-def _describe_service(symptom: Symptom) -> str:
-    service = symptom.group.partition(".")[0]
+def link_causes(symptoms: Sequence[Symptom], projects: Iterable[ProjectView]) -> list[Symptom]:
+    """Return the symptoms, each with the symptom that causes it and with its project's remedy."""
+    linked = {symptom: symptom for symptom in symptoms}
+    remedies: dict[Symptom, dict[str, None]] = {}  # A host can have several projects.
+    for project in projects:
+        causes: dict[Symptom, Check] = {}
+        pairs = sorted(build_checks(symptoms, project).items(), key=lambda pair: pair[1].rank)
+        for symptom, check in (pair for pair in pairs if pair[1].result is Level.FAILED):
+            remedies.setdefault(symptom, {})[check.remedy] = None
+            linked[symptom] = replace(
+                linked[symptom],
+                next_step="; and ".join(remedies[symptom]),
+                command=check.command if len(remedies[symptom]) == 1 else "",
+                cause_wait_s=CAUSE_WAIT_S if check.kind in WAITING_KINDS else 0.0,
+            )
+            cause = _find_cause(symptom, check, causes, project.record.data_login)
+            if cause is None:
+                causes[symptom] = check
+                continue
+            linked[symptom] = replace(linked[symptom], cause_key=cause.key)
+            # The grace period of a cause must not delay the news of an outage.
+            delay_s = min(linked[cause].report_after_s, max(symptom.report_after_s, CAUSE_WAIT_S))
+            linked[cause] = replace(linked[cause], report_after_s=delay_s)
+    return list(linked.values())
+
+
+def _find_cause(
+    symptom: Symptom, check: Check, causes: Mapping[Symptom, Check], data_host: str
+) -> Symptom | None:
+    for other, cause in causes.items():
+        if (other.kind, other.group, other.topic) == (symptom.kind, symptom.group, symptom.topic):
+            continue  # One alert names both hosts.
+        is_repeated = checks.is_same_problem(cause, check) and cause.host in ("", check.host)
+        if is_repeated or checks.explains(cause, check, data_host):
+            return other
+    return None
+
+
+def _build_check(symptom: Symptom, project: ProjectView) -> Check | None:
+    record, member_id = project.record, project.find_member_id(symptom)
+    if symptom.host and member_id is None:
+        return None
+    host = next((host for host in record.hosts.values() if host.member_id == member_id), None)
+    login = host.login if host else symptom.host
+    if symptom.kind is IncidentKind.HOST_LOST:
+        return None if host and host.departed else project.build_lost_host_check(login)
+    if not symptom.group:
+        return _build_shortage_check(symptom, login) if symptom.kind in SHORTAGES else None
+    service = symptom.group.removesuffix(".default")
+    if service not in (*list_possible_services(project.service), WEB_SERVER, NETWORK_SERVICE):
+        return None
+    if symptom.kind is IncidentKind.CERTIFICATE and symptom.topic not in project.domains:
+        return None
+    if symptom.topic == RETURNED_TOPIC:
+        return checks.build_returned_host_check(project.service, record, login)
+    if symptom.topic == PORT_TOPIC:
+        firewall = project.firewalls.get(member_id or "", "")
+        reason = symptom.failure.reason
+        return checks.build_closed_port_check(login, record.web_port, firewall, reason)
+    check = _build_service_check(symptom, project, login or record.only_login)
+    # The topic of a host that was shut down or removed is its login.
+    for named in record.hosts.values():
+        if named.login == symptom.topic and not symptom.host:
+            if not named.departed:
+                return project.build_lost_host_check(named.login)
+            return structs.replace(check, kind=CheckKind.FORMER_HOST, host=named.login)
+    return check
+
+
+def _build_shortage_check(symptom: Symptom, login: str) -> Check:
+    advice = "stop the largest processes or add memory; to list them"
+    script = "ps -eo rss,user,args --sort=-rss | head"
+    if symptom.kind is IncidentKind.DISK_FULL:
+        advice = "delete large files or enlarge the disk; to list them"
+        script = 'sudo sh -c "du -ahx -t 100M /hab/svc/*/data /hab /" | sort -h | tail -n 30'
+    return Check(
+        kind=SHORTAGES[symptom.kind],
+        subject=login,
+        host=login,
+        saw=f"{symptom.kind} on {symptom.host} ({symptom.failure.reason})",
+        advice=advice,
+        command=checks.format_ssh_command(login, script),
+    )
+
+
+def _build_service_check(symptom: Symptom, project: ProjectView, login: str) -> Check:
+    service = symptom.group.removesuffix(".default")
+    kind = _classify(symptom, service, project)
+    subject = service
+    if kind in (CheckKind.JOB, CheckKind.CERTIFICATE, CheckKind.OTHER):
+        subject = symptom.process or symptom.topic or service
+    next_step = adapt_command(symptom.next_step, project.service, project.record)
+    is_command = COMMAND.fullmatch(next_step)
+    return Check(
+        kind=kind,
+        # A kill for lack of memory is reported for an hour, although the service has restarted.
+        result=Level.AT_RISK if symptom.kind is IncidentKind.OUT_OF_MEMORY else symptom.level,
+        subject=subject,
+        host=login or (project.record.data_login if kind is CheckKind.DATABASE else ""),
+        saw=_describe(symptom, service),
+        advice="" if is_command else next_step,
+        command=next_step if is_command else "",
+    )
+
+
+def _classify(symptom: Symptom, service: str, project: ProjectView) -> CheckKind:
+    role = checks.classify_service(service, project.service)
+    if symptom.kind is IncidentKind.CERTIFICATE:
+        return CheckKind.CERTIFICATE
+    if symptom.kind is IncidentKind.BACKUP or role is CheckKind.BACKUP:
+        return CheckKind.BACKUP
+    if symptom.kind is IncidentKind.JOB_FAILED:
+        return CheckKind.JOB
+    if symptom.next_step == f"stead rollout rollback {project.service}.default":
+        return CheckKind.RELEASE
+    if symptom.topic == RESPONSES_TOPIC:
+        return CheckKind.RESPONSES
+    if symptom.kind in PROCESS_KINDS or symptom.topic == CRASHES_TOPIC or role is CheckKind.TUNNEL:
+        return role
+    if symptom.topic == service:
+        return CheckKind.SERVICE if symptom.group in project.serving_groups else role
+    return CheckKind.OTHER
+
+
+def _describe(symptom: Symptom, service: str) -> str:
     reason = symptom.failure.reason
     match symptom.kind:
         case IncidentKind.GROUP_DOWN:
-            return f"{service} is down: {reason}"
+            return f"{service} is down ({reason})"
         case IncidentKind.JOB_FAILED:
-            return f"the job {symptom.process or service} failed on {symptom.host}: {reason}"
-        case IncidentKind.DEGRADED:
-            return f"{service} on {symptom.host}: {reason}"
+            return f"the job {symptom.process or service} failed on {symptom.host} ({reason})"
+        case IncidentKind.CRASH_LOOP:
+            return f"{service} keeps crashing on {symptom.host} ({reason})"
+        case IncidentKind.UNHEALTHY:
+            return f"{service} is unhealthy on {symptom.host} ({reason})"
         case _:
-            return f"{service} on {symptom.host}: {symptom.kind}: {reason}"
+            return f"{reason} ({service} on {symptom.host})" if symptom.host else reason

@@ -10,7 +10,8 @@ represented by an `Event`.
   alert is repeated.
 - The resolution of the last incident is sent immediately. No resolution is sent for an incident
   that was never announced.
-- An incident is inhibited for as long as another incident explains it.
+- An incident is inhibited for as long as another incident explains it. A project's incidents
+  follow the rules of supervisor/model/projects/checks.py.
 - An incident that begins soon after a memory or disk shortage in the same service group or on the
   same host is treated as a consequence of it. Such an incident is announced only if it is a lasting
   outage.
@@ -136,6 +137,11 @@ def select_notifiable(
     if rules.inhibit:
         announced_keys = {key for alert in alerts.values() for key in alert.announced}
         consequence_keys = find_shortage_consequences(all_incidents, announced_keys, rules, now)
+        consequence_keys |= {
+            key
+            for key, incident in all_incidents.items()
+            if is_explained(incident, all_incidents, rules, now)
+        }
     independent = {
         key: [incident for incident in incidents if incident.symptom.key not in consequence_keys]
         for key, incidents in incidents_by_alert.items()
@@ -232,6 +238,21 @@ def find_shortage_consequences(
     return keys
 
 
+def is_explained(
+    incident: Incident, incidents: Mapping[str, Incident], rules: IncidentRules, now: float
+) -> bool:
+    """Return whether the alert about the cause of a project's incident covers the incident."""
+    cause = incidents.get(incident.symptom.cause_key)
+    if cause is None:
+        return bool(incident.symptom.cause_key)  # The cause has just ended.
+    if not is_notifiable(cause.symptom, set(), rules, now):
+        return False
+    # A disk can be nearly full for weeks without harm, so a later or lasting outage is news.
+    at = now if incident.symptom.kind is IncidentKind.GROUP_DOWN else incident.first_seen_at
+    is_recent = abs(at - cause.first_seen_at) < rules.group_interval_s
+    return is_recent or cause.symptom.kind not in SHORTAGES
+
+
 def iter_causes(
     alert: Alert, incidents: Iterable[Incident], rules: IncidentRules, now: float
 ) -> Iterator[tuple[IncidentKind, str]]:
@@ -267,7 +288,8 @@ def is_notifiable(
 
 
 def is_past_group_wait(incident: Incident, rules: IncidentRules, now: float) -> bool:
-    return incident.is_reported and abs(now - incident.first_seen_at) >= rules.group_wait_s
+    wait_s = max(rules.group_wait_s, incident.symptom.cause_wait_s if rules.inhibit else 0.0)
+    return incident.is_reported and abs(now - incident.first_seen_at) >= wait_s
 
 
 def select_due_symptoms(
@@ -292,7 +314,8 @@ def build_alert_detail(symptoms: Sequence[Symptom]) -> dict[str, str]:
 
     The reason and the suggested command come from the earliest incident.
     """
-    first = find_earliest(symptoms)
+    # Of several lost hosts, the one that took services with it needs its remedy first.
+    first = find_earliest([symptom for symptom in symptoms if symptom.down_groups] or symptoms)
     failure = first.failure
     detail = describe_locations(symptoms)
     detail["because"] = failure.reason
@@ -306,6 +329,8 @@ def build_alert_detail(symptoms: Sequence[Symptom]) -> dict[str, str]:
     if any(symptom.may_be_partitioned for symptom in symptoms):
         detail["split"] = "yes"  # The network may be partitioned.
     detail["next"] = first.next_step
+    if first.command:
+        detail["command"] = first.command
     detail["page"] = choose_page_path(symptoms)
     return detail
 

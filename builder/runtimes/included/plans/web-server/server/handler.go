@@ -159,19 +159,6 @@ func (h *Routes) startChoice(r *http.Request, matched *route, host string) *choi
 	return chosen
 }
 
-func (h *Routes) serveProbe(w http.ResponseWriter, r *http.Request, matched *route, host string,
-	next caddyhttp.Handler) error {
-	if matched == nil {
-		w.Header().Set(groupHeader, noGroup)
-		w.WriteHeader(http.StatusNotFound)
-		return nil
-	}
-	w.Header().Set(groupHeader, matched.Group)
-	r.Header = http.Header{"User-Agent": {"stead"}} // a probe has no cookies or credentials
-	h.startChoice(r, matched, host).isProbe = true
-	return h.Settings.explainError(r, next.ServeHTTP(&statusWriter{w, http.Header{}}, r))
-}
-
 // wasForwardedFromTLS reports whether a trusted load balancer received the request over HTTPS.
 func wasForwardedFromTLS(r *http.Request) bool {
 	trusted, _ := caddyhttp.GetVar(r.Context(), caddyhttp.TrustedProxyVarKey).(bool)

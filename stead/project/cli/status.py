@@ -1,0 +1,213 @@
+"""The `stead status` command."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from stead.project import site_rules
+from stead.project.cli.operate import connect_hosts, no_service_argument
+from stead.project.cli.options import env_option, show_equivalent_command
+from stead.project.health.examination import (
+    Examination,
+    examine,
+    is_backup_host_connected,
+    list_service_names,
+)
+from stead.project.hosts import Host, Hosts
+from stead.project.steps import (
+    application,
+    refresh,
+    web,
+)
+from steadlib.cli import declare
+from steadlib.cli.console import (
+    say,
+    show_fields,
+    show_json,
+    show_rows,
+    warn,
+)
+from steadlib.cli.duration import describe_duration
+from steadlib.cli.options import json_option
+from steadlib.errors import EXIT_DIFFERS
+from supervisor.base import clock
+from supervisor.model.messages.deploy import GetRollout, RolloutState
+from supervisor.model.projects.checks import (
+    VERDICTS,
+    Check,
+    CheckKind,
+    judge_project,
+)
+from supervisor.model.projects.services import (
+    is_service_healthy,
+)
+from supervisor.model.verdict import Level
+from supervisor.monitoring.notifications import message
+
+SYMPTOMS_SHOWN = 3
+
+
+class StatusRow(Struct):
+    host: str
+    service: str
+    state: str
+    release: str | None = None
+    because: str = ""  # The reason why the service is not healthy.
+    well: bool = False  # Whether the service is healthy.
+
+
+@declare.command(
+    "status", "Show the status of this project on all its hosts", section=declare.Section.DEPLOY
+)
+@no_service_argument
+@env_option
+@json_option
+def status(environment: str, *, as_json: bool) -> int:
+    """Check the project, and show its release, services, certificates and last backup.
+
+    The hosts check themselves, and this machine requests the site from each of them. The exit code
+    is 12 if a check fails, for example because of failing requests, a closed port, a full disk or a
+    lost host. Each cause is printed first, with its symptoms and its remedy. A project that is "at
+    risk" or "unverified" does not affect the exit code.
+
+    This is equivalent to running `stead svc status`, `rollout status` and `certificate list` on the
+    hosts.
+    """
+    with connect_hosts(environment, "stead svc status", is_quiet=True) as hosts:
+        if not hosts.running:
+            for error in hosts.unreachable.values():
+                warn(str(error))
+        host = hosts.choose_running_host()
+        examination = examine(hosts, host)
+        checks, rows = examination.checks, build_service_rows(hosts)
+        overview, level = build_overview(hosts, host, examination), judge_project(checks)
+        has_failed = level is Level.FAILED
+        # This check can be slow, and must not delay the diagnosis of an outage.
+        updates = [] if has_failed else refresh.list_outdated_warnings(hosts)
+        if as_json:
+            doubts = (Level.AT_RISK, Level.UNVERIFIED)
+            warnings = [check.summary for check in checks if check.result in doubts]
+            show_json(
+                {
+                    "health": VERDICTS[Level.FAILED if has_failed else Level.PASSED],
+                    "verdict": VERDICTS[level],
+                    **overview,
+                    "services": rows,
+                    "problems": [check.summary for check in checks if check.result is Level.FAILED],
+                    "warnings": [*warnings, *updates],
+                    "checks": checks,
+                }
+            )
+        else:
+            show_checks(checks)
+            for update in updates:
+                warn(update)
+            show_equivalent_command(["svc", "status"], "each host")
+            show_fields({"health": VERDICTS[level], **overview}, as_json=False)
+            columns = ("host", "service", "state", "release", "because")
+            show_rows(rows, columns, as_json=False, empty_message="")
+    return EXIT_DIFFERS if has_failed else 0
+
+
+def show_checks(checks: Sequence[Check]) -> None:
+    for check in checks:
+        if check.result is Level.PASSED:
+            continue
+        say(f"{check.result}: {check.saw}")
+        for symptom in check.symptoms[:SYMPTOMS_SHOWN]:
+            say(f"  symptom: {symptom.saw}")
+        if hidden := check.symptoms[SYMPTOMS_SHOWN:]:
+            say(f"  and {len(hidden)} more, which --json lists")
+        if check.remedy:
+            say(f"  next: {check.remedy}")
+
+
+def build_service_rows(hosts: Hosts) -> list[StatusRow]:
+    rows: list[StatusRow] = []
+    for host in hosts.configured:
+        for name in list_service_names(hosts, host):
+            if (row := host.services.get(name)) is None:
+                rows.append(StatusRow(host.label, name, "not loaded"))
+                continue
+            is_healthy = is_service_healthy(row)
+            release = application.format_short_release(row.release) if row.release else None
+            reason = "" if is_healthy else row.because
+            rows.append(
+                StatusRow(host.label, name, row.state, release, because=reason, well=is_healthy)
+            )
+    return rows + [
+        StatusRow(login.label, hosts.project.service, "unreachable", because=error.cause)
+        for login, error in hosts.unreachable.items()
+    ]
+
+
+def build_overview(hosts: Hosts, host: Host, examination: Examination) -> dict[str, object]:
+    """Return the project-wide status fields by their displayed names."""
+    project = hosts.project
+    release = host.services[project.service].release
+    overview: dict[str, object] = {
+        "project": f"{project.name}, {project.environment}",
+        "release": release,
+    }
+    if (deployment := hosts.project_record.find_deployment(release)) is not None:
+        age = describe_duration(max(0, round(clock.wall() - deployment.at)))
+        overview["deployed"] = f"{deployment.source} by {deployment.by}, {age} ago"
+    if restore_summary := describe_restore(hosts):
+        overview["restore"] = restore_summary
+    if rollout_summary := describe_incomplete_rollout(hosts, host):
+        overview["rollout"] = rollout_summary
+    if project.domains and web.read_rules(hosts).get(site_rules.MAINTENANCE_KEY):
+        overview["maintenance"] = f"on; to end it: {project.format_command('maintenance off')}"
+    overview["addresses"] = [
+        f"https://{domain}, certificate expires {row.expires}"
+        if (row := examination.certificates.get(domain)) and row.expires
+        else f"http://{domain}"
+        for domain in project.domains
+    ]
+    passed = [check for check in examination.checks if check.result is Level.PASSED]
+    if visits := [check.saw for check in passed if check.kind == CheckKind.SITE]:
+        overview["visits"] = visits
+    if (backup := examination.backup) is not None:
+        absent = "not set up" if is_backup_host_connected(hosts) else "unknown"
+        overview["backup"] = (
+            backup.summarize(examination.backup_read_at) if backup.place else absent
+        )
+        if backup.notes:
+            overview["backup_notes"] = list(backup.notes)
+    has_webhook = message.URL_SECRET_NAME in host.list_secrets(message.SECRETS_GROUP)
+    overview["notifications"] = (
+        "sent to a webhook"
+        if has_webhook
+        else f"no webhook; to configure one: {project.format_command('notify')}"
+    )
+    return overview
+
+
+def describe_restore(hosts: Hosts) -> str:
+    """Describe the last restore if it was rolled back or is unfinished, and otherwise return ""."""
+    record = hosts.project_record
+    if (failed := record.rolled_back_restore) is not None:
+        return (
+            f"the restore of backup {failed.backup} by {failed.by} at "
+            f"{clock.format_timestamp(failed.at)} was rolled back"
+        )
+    if record.unfinished_restore:
+        return (
+            f"backup {record.restored_backup} was restored; "
+            f"to finish the remaining steps, run: {hosts.project.format_command('up')}"
+        )
+    return ""
+
+
+def describe_incomplete_rollout(hosts: Hosts, host: Host) -> str:
+    """Describe the last rollout, or return "" if there is none or it has succeeded."""
+    rollout = host.send(GetRollout(group=hosts.project.group))
+    if not rollout.rollout_id or rollout.result == RolloutState.DONE:
+        last_states = hosts.project_record.states[-1:]
+        rollbacks = [state for state in last_states if state.command == "rollback"]
+        return f"rolled back by {rollbacks[0].by}" if rollbacks else ""
+    if rollout.is_manual_rollback:
+        return f"rolled back by {rollout.by}"
+    return f"{rollout.result}: {rollout.reason}"

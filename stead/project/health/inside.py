@@ -1,0 +1,140 @@
+"""Collect what a project's hosts observe: their own checks, each other, and their proxies."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from stead.project import site_rules
+from stead.project.agent_protocol.operations import ProbeSite
+from stead.project.configuration.project_file import Login
+from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.steps import removal
+from steadlib.errors import ErrorCode, SteadError
+from supervisor.model.messages.monitoring import GetProjectProblems
+from supervisor.model.messages.project import CheckProject, ProjectReport
+from supervisor.model.projects.backup_state import BackupState
+from supervisor.model.projects.checks import Check, CheckKind, build_lost_host_check
+from supervisor.model.verdict import Level
+
+T = TypeVar("T")
+PROBE_TIMEOUT_S: Final = 10.0
+PROBE_ATTEMPTS: Final = 2
+SUSPICION_WAIT_S: Final = 8.0  # The ring suspects a lost host within this time.
+
+
+def read_reports(hosts: Hosts) -> ProjectReport:
+    """Return the checks of all supervisors, and the newest backup that any of them knows of."""
+    reports = map_concurrently(hosts.configured, lambda host: _read_report(hosts, host))
+    backups = (report.backup for report in reports)
+    return ProjectReport(
+        checks=[check for report in reports for check in report.checks],
+        backup=max(backups, key=lambda state: (state.saved, state.place)),
+    )
+
+
+def _read_report(hosts: Hosts, host: Host) -> ProjectReport:
+    service = hosts.project.service
+    if not host.supports_project_health:
+        too_old = Check(
+            kind=CheckKind.OTHER,
+            result=Level.UNVERIFIED,
+            host=hosts.get_recorded_login(host),
+            saw=f"the version of Stead on {host.label} is too old to check the project",
+            command=hosts.project.format_command("up"),
+        )
+        return ProjectReport(checks=[too_old])
+    try:
+        return host.send(CheckProject(service=service))
+    except SteadError as error:
+        if error.error_code != ErrorCode.UNKNOWN_COMMAND:
+            raise
+    members = [member.member_id for member in hosts.project_record.hosts.values()]
+    problems = host.send(GetProjectProblems(service=service, members=members))
+    return ProjectReport(
+        checks=[Check(kind=CheckKind.SERVICE, subject=item.key, saw=item.text) for item in problems]
+    )
+
+
+def check_unreachable_hosts(hosts: Hosts, backup: BackupState) -> list[Check]:
+    """Report the hosts that this command could not reach. Only a silent host counts as lost."""
+    record = hosts.project_record
+    members = {Login.parse(member.login).label: member for member in record.hosts.values()}
+    survivors = [hosts.get_recorded_login(host) for host in hosts.configured]
+    deadline = time.monotonic() + SUSPICION_WAIT_S
+    checks = []
+    for login, error in hosts.unreachable.items():
+        member = members.get(login.label)
+        saw = f"{login.label} cannot be examined ({error.cause})"
+        check = Check(kind=CheckKind.OTHER, host=str(login), saw=saw, advice=error.next)
+        if member is not None and not _stays_alive(hosts, member.member_id, deadline):
+            service = hosts.project.service
+            check = build_lost_host_check(service, record, member.login, survivors, backup)
+            if login in hosts.without_supervisor:
+                saw, command = (
+                    f"Stead is not running on {login}",
+                    hosts.project.format_command("up"),
+                )
+                check = replace(check, saw=saw, advice="", command=command)
+        checks.append(check)
+    return checks
+
+
+def _stays_alive(hosts: Hosts, member_id: str, deadline: float) -> bool:
+    while removal.read_health_by_member(hosts).get(member_id) == "alive":
+        if time.monotonic() > deadline:
+            return True
+        time.sleep(0.5)
+    return False
+
+
+def check_proxies(hosts: Hosts, domains: Mapping[str, bool]) -> list[Check]:
+    """Request the home pages on each host, past the access rules, and return the first failures.
+
+    `domains` maps each domain to whether it has HTTPS.
+    """
+    project = hosts.project
+
+    def probe(host: Host, domain: str) -> str:
+        error = ""
+        for _ in range(PROBE_ATTEMPTS):
+            response = host.call(ProbeSite(domain, domains[domain], PROBE_TIMEOUT_S))
+            error = site_rules.describe_routing_error(project, response)
+            if not (error := error or site_rules.describe_page_error(project, response)):
+                break
+        return error
+
+    def find_first_error(host: Host) -> list[Check]:
+        for domain in domains:
+            if "*" not in domain and (error := probe(host, domain)):
+                check = Check(
+                    kind=CheckKind.SITE,
+                    subject=domain,
+                    host=hosts.get_recorded_login(host),
+                    saw=f"{domain} on {host.label} {error}",
+                    command=project.format_command("logs"),
+                )
+                return [check]
+        return []
+
+    return _ask_upgraded_hosts(hosts, find_first_error)
+
+
+def list_outdated_proxies(hosts: Hosts) -> list[str]:
+    """Return the hosts whose reverse proxy would ignore the site's rules."""
+
+    def check(host: Host) -> list[Host]:
+        # No service has this domain, so the proxy responds at once.
+        return [host] if host.call(ProbeSite("probe.invalid", False, PROBE_TIMEOUT_S)).group else []
+
+    current = _ask_upgraded_hosts(hosts, check)
+    return [host.label for host in hosts.configured if host not in current]
+
+
+def _ask_upgraded_hosts(hosts: Hosts, ask: Callable[[Host], list[T]]) -> list[T]:
+    """Return the responses of all hosts, skipping those that are too old for the request."""
+    upgraded = [host for host in hosts.configured if host.supports_project_health]
+    return [item for items in map_concurrently(upgraded, ask) for item in items]

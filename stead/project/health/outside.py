@@ -1,0 +1,124 @@
+"""Visit a project's site from this machine: at each host, and wherever its DNS records lead."""
+
+from __future__ import annotations
+
+import re
+import socket
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+from urllib.request import getproxies, proxy_bypass
+
+from msgspec.structs import replace
+
+from stead.project import site_rules
+from stead.project.health import visitor
+from stead.project.health.visitor import Visit
+from stead.project.hosts import Host, Hosts, map_concurrently
+from steadlib.errors import SteadError
+from supervisor.model.messages.capabilities import GetCapabilities
+from supervisor.model.projects.checks import Check, CheckKind, build_closed_port_check
+from supervisor.model.verdict import Level
+
+# RFC 2606 reserves these names, so public DNS does not lead to anyone's site.
+RESERVED_DOMAIN: Final = re.compile(r"(.*\.)?(test|invalid|localhost|example(\.(com|net|org))?)")
+RETRY_DELAY_S: Final = 0.5
+
+
+class OutsideCheck:
+    """One round of visits. `domains` maps each domain to whether it has HTTPS."""
+
+    def __init__(
+        self, hosts: Hosts, domains: Mapping[str, bool], *, judges_page: bool, timeout_s: float
+    ) -> None:
+        self._hosts, self._project, self._domains = hosts, hosts.project, domains
+        self._judges_page, self._timeout_s = judges_page, timeout_s
+        self._names = [name for name in domains if "*" not in name]
+
+    def run(self) -> list[Check]:
+        if not self._names or not self._project.checks_from_outside:
+            return []
+        hosts = self._hosts.configured
+        routes = dict(map_concurrently(hosts, lambda host: (host, host.ssh.find_direct_address())))
+        known = {ip for address in routes.values() if address for ip in resolve(address)}
+        fronts = [
+            name
+            for name in self._names
+            if not RESERVED_DOMAIN.fullmatch(name) and known.isdisjoint(resolve(name))
+        ]
+        front_checks = map_concurrently(fronts, self._check_front)
+        has_front = any(check.result is Level.PASSED for check in front_checks)
+        results = map_concurrently(
+            hosts, lambda host: self._check_host(host, routes[host], has_front=has_front)
+        )
+        return [*front_checks, *(check for checks in results for check in checks)]
+
+    def _check_front(self, domain: str) -> Check:
+        """Visit a domain that leads elsewhere: to a load balancer, or still to an older site."""
+        outcome = self._visit(domain, domain)
+        check = self._judge(domain, outcome, "at its address in DNS")
+        if check.result is Level.PASSED:
+            return check
+        advice = f"check that {domain} leads to the hosts, and that their web ports are open"
+        return replace(check, result=Level.UNVERIFIED, advice=advice, command="")
+
+    def _check_host(self, host: Host, address: str, *, has_front: bool) -> list[Check]:
+        login = self._hosts.get_recorded_login(host)
+        no_route = Check(
+            kind=CheckKind.PORT,
+            result=Level.UNVERIFIED,
+            host=login,
+            saw=f"this machine has no direct route to {host.label}, so its ports were not tested",
+            advice="open the site from a visitor's network",
+        )
+        if not address:
+            return [no_route]
+        checks = []
+        for domain in self._names:
+            outcome = self._visit(address, domain)
+            if outcome.closed_port:
+                check = self._report_closed(host, outcome.closed_port, outcome.error)
+                # The port may be closed only to this machine.
+                is_excused = has_front or self._project.allowed_networks or needs_proxy(domain)
+                return [replace(check, result=Level.UNVERIFIED) if is_excused else check]
+            checks.append(replace(self._judge(domain, outcome, f"on {host.label}"), host=login))
+        plain_port = visitor.PORTS["http"]
+        if all(self._domains.values()) and not visitor.accepts_connections(address, plain_port):
+            check = self._report_closed(host, plain_port, "redirects and certificates need it")
+            checks.append(replace(check, result=Level.AT_RISK))
+        return checks
+
+    def _visit(self, address: str, domain: str) -> Visit:
+        url = f"{'https' if self._domains[domain] else 'http'}://{domain}/"
+        scope = self._domains if self._judges_page else {}
+        outcome = visitor.visit(address, url, scope, self._timeout_s)
+        if self._judge(domain, outcome, "").result is Level.FAILED:
+            time.sleep(RETRY_DELAY_S)
+            return visitor.visit(address, url, scope, self._timeout_s)
+        return outcome
+
+    def _judge(self, domain: str, outcome: Visit, place: str) -> Check:
+        check = site_rules.judge_visit(self._project, outcome, place, judges_page=self._judges_page)
+        return replace(check, subject=domain)
+
+    def _report_closed(self, host: Host, port: int, detail: str) -> Check:
+        firewall = None
+        if host.supports_project_health:
+            with suppress(SteadError):  # The advice is useful without the firewall's name.
+                firewall = host.send(GetCapabilities()).firewall
+        saw = f"port {port} of {host.label} cannot be reached from this machine ({detail})"
+        login = self._hosts.get_recorded_login(host)
+        return build_closed_port_check(login, port, firewall.name if firewall else "", saw)
+
+
+def resolve(name: str) -> set[str]:
+    try:
+        return {str(entry[4][0]) for entry in socket.getaddrinfo(name, None)}
+    except (OSError, UnicodeError):
+        return set()
+
+
+def needs_proxy(domain: str) -> bool:
+    """Return whether this machine reaches the web only through an HTTP proxy."""
+    return not getproxies().keys().isdisjoint(visitor.PORTS) and not proxy_bypass(domain)

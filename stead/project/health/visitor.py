@@ -1,0 +1,99 @@
+"""Request a site's home page from this machine, as a browser would."""
+
+from __future__ import annotations
+
+import http.client
+import socket
+import ssl
+import string
+from collections.abc import Mapping
+from contextlib import closing
+from fnmatch import fnmatchcase
+from http.cookiejar import CookieJar
+from typing import Final
+from urllib.parse import quote, urldefrag, urljoin, urlsplit
+from urllib.request import Request
+
+from msgspec import Struct
+
+PORTS: Final = {"http": 80, "https": 443}
+REDIRECT_CODES: Final = (301, 302, 303, 307, 308)
+MAX_REDIRECTS: Final = 10
+CONNECT_TIMEOUT_S: Final = 4.0
+HEADERS: Final = {"User-Agent": "stead", "Accept": "text/html,*/*"}
+
+
+class Visit(Struct, frozen=True, kw_only=True):
+    """The outcome of a visit's last request, which has either a `status` or an `error`."""
+
+    url: str
+    status: int = 0
+    error: str = ""
+    closed_port: int = 0  # The port, if it did not accept the connection.
+
+
+def start_tls(connection: socket.socket, domain: str) -> ssl.SSLSocket:
+    """Start TLS without verification, because this machine may not trust the project's CA."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context.wrap_socket(connection, server_hostname=domain)
+
+
+def accepts_connections(address: str, port: int) -> bool:
+    try:
+        socket.create_connection((address, port), CONNECT_TIMEOUT_S).close()
+    except OSError:
+        return False
+    return True
+
+
+def visit(address: str, url: str, domains: Mapping[str, bool], timeout_s: float) -> Visit:
+    """Request `url` at `address`, and follow the redirects that stay within the site.
+
+    `domains` maps each of the site's domains, which may have a wildcard, to whether it has HTTPS.
+    """
+    cookies = CookieJar()
+    for _ in range(MAX_REDIRECTS):
+        outcome, location = _request(address, url, cookies, timeout_s)
+        if outcome.status not in REDIRECT_CODES or not (url := _follow(url, location, domains)):
+            return outcome
+    return Visit(url=url, error="too many redirects")
+
+
+def _follow(url: str, location: str, domains: Mapping[str, bool]) -> str:
+    """Return the target of a redirect, or "" if it is outside the site."""
+    try:
+        # http.client has decoded the header as Latin-1.
+        target = urljoin(url, quote(location, safe=string.punctuation, encoding="latin-1"))
+        parts = urlsplit(target)
+        is_web = parts.scheme in PORTS and parts.port in (None, PORTS[parts.scheme])
+    except ValueError:
+        return ""
+    is_inside = any(
+        fnmatchcase(parts.hostname or "", domain) and (is_secure or parts.scheme == "http")
+        for domain, is_secure in domains.items()
+    )
+    return urldefrag(target).url if location and is_web and is_inside else ""
+
+
+def _request(address: str, url: str, cookies: CookieJar, timeout_s: float) -> tuple[Visit, str]:
+    """Send one request, and return its outcome and the `Location` header."""
+    request = Request(url, headers=HEADERS)  # noqa: S310  It only carries the cookies.
+    cookies.add_cookie_header(request)
+    domain, port = urlsplit(url).hostname or "", PORTS[request.type]
+    try:
+        plain = socket.create_connection((address, port), CONNECT_TIMEOUT_S)
+    except OSError as error:
+        return Visit(url=url, error=error.strerror or "timed out", closed_port=port), ""
+    try:
+        with plain, closing(http.client.HTTPConnection(domain)) as connection:
+            plain.settimeout(timeout_s)
+            connection.sock = start_tls(plain, domain) if request.type == "https" else plain
+            path = f"/{request.selector.removeprefix('/')}"
+            connection.request("GET", path, headers=dict(request.header_items()))
+            with connection.getresponse() as response:  # The body may be an endless stream.
+                cookies.extract_cookies(response, request)
+                return Visit(url=url, status=response.status), response.getheader("Location", "")
+    except (OSError, ValueError, http.client.HTTPException) as error:
+        return Visit(url=url, error=str(error) or "no response"), ""

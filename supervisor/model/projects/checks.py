@@ -1,0 +1,219 @@
+"""The results of a project's checks, and which failure explains which.
+
+`stead status`, the alerts and the project page share these rules. This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
+from enum import StrEnum
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.projects.backup_state import BackupState
+from supervisor.model.projects.record import Record
+from supervisor.model.projects.services import WEB_SERVER
+from supervisor.model.verdict import Level
+
+
+class CheckKind(StrEnum):
+    """What a check examines. A failure can explain only those of the same or a later kind."""
+
+    RETURNED_HOST = "returned host"
+    DATA_HOST = "data host"
+    HOST = "host"
+    DISK = "disk"
+    MEMORY = "memory"
+    TUNNEL = "tunnel"
+    DATABASE = "database"
+    PROXY = "proxy"
+    PORT = "port"
+    RELEASE = "release"
+    APPLICATION = "application"
+    RESPONSES = "responses"
+    SITE = "site"
+    JOB = "job"
+    SERVICE = "service"  # A service that serves, but has another problem.
+    BACKUP = "backup"
+    CERTIFICATE = "certificate"
+    FORMER_HOST = "former host"
+    OTHER = "other"
+
+
+RANKS: Final[Mapping[str, int]] = {kind: rank for rank, kind in enumerate(CheckKind)}
+VISITOR_EFFECTS: Final = frozenset({CheckKind.RESPONSES, CheckKind.SITE})
+CLIENT_EFFECTS: Final = VISITOR_EFFECTS | {
+    CheckKind.RELEASE,
+    CheckKind.APPLICATION,
+    CheckKind.JOB,
+    CheckKind.SERVICE,
+}
+DATA_EFFECTS: Final = CLIENT_EFFECTS | {CheckKind.DATABASE, CheckKind.BACKUP}
+HOST_EFFECTS: Final = DATA_EFFECTS | {CheckKind.PROXY, CheckKind.PORT, CheckKind.TUNNEL}
+HOST_KINDS: Final = (CheckKind.RETURNED_HOST, CheckKind.DATA_HOST, CheckKind.HOST)
+# The failures that each kind explains on its own host.
+EFFECTS: Final[Mapping[str, frozenset[CheckKind]]] = {
+    CheckKind.RETURNED_HOST: frozenset(CheckKind),
+    CheckKind.DATA_HOST: HOST_EFFECTS,
+    CheckKind.HOST: HOST_EFFECTS,
+    CheckKind.DISK: DATA_EFFECTS | {CheckKind.PROXY},
+    CheckKind.MEMORY: DATA_EFFECTS | {CheckKind.PROXY},
+    CheckKind.TUNNEL: CLIENT_EFFECTS,
+    CheckKind.DATABASE: CLIENT_EFFECTS | {CheckKind.BACKUP},
+    CheckKind.PROXY: frozenset({CheckKind.PORT, CheckKind.SITE}),
+    CheckKind.RELEASE: CLIENT_EFFECTS,
+    CheckKind.APPLICATION: VISITOR_EFFECTS,
+    CheckKind.RESPONSES: VISITOR_EFFECTS,
+}
+VERDICTS: Final = {
+    Level.FAILED: "needs attention",
+    Level.AT_RISK: "at risk",
+    Level.UNVERIFIED: "unverified",
+    Level.PASSED: "healthy",
+}
+
+
+class Check(Struct, frozen=True, kw_only=True):
+    """What one check saw, and what to do about it."""
+
+    kind: str  # A `CheckKind`, or a kind of a later version.
+    result: Level = Level.FAILED
+    subject: str = ""  # What was examined, such as a service, a domain or a port.
+    host: str = ""  # The login of the affected host, or "" if all hosts are affected.
+    saw: str
+    advice: str = ""
+    command: str = ""
+    symptoms: tuple[Check, ...] = ()  # The failures that this one explains.
+
+    @property
+    def rank(self) -> int:
+        return RANKS.get(self.kind, len(RANKS))
+
+    @property
+    def remedy(self) -> str:
+        return ": ".join(filter(None, (self.advice, self.command)))
+
+    @property
+    def summary(self) -> str:
+        return f"{self.saw}; next: {self.remedy}" if self.remedy else self.saw
+
+
+def explains(cause: Check, effect: Check, data_host: str) -> bool:
+    """Return whether a failure is to be expected, given another. `data_host` is a login."""
+    if cause.kind in HOST_KINDS and effect.kind == CheckKind.TUNNEL:
+        return True
+    if effect.kind not in EFFECTS.get(cause.kind, ()):
+        return False
+    if cause.host in ("", effect.host) or cause.kind in (CheckKind.TUNNEL, CheckKind.RELEASE):
+        return True
+    # All hosts depend on the databases.
+    affects_data = cause.host == data_host and CheckKind.BACKUP in EFFECTS[cause.kind]
+    return affects_data and effect.kind in DATA_EFFECTS
+
+
+def is_same_problem(first: Check, second: Check) -> bool:
+    """Return whether two checks examine the same thing, perhaps on different hosts."""
+    return bool(first.subject) and (first.kind, first.subject) == (second.kind, second.subject)
+
+
+def group_by_cause(checks: Iterable[Check], data_host: str) -> list[Check]:
+    """Return the checks from worst to best, with each symptom below its cause."""
+    unique: dict[tuple[str, str], Check] = {}
+    for check in checks:
+        unique.setdefault((check.host, check.saw), check)
+    levels = list(Level)
+    groups: dict[Check, list[Check]] = {}
+    for check in sorted(unique.values(), key=lambda item: (levels.index(item.result), item.rank)):
+        for cause, symptoms in groups.items():
+            if cause.result is check.result is Level.FAILED and (
+                is_same_problem(cause, check) or explains(cause, check, data_host)
+            ):
+                symptoms.append(check)
+                break
+        else:
+            groups[check] = []
+    return [replace(cause, symptoms=tuple(symptoms)) for cause, symptoms in groups.items()]
+
+
+def judge_project(checks: Sequence[Check]) -> Level:
+    """Return the worst result. A project for which nothing was checked is unverified."""
+    return min((check.result for check in checks), key=list(Level).index, default=Level.UNVERIFIED)
+
+
+def format_ssh_command(login: str, script: str) -> str:
+    destination = shlex.quote(f"ssh://{login}" if ":" in login else login)
+    return f"ssh {destination} {shlex.quote(script)}"
+
+
+def build_lost_host_check(
+    service: str, record: Record, login: str, survivors: Sequence[str], backup: BackupState
+) -> Check:
+    """Describe a host that is off or cut off. `survivors` are the logins of the running hosts."""
+    advice = "start the host again, or if it is permanently lost"
+    if login != record.data_login:
+        return Check(
+            kind=CheckKind.HOST,
+            subject=login,
+            host=login,
+            saw=f"{login} is unreachable",
+            advice=f"{advice}, remove it from DNS and from the project",
+            command=record.format_command(service, f"host remove {shlex.quote(login)}"),
+        )
+    options = "".join(f" --host {shlex.quote(survivor)}" for survivor in survivors)
+    source = "the last backup"
+    if backup.is_on_data_host:
+        source = "from your own copy of the backups, which were on that host"
+        options += " --from DIR"
+    return Check(
+        kind=CheckKind.DATA_HOST,
+        subject=login,
+        host=login,
+        saw=f"the host with the data, {login}, is missing",
+        advice=f"{advice}, restore {source}",
+        command=record.format_command(service, f"restore{options}"),
+    )
+
+
+def build_returned_host_check(service: str, record: Record, login: str) -> Check:
+    return Check(
+        kind=CheckKind.RETURNED_HOST,
+        subject=login,
+        host=login,
+        saw=f"{login} was removed from the project, but is back online with outdated data",
+        advice="stop the project on that host",
+        command=record.format_command(service, "up"),
+    )
+
+
+def build_closed_port_check(login: str, port: int, firewall: str, saw: str) -> Check:
+    """Describe a port of the reverse proxy that is blocked. `firewall` is "" if it is unknown."""
+    script = {
+        "ufw": f"sudo ufw allow {port}/tcp",
+        "firewalld": f"sudo firewall-cmd --permanent --add-port={port}/tcp && "
+        "sudo firewall-cmd --reload",
+    }.get(firewall)
+    return Check(
+        kind=CheckKind.PORT,
+        subject=f"{login} {port}",
+        host=login,
+        saw=saw,
+        advice=(
+            "if that is intended, set check-from-outside = false in stead.toml; otherwise allow "
+            f"TCP port {port} in the provider's firewall and in {firewall or 'that of the host'}"
+        ),
+        command=format_ssh_command(login, script) if script else "",
+    )
+
+
+def classify_service(name: str, application: str) -> CheckKind:
+    """Return the kind of check that fails if one of a project's services does not serve."""
+    return {
+        application: CheckKind.APPLICATION,
+        f"{application}-backup": CheckKind.BACKUP,
+        WEB_SERVER: CheckKind.PROXY,
+        NETWORK_SERVICE: CheckKind.TUNNEL,
+    }.get(name, CheckKind.DATABASE)
