@@ -67,6 +67,7 @@ SUITES = {
     "aws": Suite(("stead/aws", "steadlib/clouds", "supervisor/clouds")),
     "up": Suite(("e2e/projects", "stead/project"), dist="load"),
     "health": project_suite("health"),
+    "outages": project_suite("outages"),
     "isolation": project_suite("isolation"),
     "private-network": Suite(
         name_files("e2e/", "private_network") + name_files("e2e/projects/", "private_network"),

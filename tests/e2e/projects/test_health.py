@@ -148,7 +148,7 @@ def test_status_names_a_full_disk_and_a_lost_database_host(ann, hosts):
 
     hosts.lose(first)
     assert f"the host with the data, {first}, is missing" in await_first_problem(ann)
-    consequence = "web1 is unreachable, and no other host runs greeter-redis"
+    consequence = "symptom: greeter-redis is down"
     until("the ring has noticed", lambda: consequence in read_status(ann)[1], within_s=90)
 
 
@@ -249,3 +249,13 @@ def test_a_project_is_operated_from_its_directory(ann, hosts):
             os.killpg(process.pid, signal.SIGINT)
     assert process.returncode == 0
     assert hosts.run(host, "stead sup token list --json").stdout.strip() == "[]"
+
+
+def test_redirects_are_followed_behind_a_password(ann, hosts):
+    (host,) = deploy(ann, 1, f"{PLAIN}password = true\n")
+    redirect = r'" . ($request =~ /login/ ? 500 : "302 Found\r\nLocation: /login\r\nNote:") . "'
+    break_server(ann, '$request !~ /healthz/ && -e "/opt/broken"', status=redirect)
+    ann.reach_the_lab().stead("up")
+    assert ann.json("status")["visits"]
+    hosts.run(host, "touch /opt/broken")
+    assert "HTTP 500" in await_first_problem(ann)

@@ -136,7 +136,7 @@ def list_symptoms(host: Host) -> list[Symptom]:
 
 def list_incidents(host: Host) -> IncidentList:
     rules = read_current_rules(host)
-    symptoms = list_symptoms(host)
+    symptoms = [symptom for symptom in list_symptoms(host) if symptom.level is Level.FAILED]
     # Symptoms form one incident if they share their kind, service group and silence.
     grouped: dict[tuple[str, str, str], list[Symptom]] = {}
     for symptom in symptoms:

@@ -167,7 +167,7 @@ def update_incidents(
     are then assumed to have been reported by another host or by the previous supervisor.
     """
     incidents = {}
-    for symptom in symptoms:
+    for symptom in (item for item in symptoms if item.level is Level.FAILED):
         previous = (before or {}).get(symptom.key)
         if previous is not None:
             first_seen = previous.first_seen_at

@@ -71,7 +71,9 @@ class ProjectView:
 def build_checks(symptoms: Iterable[Symptom], project: ProjectView) -> dict[Symptom, Check]:
     """Return the check for each symptom that affects the project, the most severe first."""
     severity = {kind: rank for rank, kind in enumerate(PROCESS_KINDS)}
-    ordered = sorted(symptoms, key=lambda item: (severity.get(item.kind, len(severity)), item.key))
+    ordered = sorted(
+        symptoms, key=lambda item: (severity.get(item.kind, len(severity)), item.host, item.key)
+    )
     return {symptom: check for symptom in ordered if (check := _build_check(symptom, project))}
 
 
@@ -84,11 +86,13 @@ def link_causes(symptoms: Sequence[Symptom], projects: Iterable[ProjectView]) ->
         pairs = sorted(build_checks(symptoms, project).items(), key=lambda pair: pair[1].rank)
         for symptom, check in (pair for pair in pairs if pair[1].result is Level.FAILED):
             remedies.setdefault(symptom, {})[check.remedy] = None
+            # The traffic check has ruled out other causes already.
+            should_wait = check.kind in WAITING_KINDS and symptom.topic != "release"
             linked[symptom] = replace(
                 linked[symptom],
                 next_step="; and ".join(remedies[symptom]),
                 command=check.command if len(remedies[symptom]) == 1 else "",
-                cause_wait_s=CAUSE_WAIT_S if check.kind in WAITING_KINDS else 0.0,
+                cause_wait_s=CAUSE_WAIT_S if should_wait else 0.0,
             )
             cause = _find_cause(symptom, check, causes, project.record.data_login)
             if cause is None:
@@ -163,7 +167,7 @@ def _build_shortage_check(symptom: Symptom, login: str) -> Check:
 def _build_service_check(symptom: Symptom, project: ProjectView, login: str) -> Check:
     service = symptom.group.removesuffix(".default")
     kind = _classify(symptom, service, project)
-    subject = service
+    subject = NETWORK_SERVICE if kind is CheckKind.TUNNEL else service
     if kind in (CheckKind.JOB, CheckKind.CERTIFICATE, CheckKind.OTHER):
         subject = symptom.process or symptom.topic or service
     next_step = adapt_command(symptom.next_step, project.service, project.record)
@@ -190,6 +194,8 @@ def _classify(symptom: Symptom, service: str, project: ProjectView) -> CheckKind
         return CheckKind.JOB
     if symptom.next_step == f"stead rollout rollback {project.service}.default":
         return CheckKind.RELEASE
+    if symptom.topic == "broken tunnel":
+        return CheckKind.TUNNEL
     if symptom.topic == RESPONSES_TOPIC:
         return CheckKind.RESPONSES
     if symptom.kind in PROCESS_KINDS or symptom.topic == CRASHES_TOPIC or role is CheckKind.TUNNEL:

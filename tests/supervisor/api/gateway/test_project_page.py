@@ -10,15 +10,14 @@ from msgspec import structs
 
 from stead.project.dashboard_tunnel import sign_in
 from steadlib.messages import to_plain
-from supervisor.api.gateway.pages import session
-from supervisor.api.gateway.pages.project import can_roll_back, list_problems
+from supervisor.api.gateway.pages import project, session
+from supervisor.api.gateway.pages.project import can_roll_back
 from supervisor.base import clock
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.record import Deployment, Record, State
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
-from supervisor.monitoring.incidents.core.service_problems import RESPONSES_TOPIC
 from supervisor.monitoring.metrics.core.graph import locate_times
 from supervisor.monitoring.metrics.core.spans import HOUR
 from supervisor.ring.remote_commands import operators
@@ -100,24 +99,24 @@ def test_the_button_reverts_only_a_change_of_code_or_variables(change, expected)
     assert can_roll_back([previous, last], status) is expected
 
 
-@pytest.mark.parametrize(
-    ("kind", "group", "topic", "count"),
-    [
-        (IncidentKind.DEGRADED, "app.default", RESPONSES_TOPIC, 1),
-        (IncidentKind.DEGRADED, "app.default", "DATABASE_URL", 1),
-        (IncidentKind.BACKUP, "app.default", "", 1),
-        (IncidentKind.JOB_FAILED, "app-backup.default", "", 1),
-        (IncidentKind.CERTIFICATE, "web-server.default", "app.test", 1),
-        (IncidentKind.CERTIFICATE, "web-server.default", "other.test", 0),
-        (IncidentKind.CRASH_LOOP, "other.default", "", 0),
-    ],
-)
-def test_the_verdict_includes_the_problems_of_other_hosts(kind, group, topic, count):
-    failure = ServiceFailure(reason="it fails", since=1)
-    symptom = Symptom(
-        kind=kind, group=group, host="web2", topic=topic, failure=failure, next_step=""
-    )
-    assert len(list_problems([symptom], "app", {"web1", "web2"}, ["app.test"])) == count
+@pytest.mark.asyncio
+async def test_the_cause_the_remedy_and_the_backup_precede_the_rest(tmp_path, monkeypatch):
+    async with served(tmp_path) as (host, gateway):
+        write_project(host.root.path, "app", [RELEASE])
+        failure = ServiceFailure(reason="it fails", since=1)
+        disk = Symptom(
+            kind=IncidentKind.DISK_FULL,
+            group="",
+            host=host.sys.hostname,
+            failure=failure,
+            next_step="",
+        )
+        crash = replace(disk, kind=IncidentKind.CRASH_LOOP, group="app.default")
+        monkeypatch.setattr(project, "list_symptoms", lambda _: [crash, disk])
+        top = (await page(gateway, operator(host), "/projects/app")).partition("<h2>")[0]
+        assert top.count("data-check=") == 1
+        for expected in ('data-check="disk"', "du -a", "/var/backups"):
+            assert expected in top
 
 
 def test_only_rollouts_within_a_graph_are_marked():

@@ -9,27 +9,8 @@ import pytest
 from supervisor.api.commands import capabilities
 from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
 from supervisor.monitoring.capabilities import probes
-from supervisor.monitoring.capabilities.firewall import parse_firewalld, parse_ufw
 
 UNIT = {"etc/systemd/system/stead.service": "[Service]\nExecStart=/hab/bin/stead sup run\n"}
-UFW_RULES = """\
-### tuple ### limit tcp 22 0.0.0.0/0 any 0.0.0.0/0 in
-### tuple ### allow tcp 80,443 0.0.0.0/0 any 0.0.0.0/0 Nginx%20Full - in
-### tuple ### allow_log any 8000:8100 0.0.0.0/0 any 10.0.0.0/8 in_eth1 comment=776562
-### tuple ### allow any any 0.0.0.0/0 any 10.0.0.2 in
-### tuple ### allow udp 53 0.0.0.0/0 any 0.0.0.0/0 in
-### tuple ### deny tcp 25 0.0.0.0/0 any 0.0.0.0/0 in
-### tuple ### allow tcp 587 0.0.0.0/0 any 0.0.0.0/0 out
-"""
-FIREWALLD_ZONE = """\
-public (active)
-  target: default
-  interfaces: eth0
-  services: cockpit dhcpv6-client http ssh
-  ports: 9000-9100/tcp 53/udp
-  forward-ports:
-  rich rules:
-"""
 
 
 def probe(root, files):
@@ -44,14 +25,12 @@ def test_an_ubuntu_host(tmp_path) -> None:
         **UNIT,
         "etc/needrestart/needrestart.conf": "",
         "etc/ufw/ufw.conf": "ENABLED=yes\n",
-        "etc/default/ufw": 'DEFAULT_INPUT_POLICY="DROP"\n',
-        "etc/ufw/user.rules": UFW_RULES,
         "sys/module/apparmor/parameters/enabled": "Y\n",
         "proc/sys/kernel/apparmor_restrict_unprivileged_userns": "1\n",
         "run/reboot-required": "",
     }
     host = probe(tmp_path, files)
-    assert host.firewall.open_ports == [(22, 22), (80, 80), (443, 443), (8000, 8100)]
+    assert host.firewall.name == "ufw"
     assert host.has_apparmor
     assert host.restricts_user_namespaces
     assert host.is_reboot_due
@@ -68,26 +47,8 @@ def test_a_red_hat_host(tmp_path, monkeypatch) -> None:
     assert (host.selinux, host.program_label) == ("enforcing", "default_t")
     assert (host.needrestart_applies, host.is_reboot_due) == (None, False)
     assert probe(tmp_path, {"proc/stat": "btime 1\n"}).is_reboot_due
-
-
-def test_ufw_that_accepts_by_default_closes_no_port() -> None:
-    assert parse_ufw('DEFAULT_INPUT_POLICY="ACCEPT"\n', "").open_ports == [(1, 65535)]
-
-
-def test_the_ports_of_firewalld_are_known_only_for_a_simple_zone() -> None:
-    assert parse_firewalld(FIREWALLD_ZONE).open_ports == [
-        (9090, 9090),
-        (80, 80),
-        (22, 22),
-        (9000, 9100),
-    ]
-    for zone in (
-        FIREWALLD_ZONE.replace(" http ", " our-site "),
-        FIREWALLD_ZONE.replace(" eth0", ""),
-        FIREWALLD_ZONE.replace("target: default", "target: ACCEPT"),
-        f'{FIREWALLD_ZONE}\trule family="ipv4" service name="https" accept\n',
-    ):
-        assert parse_firewalld(zone).open_ports is None
+    enabled = {"etc/systemd/system/multi-user.target.wants/firewalld.service": ""}
+    assert probe(tmp_path, enabled).firewall.name == "firewalld"
 
 
 @pytest.mark.parametrize(

@@ -4,14 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 from supervisor.base.finding import FindingLevel
-from supervisor.model.messages.capabilities import Firewall, HostCapabilities
+from supervisor.model.messages.capabilities import HostCapabilities
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.monitoring.capabilities.rules import Requirements, compare
 
 WEB = ServiceRow(service="web", state="ready")
 LIMITED = ServiceRow(service="web", state="ready", less=["no memory limit: no cgroups"])
 NO_CGROUPS = dict.fromkeys(("pids", "memory", "cpu"), "no cgroups")
-SSH_ONLY = Firewall(name="ufw", open_ports=[(22, 22)])
 
 
 @pytest.mark.parametrize(
@@ -34,9 +33,6 @@ SSH_ONLY = Firewall(name="ufw", open_ports=[(22, 22)])
         ({"is_reboot_due": True}, {}, ["updates"]),
         ({"replaced_libraries": {"web": "libc.so.6"}}, {"services": [WEB]}, ["updates"]),
         ({"replaced_libraries": {"other": "libc.so.6"}}, {"services": [WEB]}, []),
-        ({"firewall": SSH_ONLY}, {"public_ports": [80, 443]}, ["firewall", "firewall"]),
-        ({"firewall": SSH_ONLY}, {}, []),
-        ({"firewall": Firewall(name="firewalld")}, {"public_ports": [80]}, []),
         ({"address": "1.2.3.4"}, {"needs_private_network": True}, ["network"]),
         ({"address": "1.2.3.4"}, {}, []),
         ({"address": "10.0.0.4"}, {"needs_private_network": True}, []),

@@ -238,7 +238,7 @@ def test_many_long_findings_fit_into_a_fact() -> None:
         )
         for n in range(200)
     ]
-    body = findings.encode_symptoms(signs)
+    body = findings.encode_symptoms(signs, "h1")
     assert len(body) <= RING_FACT_MAX
     assert [sign.key for sign in findings.decode_symptoms(body, "h1")][:8] == [
         sign.key for sign in signs[:8]

@@ -1,34 +1,166 @@
-"""A project's problems are selected from the ring's symptoms, with the cause first."""
+"""A project's outage has one cause and one remedy, in its checks and in its alerts."""
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+from msgspec import structs
 
 from supervisor.model.groups.census import ServiceFailure
-from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
-from supervisor.monitoring.incidents.core.verdict import list_problems, merge_problems
+from supervisor.model.projects.backup_state import BackupState
+from supervisor.model.projects.checks import group_by_cause, judge_project
+from supervisor.model.projects.record import Deployment, Member, Record
+from supervisor.model.verdict import Level
+from supervisor.monitoring.incidents.core import findings
+from supervisor.monitoring.incidents.core.incidents import IncidentKind as Kind
+from supervisor.monitoring.incidents.core.incidents import Symptom, update_incidents
+from supervisor.monitoring.incidents.core.verdict import ProjectView, build_checks, link_causes
+from supervisor.monitoring.notifications.core.alerts import update_alerts
+from supervisor.monitoring.notifications.core.incident_rules import DEFAULT_RULES, Silence
+
+HOSTS = {n: Member(login=f"me@web{n}", member_id=n, departed=n == "4") for n in "1234"}
+PROJECT = ProjectView(
+    service="shop",
+    record=Record(hosts=HOSTS, data_host="1"),
+    domains=["shop.test"],
+    serving_groups=["shop.default"],
+    hostnames={n: f"web{n}" for n in HOSTS},
+    running_ids="24",
+    firewalls={"2": "ufw"},
+)
 
 
-def build(kind, group="", host="web1", **fields):
-    failure = ServiceFailure(reason="why", since=0)
-    return Symptom(kind=kind, group=group, host=host, failure=failure, next_step="", **fields)
+def build(kind, service="", host="", next_step="stead why", **fields):
+    return Symptom(
+        kind=kind,
+        group=service and f"{service}.default",
+        host=host,
+        failure=ServiceFailure(reason=f"{kind} {fields}", since=0),
+        next_step=next_step,
+        **fields,
+    )
 
 
-def test_a_cause_precedes_its_effects():
-    ordered = [
-        build(IncidentKind.HOST_LOST, host="web2", down_groups=("shop-postgresql.default",)),
-        build(IncidentKind.DISK_FULL),
-        build(IncidentKind.GROUP_DOWN, "shop-postgresql.default", host=""),
-        build(IncidentKind.DEGRADED, "shop.default", topic="crashes"),
-        build(IncidentKind.DEGRADED, "shop.default", topic="responses"),
-        build(IncidentKind.JOB_FAILED, "shop.default", process="digest"),
-    ]
-    problems = list_problems(reversed(ordered), "shop", {"web1", "web2"})
-    assert [problem.key for problem in problems] == [f"{s.key}/{s.process}" for s in ordered]
-    assert "shop-postgresql" in problems[0].text
-    assert merge_problems([*problems, *problems]) == problems
+LOST_DATA = build(Kind.HOST_LOST, host="web1", down_groups=("shop-postgresql.default",))
+DATABASE_DOWN = build(Kind.GROUP_DOWN, "shop-postgresql")
+FULL_DISK = build(Kind.DISK_FULL, host="web1")
+ERRORS = build(Kind.DEGRADED, "shop", "web2", topic="responses")
+CLIENTS = [
+    ERRORS,
+    build(Kind.DEGRADED, "shop", "web3", topic="crashes"),
+    build(Kind.DEGRADED, "shop", "web2", topic="shop", report_after_s=600),
+    build(Kind.CRASH_LOOP, "shop", "web3"),
+    build(Kind.JOB_FAILED, "shop", "web2", process="digest"),
+]
+BLAMED_RELEASE = build(Kind.GROUP_DOWN, "shop", next_step="stead rollout rollback shop.default")
+SHUT_DOWN = build(Kind.DEGRADED, "shop", topic="me@web1", report_after_s=600)
+# The kind of the cause, the start of its command, its symptom, and the consequences.
+OUTAGES = [
+    (
+        "data host",
+        "stead restore --host me@web2",
+        LOST_DATA,
+        [DATABASE_DOWN, BLAMED_RELEASE, *CLIENTS],
+    ),
+    ("data host", "stead restore --host me@web2", SHUT_DOWN, CLIENTS),
+    ("host", "stead host remove me@web3", build(Kind.HOST_LOST, host="web3"), []),
+    (
+        "returned host",
+        "stead up",
+        build(Kind.DEGRADED, "shop", "web4", topic="returned host"),
+        [build(Kind.UNHEALTHY, "shop-postgresql", "web4"), build(Kind.CRASH_LOOP, "shop", "web4")],
+    ),
+    ("disk", "ssh me@web1", FULL_DISK, [build(Kind.CRASH_LOOP, "shop-redis", "web1"), *CLIENTS]),
+    (
+        "port",
+        "ssh me@web2 'sudo ufw allow 443/tcp'",
+        build(Kind.DEGRADED, "shop", "web2", topic="closed port"),
+        [],
+    ),
+    (
+        "tunnel",
+        "stead up",
+        build(Kind.DEGRADED, "shop", topic="broken tunnel", next_step="stead up"),
+        [build(Kind.DEGRADED, "private-network", "web2", report_after_s=600), *CLIENTS],
+    ),
+    ("release", "stead rollback", BLAMED_RELEASE, CLIENTS),
+]
 
 
-def test_the_problems_of_other_projects_and_hosts_are_left_out():
-    symptoms = [
-        build(IncidentKind.DISK_FULL, host="other"),
-        build(IncidentKind.GROUP_DOWN, "shop-staging.default", host=""),
-        build(IncidentKind.CRASH_LOOP, "web-server.default", host="other"),
-    ]
-    assert list_problems(symptoms, "shop", {"web1"}) == []
+def list_causes(symptoms, project=PROJECT):
+    return group_by_cause(build_checks(symptoms, project).values(), "me@web1")
+
+
+def list_alerts(periods, rules=DEFAULT_RULES):
+    """Return the alerts for symptoms that are present from one time to another."""
+    incidents, alerts, sent = {}, {}, []
+    for now in range(0, 1000, 5):
+        symptoms = [symptom for symptom, (start, end) in periods.items() if start <= now < end]
+        incidents = update_incidents(incidents, link_causes(symptoms, [PROJECT]), (), now + 1e6)
+        alerts, events = update_alerts(alerts, incidents, rules, now + 1e6)
+        sent += [event for event in events if event.kind != "resolved"]
+    return sent
+
+
+@pytest.mark.parametrize(("kind", "command", "cause", "effects"), OUTAGES)
+def test_an_outage_has_one_cause_and_one_alert(kind, command, cause, effects):
+    (check,) = list_causes([*effects, cause])
+    assert (check.kind, len(check.symptoms)) == (kind, len(effects))
+    assert check.command.startswith(command)
+
+    # The consequences may be noticed before their cause, and may outlast it.
+    random = Random(kind)
+    periods = {item: (random.uniform(0, 60), random.uniform(700, 800)) for item in effects}
+    (alert,) = list_alerts({**periods, cause: (30, 700)})
+    assert alert.detail["command"] == check.command
+    assert alert.at - 1e6 <= 120
+
+
+def test_an_unrelated_failure_is_not_hidden():
+    for other in (build(Kind.HOST_LOST, host="web3"), build(Kind.DISK_FULL, host="web3")):
+        assert len(list_causes([other, ERRORS])) == 2
+        assert len(list_alerts({other: (0, 900), ERRORS: (0, 900)})) == 2
+
+
+def test_a_failure_that_outlasts_its_cause_or_long_follows_a_shortage_is_announced():
+    assert len(list_alerts({LOST_DATA: (0, 100), ERRORS: (0, 900)})) == 2
+    assert len(list_alerts({FULL_DISK: (0, 900), ERRORS: (600, 900)})) == 2
+
+
+def test_a_silenced_cause_does_not_silence_the_outage():
+    silence = Silence(id="1", matchers=["event=disk full"], until=2e6)
+    rules = replace(DEFAULT_RULES, silences=(silence,))
+    (alert,) = list_alerts({FULL_DISK: (0, 900), ERRORS: (0, 900)}, rules)
+    assert alert.detail["topic"] == "responses"
+
+
+def test_the_restore_names_the_environment_and_needs_a_copy_of_lost_backups():
+    record = structs.replace(PROJECT.record, deployments=(Deployment(release="a/a/1/1"),))
+    project = replace(PROJECT, service="a-qa", record=record, backup=BackupState(place="/var/b"))
+    (check,) = list_causes([LOST_DATA], project)
+    assert check.command == "stead restore --host me@web2 --from DIR --env qa"
+
+
+@pytest.mark.parametrize("level", [Level.AT_RISK, Level.UNVERIFIED])
+def test_a_doubt_changes_the_verdict_but_raises_no_alert(level):
+    doubt = build(Kind.DEGRADED, "shop", "web2", topic="doubt", level=level)
+    assert findings.decode_symptoms(findings.encode_symptoms([doubt], "web1"), "web1") == (doubt,)
+    assert judge_project(list_causes([doubt])) is level
+    assert list_alerts({doubt: (0, 900)}) == []
+
+
+@pytest.mark.parametrize(
+    ("symptom", "count"),
+    [
+        (build(Kind.DEGRADED, "shop", topic="DATABASE_URL"), 1),
+        (build(Kind.BACKUP, "shop", "web2"), 1),
+        (build(Kind.JOB_FAILED, "shop-backup", "web2"), 1),
+        (build(Kind.CERTIFICATE, "web-server", topic="shop.test"), 1),
+        (build(Kind.CERTIFICATE, "web-server", topic="other.test"), 0),
+        (build(Kind.DISK_FULL, host="other"), 0),
+        (build(Kind.GROUP_DOWN, "shop-staging"), 0),
+        (build(Kind.CRASH_LOOP, "web-server", "other"), 0),
+    ],
+)
+def test_only_the_symptoms_of_the_project_and_its_hosts_count(symptom, count):
+    assert len(list_causes([symptom])) == count

@@ -1,0 +1,99 @@
+"""The site is requested from the deployer's machine, as a visitor would request it."""
+
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from stead.project.health import outside, visitor
+from stead.project.ssh_transport.ssh import Ssh
+from tests.stead.project.test_site_rules import read
+
+DOMAINS = {"shop.test": False, "*.shop.test": False}
+CLOSED = "127.0.0.2"
+
+
+@pytest.fixture
+def pages(monkeypatch):
+    """Serve pages by their paths. A page is a status code, or the target of a redirect."""
+    pages = {"/": 200, "/broken": 500}
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            page = pages[self.path]
+            if self.headers["Cookie"]:
+                page = pages.get("with cookie", page)
+            self.send_response_only(page if isinstance(page, int) else 302)
+            self.send_header("Location", page)
+            self.send_header("Set-Cookie", "seen=1")
+            self.end_headers()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        Thread(target=server.serve_forever, args=(0.005,)).start()
+        monkeypatch.setitem(visitor.PORTS, "http", server.server_port)
+        monkeypatch.setattr(outside, "RETRY_DELAY_S", 0)
+        monkeypatch.setattr(outside, "getproxies", dict)
+        yield pages
+        server.shutdown()
+
+
+def check(address="127.0.0.1", settings="", domains=DOMAINS):
+    host = Mock(label="web1", supports_project_health=False)
+    host.ssh.find_direct_address.return_value = address
+    hosts = SimpleNamespace(
+        project=read(settings), configured=[host], get_recorded_login=lambda _: "web1"
+    )
+    checks = outside.OutsideCheck(hosts, domains, judges_page=True, timeout_s=30).run()
+    return [f"{item.kind} {item.result}" for item in checks]
+
+
+@pytest.mark.parametrize(
+    ("site", "result"),
+    [
+        ({}, "passed"),
+        ({"/": 404}, "passed"),
+        ({"/": "/broken#top"}, "failed"),
+        ({"/": "http://www.shop.test/broken"}, "failed"),
+        ({"/": "/"}, "failed"),
+        ({"/": "/", "with cookie": 200}, "passed"),
+        ({"/": "/a b", "/a%20b": 200}, "passed"),
+        ({"/": "http://login.other.test/broken"}, "passed"),
+        ({"/": "https://shop.test/broken"}, "passed"),  # A load balancer terminates TLS.
+    ],
+)
+def test_the_last_page_within_the_domains_is_judged(pages, site, result):
+    pages.update(site)
+    assert check() == [f"site {result}"]
+
+
+def test_a_closed_port_fails_only_if_visitors_take_the_same_route(pages):
+    assert check(CLOSED) == ["port failed"]
+    assert check("") == ["port unverified"]
+    assert check(CLOSED, 'allow-from = ["192.0.2.0/24"]') == ["port unverified"]
+    assert check(CLOSED, "check-from-outside = false") == []
+    # The name leads to another server, as it does with a load balancer.
+    assert check(CLOSED, domains={"127.0.0.1": False}) == ["site passed", "port unverified"]
+
+
+def test_a_protected_site_must_ask_for_its_password(pages):
+    assert check(settings="password = true") == ["other failed"]
+    pages["/"] = 401
+    assert check(settings="password = true") == ["site passed"]
+
+
+@pytest.mark.parametrize(
+    ("config", "address"),
+    [
+        ({"port": "22"}, "web1"),
+        ({"port": "2200"}, "web1"),
+        ({"port": "2222"}, ""),
+        ({"proxyjump": "bastion"}, ""),
+        ({"proxycommand": "aws ssm start-session"}, ""),
+    ],
+)
+def test_a_jump_host_or_forwarded_port_is_no_direct_route(config, address):
+    ssh = Mock(_config={"hostname": "web1", **config})
+    ssh.run.return_value = "192.0.2.1 50000 192.0.2.2 2200\n"
+    assert Ssh.find_direct_address(ssh) == address
