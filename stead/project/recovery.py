@@ -87,6 +87,7 @@ def restore_project(
     result = build_result(hosts, deployment, web.await_addresses(hosts))
     result = replace(result, backup=hosts.project_record.restored_backup, resumed=is_resumed)
     mark_restore_finished(hosts)
+    web.require_visitors_served(hosts)
     return result
 
 

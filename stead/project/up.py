@@ -124,7 +124,9 @@ def up(checkout: ProjectDirectory, request: Request) -> Result:
         isolation.recommend(hosts)
         for warning in capabilities.list_host_warnings(hosts):
             warn(warning)
-        return build_result(hosts, deployment, web.await_addresses(hosts))
+        addresses = web.await_addresses(hosts)
+        web.require_visitors_served(hosts)
+        return build_result(hosts, deployment, addresses)
 
 
 @contextmanager

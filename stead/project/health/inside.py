@@ -54,8 +54,9 @@ def _read_report(hosts: Hosts, host: Host) -> ProjectReport:
             raise
     members = [member.member_id for member in hosts.project_record.hosts.values()]
     problems = host.send(GetProjectProblems(service=service, members=members))
+    # An older host does not say what a problem concerns, so it is listed first and by itself.
     return ProjectReport(
-        checks=[Check(kind=CheckKind.SERVICE, subject=item.key, saw=item.text) for item in problems]
+        checks=[Check(kind=CheckKind.UNCLASSIFIED, saw=problem.text) for problem in problems]
     )
 
 
@@ -63,14 +64,20 @@ def check_unreachable_hosts(hosts: Hosts, backup: BackupState) -> list[Check]:
     """Report the hosts that this command could not reach. Only a silent host counts as lost."""
     record = hosts.project_record
     members = {Login.parse(member.login).label: member for member in record.hosts.values()}
-    survivors = [hosts.get_recorded_login(host) for host in hosts.configured]
     deadline = time.monotonic() + SUSPICION_WAIT_S
+    lost = [
+        member
+        for login in hosts.unreachable
+        if (member := members.get(login.label))
+        and not _stays_alive(hosts, member.member_id, deadline)
+    ]
+    survivors = [item.login for item in members.values() if item not in lost and not item.departed]
     checks = []
     for login, error in hosts.unreachable.items():
         member = members.get(login.label)
         saw = f"{login.label} cannot be examined ({error.cause})"
         check = Check(kind=CheckKind.OTHER, host=str(login), saw=saw, advice=error.next)
-        if member is not None and not _stays_alive(hosts, member.member_id, deadline):
+        if member is not None and member in lost:
             service = hosts.project.service
             check = build_lost_host_check(service, record, member.login, survivors, backup)
             if login in hosts.without_supervisor:

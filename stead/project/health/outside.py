@@ -73,15 +73,15 @@ class OutsideCheck:
             advice="open the site from a visitor's network",
         )
         if not address:
-            return [no_route]
+            return [] if has_front else [no_route]
         checks = []
         for domain in self._names:
             outcome = self._visit(address, domain)
             if outcome.closed_port:
                 check = self._report_closed(host, outcome.closed_port, outcome.error)
-                # The port may be closed only to this machine.
-                is_excused = has_front or self._project.allowed_networks or needs_proxy(domain)
-                return [replace(check, result=Level.UNVERIFIED) if is_excused else check]
+                if has_front or self._project.allowed_networks or needs_proxy(domain):
+                    return [replace(no_route, saw=check.saw)]  # It may be open to visitors.
+                return [check]
             checks.append(replace(self._judge(domain, outcome, f"on {host.label}"), host=login))
         plain_port = visitor.PORTS["http"]
         if all(self._domains.values()) and not visitor.accepts_connections(address, plain_port):

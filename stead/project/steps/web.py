@@ -116,7 +116,6 @@ def await_addresses(hosts: Hosts) -> list[str]:
         )
         scheme = "https" if uses_tls else "http"
         urls.append(f"{scheme}://{domain}")
-    require_visitors_served(hosts)
     return urls
 
 

@@ -26,6 +26,7 @@ class CheckKind(StrEnum):
     RETURNED_HOST = "returned host"
     DATA_HOST = "data host"
     HOST = "host"
+    UNCLASSIFIED = "unclassified"  # An outage that a host with an older version reports.
     DISK = "disk"
     MEMORY = "memory"
     TUNNEL = "tunnel"
@@ -55,6 +56,9 @@ CLIENT_EFFECTS: Final = VISITOR_EFFECTS | {
 DATA_EFFECTS: Final = CLIENT_EFFECTS | {CheckKind.DATABASE, CheckKind.BACKUP}
 HOST_EFFECTS: Final = DATA_EFFECTS | {CheckKind.PROXY, CheckKind.PORT, CheckKind.TUNNEL}
 HOST_KINDS: Final = (CheckKind.RETURNED_HOST, CheckKind.DATA_HOST, CheckKind.HOST)
+# A project can serve for weeks with these, so they do not excuse a release that fails later.
+TOLERABLE_KINDS: Final = (CheckKind.DISK, CheckKind.MEMORY, CheckKind.TUNNEL)
+COINCIDENCE_S: Final = 300.0
 # The failures that each kind explains on its own host.
 EFFECTS: Final[Mapping[str, frozenset[CheckKind]]] = {
     CheckKind.RETURNED_HOST: frozenset(CheckKind),
@@ -87,6 +91,7 @@ class Check(Struct, frozen=True, kw_only=True):
     saw: str
     advice: str = ""
     command: str = ""
+    since: float = 0.0  # The Unix time at which the problem began, or 0 if that is unknown.
     symptoms: tuple[Check, ...] = ()  # The failures that this one explains.
 
     @property
@@ -104,8 +109,14 @@ class Check(Struct, frozen=True, kw_only=True):
 
 def explains(cause: Check, effect: Check, data_host: str) -> bool:
     """Return whether a failure is to be expected, given another. `data_host` is a login."""
-    if cause.kind in HOST_KINDS and effect.kind == CheckKind.TUNNEL:
-        return True
+    if cause.kind in HOST_KINDS and effect.kind == CheckKind.TUNNEL and effect.host:
+        return True  # The tunnel's service on each host misses that peer.
+    if (
+        cause.kind in TOLERABLE_KINDS
+        and effect.kind == CheckKind.RELEASE
+        and effect.since - cause.since > COINCIDENCE_S
+    ):
+        return False
     if effect.kind not in EFFECTS.get(cause.kind, ()):
         return False
     if cause.host in ("", effect.host) or cause.kind in (CheckKind.TUNNEL, CheckKind.RELEASE):
@@ -145,15 +156,18 @@ def judge_project(checks: Sequence[Check]) -> Level:
 
 
 def format_ssh_command(login: str, script: str) -> str:
+    """Format a remote command. It gets a terminal, on which sudo can ask for a password."""
     destination = shlex.quote(f"ssh://{login}" if ":" in login else login)
-    return f"ssh {destination} {shlex.quote(script)}"
+    if login.startswith("root@"):
+        script = script.replace("sudo ", "")
+    return f"ssh -t {destination} {shlex.quote(script)}"
 
 
 def build_lost_host_check(
     service: str, record: Record, login: str, survivors: Sequence[str], backup: BackupState
 ) -> Check:
     """Describe a host that is off or cut off. `survivors` are the logins of the running hosts."""
-    advice = "start the host again, or if it is permanently lost"
+    advice = "start or reconnect the host; or, if it is permanently lost"
     if login != record.data_login:
         return Check(
             kind=CheckKind.HOST,
@@ -165,8 +179,11 @@ def build_lost_host_check(
         )
     options = "".join(f" --host {shlex.quote(survivor)}" for survivor in survivors)
     source = "the last backup"
+    if not backup.place:  # The host has not published its state.
+        settings = record.states[-1].settings if record.states else {}
+        backup = BackupState(place=settings.get("backup-to", "").strip('"') or "/")
     if backup.is_on_data_host:
-        source = "from your own copy of the backups, which were on that host"
+        source = "from your own copy, because no other host has a backup"
         options += " --from DIR"
     return Check(
         kind=CheckKind.DATA_HOST,

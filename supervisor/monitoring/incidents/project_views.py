@@ -79,6 +79,7 @@ def build_view(host: HostPort, service: str, record: Record, backup: BackupState
         record=record,
         backup=backup,
         domains=sorted({name for peer in application if peer.web for name in peer.web.domains}),
+        uses_tunnel=f"{service}.default" in host.census.network.users,
         serving_groups={name for name in host.census.groups if host.census.serving_members(name)},
         hostnames={member_id: peer.announcement.name for member_id, peer in members.items()}
         | {host.sys.member_id: host.sys.hostname},

@@ -127,6 +127,11 @@ class Depots:
         try:
             async with depot:
                 yield depot
+        except UnavailableError as error:
+            if error.data.get("nobody_there") and not url and not self.configured_url:
+                error.cause = "is not running, and this host has no other depot to download from"
+                error.next += "; in a project, stead up sends the missing packages"
+            raise
         except DeniedError as error:
             # Explain why no token was sent. `next` is the error's suggested next step.
             if token and not is_own_depot:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from supervisor.monitoring.incidents.core.verdict import CAUSE_WAIT_S
 from tests.e2e.projects.test_up import deployed
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
@@ -142,7 +143,11 @@ def test_a_backup_that_fails_is_reported_to_the_webhook(ann: Laptop, hosts: Lab)
     hosts.run(host, "mv /var/backups/stead /var/backups/moved")
     ann.stead("backup", code=11)
     ann.stead("notify", given=f"{address}\n")
-    until("the failure from before is reported", lambda: messages[-1]["type"] == "job failed")
+    until(
+        "the failure from before is reported",
+        lambda: messages[-1]["type"] == "job failed",
+        within_s=60 + CAUSE_WAIT_S,
+    )
     assert (
         messages[-2]["text"]
         == "Incidents for greeter.default will now be reported here, as requested by ann."

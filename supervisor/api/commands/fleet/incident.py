@@ -122,8 +122,8 @@ async def build_project_report(host: Host, service: str) -> ProjectReport:
     symptoms += [symptom for symptom in list_symptoms(host) if symptom.key not in published_keys]
     project = (await view_projects(host)).get(service)
     project = project or build_view(host, service, Record(), BackupState())
-    checks = verdict.build_checks(symptoms, project)
-    return ProjectReport(checks=list(checks.values()), backup=project.backup)
+    checks = verdict.list_checks(symptoms, project, clock.wall())
+    return ProjectReport(checks=checks, backup=project.backup)
 
 
 def list_symptoms(host: Host) -> list[Symptom]:

@@ -37,7 +37,7 @@ async def show(context: PageContext, service: str) -> tuple[str, dict[str, objec
         status = await context.send(GetRollout(group=group))
     releases = sorted({str(member.pkg) for member in members})
     symptoms = [*list_symptoms(host), *read_published_symptoms(host)]
-    checks = group_by_cause(verdict.build_checks(symptoms, project).values(), record.data_login)
+    checks = group_by_cause(verdict.list_checks(symptoms, project, clock.wall()), record.data_login)
     return "project.html", {
         "service": service,
         "group": group,

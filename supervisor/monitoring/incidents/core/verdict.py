@@ -34,6 +34,7 @@ PROCESS_KINDS: Final = (IncidentKind.GROUP_DOWN, IncidentKind.CRASH_LOOP, Incide
 # to be noticed. The alerts of the following kinds wait for such a cause.
 CAUSE_WAIT_S: Final = 45.0
 WAITING_KINDS: Final = checks.DATA_EFFECTS | {CheckKind.PROXY}
+TRANSIENT_KINDS: Final = (CheckKind.PORT, CheckKind.OTHER)
 COMMAND: Final = re.compile(r"stead [^;,]*")  # A next step that consists of one command.
 
 
@@ -45,6 +46,7 @@ class ProjectView:
     record: Record
     backup: BackupState = field(default_factory=BackupState)
     domains: Collection[str] = ()
+    uses_tunnel: bool = False
     serving_groups: Collection[str] = ()
     hostnames: Mapping[str, str]
     running_ids: Collection[str] = ()
@@ -74,7 +76,23 @@ def build_checks(symptoms: Iterable[Symptom], project: ProjectView) -> dict[Symp
     ordered = sorted(
         symptoms, key=lambda item: (severity.get(item.kind, len(severity)), item.host, item.key)
     )
-    return {symptom: check for symptom in ordered if (check := _build_check(symptom, project))}
+    return {
+        symptom: structs.replace(check, since=symptom.failure.since)
+        for symptom in ordered
+        if (check := _build_check(symptom, project))
+    }
+
+
+def list_checks(symptoms: Iterable[Symptom], project: ProjectView, now: float) -> list[Check]:
+    """Return a project's checks. A problem that often ends by itself is unverified at first."""
+    return [
+        structs.replace(check, result=Level.UNVERIFIED)
+        if check.kind in TRANSIENT_KINDS
+        and check.result is Level.FAILED
+        and abs(now - check.since) < symptom.report_after_s
+        else check
+        for symptom, check in build_checks(symptoms, project).items()
+    ]
 
 
 def link_causes(symptoms: Sequence[Symptom], projects: Iterable[ProjectView]) -> list[Symptom]:
@@ -124,11 +142,13 @@ def _build_check(symptom: Symptom, project: ProjectView) -> Check | None:
     host = next((host for host in record.hosts.values() if host.member_id == member_id), None)
     login = host.login if host else symptom.host
     if symptom.kind is IncidentKind.HOST_LOST:
-        return None if host and host.departed else project.build_lost_host_check(login)
+        return None if host and host.departed else _build_loss_check(symptom, project, login)
     if not symptom.group:
         return _build_shortage_check(symptom, login) if symptom.kind in SHORTAGES else None
     service = symptom.group.removesuffix(".default")
-    if service not in (*list_possible_services(project.service), WEB_SERVER, NETWORK_SERVICE):
+    if service not in (*list_possible_services(project.service), WEB_SERVER) and not (
+        service == NETWORK_SERVICE and project.uses_tunnel
+    ):
         return None
     if symptom.kind is IncidentKind.CERTIFICATE and symptom.topic not in project.domains:
         return None
@@ -143,9 +163,20 @@ def _build_check(symptom: Symptom, project: ProjectView) -> Check | None:
     for named in record.hosts.values():
         if named.login == symptom.topic and not symptom.host:
             if not named.departed:
-                return project.build_lost_host_check(named.login)
+                lost = project.build_lost_host_check(named.login)
+                advice = f"if only Stead is stopped, run {check.command}; otherwise {lost.advice}"
+                return structs.replace(lost, saw=check.saw, advice=advice)
             return structs.replace(check, kind=CheckKind.FORMER_HOST, host=named.login)
     return check
+
+
+def _build_loss_check(symptom: Symptom, project: ProjectView, login: str) -> Check:
+    lost = project.build_lost_host_check(login)
+    if not symptom.may_be_partitioned:
+        return lost
+    # The other hosts may still be serving, in which case a restore would discard data.
+    command = project.record.format_command(project.service, "status")
+    return structs.replace(lost, advice="check which hosts are cut off", command=command)
 
 
 def _build_shortage_check(symptom: Symptom, login: str) -> Check:
@@ -198,10 +229,11 @@ def _classify(symptom: Symptom, service: str, project: ProjectView) -> CheckKind
         return CheckKind.TUNNEL
     if symptom.topic == RESPONSES_TOPIC:
         return CheckKind.RESPONSES
-    if symptom.kind in PROCESS_KINDS or symptom.topic == CRASHES_TOPIC or role is CheckKind.TUNNEL:
+    if symptom.kind in PROCESS_KINDS or symptom.topic == CRASHES_TOPIC:
         return role
     if symptom.topic == service:
-        return CheckKind.SERVICE if symptom.group in project.serving_groups else role
+        is_working = symptom.group in project.serving_groups and role is not CheckKind.TUNNEL
+        return CheckKind.SERVICE if is_working else role
     return CheckKind.OTHER
 
 

@@ -247,10 +247,15 @@ def is_explained(
         return bool(incident.symptom.cause_key)  # The cause has just ended.
     if not is_notifiable(cause.symptom, set(), rules, now):
         return False
-    # A disk can be nearly full for weeks without harm, so a later or lasting outage is news.
-    at = now if incident.symptom.kind is IncidentKind.GROUP_DOWN else incident.first_seen_at
-    is_recent = abs(at - cause.first_seen_at) < rules.group_interval_s
-    return is_recent or cause.symptom.kind not in SHORTAGES
+    # A full disk or a degraded project can serve for weeks, so a later outage is news.
+    is_down = incident.symptom.kind is IncidentKind.GROUP_DOWN
+    if cause.symptom.kind in SHORTAGES:
+        at = now if is_down else incident.first_seen_at
+    elif cause.symptom.kind is IncidentKind.DEGRADED and is_down:
+        at = incident.first_seen_at
+    else:
+        return True
+    return abs(at - cause.first_seen_at) < rules.group_interval_s
 
 
 def iter_causes(

@@ -14,7 +14,7 @@ from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core import findings
 from supervisor.monitoring.incidents.core.incidents import IncidentKind as Kind
 from supervisor.monitoring.incidents.core.incidents import Symptom, update_incidents
-from supervisor.monitoring.incidents.core.verdict import ProjectView, build_checks, link_causes
+from supervisor.monitoring.incidents.core.verdict import ProjectView, link_causes, list_checks
 from supervisor.monitoring.notifications.core.alerts import update_alerts
 from supervisor.monitoring.notifications.core.incident_rules import DEFAULT_RULES, Silence
 
@@ -25,6 +25,7 @@ PROJECT = ProjectView(
     domains=["shop.test"],
     serving_groups=["shop.default"],
     hostnames={n: f"web{n}" for n in HOSTS},
+    uses_tunnel=True,
     running_ids="24",
     firewalls={"2": "ufw"},
 )
@@ -70,10 +71,10 @@ OUTAGES = [
         build(Kind.DEGRADED, "shop", "web4", topic="returned host"),
         [build(Kind.UNHEALTHY, "shop-postgresql", "web4"), build(Kind.CRASH_LOOP, "shop", "web4")],
     ),
-    ("disk", "ssh me@web1", FULL_DISK, [build(Kind.CRASH_LOOP, "shop-redis", "web1"), *CLIENTS]),
+    ("disk", "ssh -t me@web1", FULL_DISK, [build(Kind.CRASH_LOOP, "shop-redis", "web1"), *CLIENTS]),
     (
         "port",
-        "ssh me@web2 'sudo ufw allow 443/tcp'",
+        "ssh -t me@web2 'sudo ufw allow 443/tcp'",
         build(Kind.DEGRADED, "shop", "web2", topic="closed port"),
         [],
     ),
@@ -81,14 +82,23 @@ OUTAGES = [
         "tunnel",
         "stead up",
         build(Kind.DEGRADED, "shop", topic="broken tunnel", next_step="stead up"),
-        [build(Kind.DEGRADED, "private-network", "web2", report_after_s=600), *CLIENTS],
+        [
+            build(
+                Kind.DEGRADED,
+                "private-network",
+                "web2",
+                topic="private-network",
+                report_after_s=600,
+            ),
+            *CLIENTS,
+        ],
     ),
     ("release", "stead rollback", BLAMED_RELEASE, CLIENTS),
 ]
 
 
 def list_causes(symptoms, project=PROJECT):
-    return group_by_cause(build_checks(symptoms, project).values(), "me@web1")
+    return group_by_cause(list_checks(symptoms, project, 0), "me@web1")
 
 
 def list_alerts(periods, rules=DEFAULT_RULES):
@@ -125,6 +135,22 @@ def test_an_unrelated_failure_is_not_hidden():
 def test_a_failure_that_outlasts_its_cause_or_long_follows_a_shortage_is_announced():
     assert len(list_alerts({LOST_DATA: (0, 100), ERRORS: (0, 900)})) == 2
     assert len(list_alerts({FULL_DISK: (0, 900), ERRORS: (600, 900)})) == 2
+
+
+def test_an_old_shortage_does_not_excuse_a_bad_release():
+    release = replace(BLAMED_RELEASE, failure=ServiceFailure(reason="crash", since=86_400))
+    assert [check.kind for check in list_causes([FULL_DISK, release])] == ["disk", "release"]
+
+
+def test_a_host_that_may_be_cut_off_recommends_no_restore():
+    (check,) = list_causes([replace(LOST_DATA, may_be_partitioned=True)])
+    assert check.command == "stead status"
+
+
+def test_a_passing_notice_neither_fails_the_project_nor_hides_an_outage():
+    notice = build(Kind.DEGRADED, "private-network", topic="conflict", report_after_s=30)
+    assert judge_project(list_causes([notice])) is Level.UNVERIFIED
+    assert len(list_alerts({notice: (0, 900), ERRORS: (0, 900)})) == 2
 
 
 def test_a_silenced_cause_does_not_silence_the_outage():

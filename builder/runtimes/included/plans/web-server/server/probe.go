@@ -56,8 +56,11 @@ func (h *Routes) serveProbe(w http.ResponseWriter, r *http.Request, matched *rou
 		writer := &statusWriter{header: http.Header{}}
 		writer.onStatus = func(status int) {
 			cookies.SetCookies(page, (&http.Response{Header: writer.header}).Cookies())
-			if status/100 == 3 && redirects < maxProbeRedirects {
+			if status/100 == 3 {
 				target = h.resolveRedirect(page, writer.header.Get("Location"), matched.Group)
+			}
+			if target != nil && redirects == maxProbeRedirects {
+				target, status = nil, http.StatusLoopDetected
 			}
 			if target == nil {
 				w.WriteHeader(status)
