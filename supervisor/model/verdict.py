@@ -83,7 +83,7 @@ def judge_service(row: ServiceRow) -> Verdict:
     if verdict in PROCESS_FAILURES:
         return verdict
     finished_runs = [run for run in row.runs or () if run.ended]
-    if finished_runs and finished_runs[-1].outcome in FAILED_JOB_OUTCOMES:
+    if any(run.interrupted or run.outcome in FAILED_JOB_OUTCOMES for run in finished_runs[-1:]):
         return Verdict.JOB_FAILED
     if row.quarantined:
         return Verdict.QUARANTINED

@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from hart.config.redacted import REDACTED
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from steadlib.limits import FACT_REASON_MAX, KIB, LOG_QUOTE_CHARS, LOG_QUOTE_LINES, LOG_TAIL_BYTES
@@ -24,7 +25,7 @@ from supervisor.base.text import one_line
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lifecycle.events import ServiceState
-from supervisor.model.lifecycle.job_runs import JobOutcome, Run
+from supervisor.model.lifecycle.job_runs import JobOutcome, Run, describe_exit
 from supervisor.service.interfaces import ServicePart, ServicePort
 from supervisor.service.logs.reader import (
     FAILED_LOG_NAME,
@@ -191,7 +192,7 @@ class FailureReporter:
 
         If consecutive runs failed for the same reason, the report is dated from the first of them.
         """
-        if run is None or run.outcome in (JobOutcome.OK, JobOutcome.STOPPED):
+        if run is None or not run.has_failed:
             self._failed_run = None
             return None
         previous = self._failed_run
@@ -199,12 +200,15 @@ class FailureReporter:
             previous_run, previous_failure = previous
             if previous_run == run:
                 return previous_failure
-        reason = (
-            run.because if run.outcome is JobOutcome.FAILED else f"{run.outcome}: {run.because}"
-        )
+        reason = run.because if run.outcome is JobOutcome.FAILED else f"{run.result}: {run.because}"
         failure = self._build_report(
             run.ended_at, self._append_last_output(reason), out_of_memory=out_of_memory
         )
+        if failure.reason == REDACTED:  # The supervisor does not know which parts are secret.
+            reason = describe_exit(run)
+            if self._service.secrets.has_unread_secrets:
+                reason += ", and this host cannot read the job's secrets"
+            failure = replace(failure, reason=reason)
         if previous is not None and previous_run.because == run.because:
             failure = replace(previous_failure, reason=failure.reason)
         self._failed_run = run, failure

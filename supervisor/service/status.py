@@ -234,7 +234,7 @@ def add_job_fields(row: ServiceRow, service: Service) -> None:
 
 
 def describe_run(run: Run) -> str:
-    return f"{run.outcome} at {clock.format_timestamp(run.ended_at)}: {run.because}"
+    return f"{run.result} at {clock.format_timestamp(run.ended_at)}: {run.because}"
 
 
 def list_lock_notices(service: Service) -> list[str]:
@@ -323,4 +323,5 @@ def build_run_row(run: Run) -> RunRow:
         ended=ended,
         code=code,
         signal=run.signal or None,
+        interrupted=run.interrupted,
     )

@@ -4,8 +4,8 @@ A job is a process that runs to completion, usually on a schedule. The list is a
 replicated record that a host publishes about itself.
 
 - A job is not a group member, so it is invisible to binds and rollouts.
-- Only values that rarely change are published, so a job that runs every minute causes no ring
-  traffic.
+- The time of the last run is updated only every few minutes, so that a frequent job causes little
+  ring traffic.
 - Jobs whose last run failed are listed first. Jobs that do not fit into the fact are omitted.
 
 This module performs no I/O.
@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from hart.ident import Ident
 from steadlib.errors import InputError
+from steadlib.fields import Fields
 from steadlib.limits import FACT_NAME_MAX, RING_FACT_MAX
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import one_line
@@ -32,6 +33,7 @@ from supervisor.model.groups.facts import encode_failure, parse_failure
 from supervisor.model.spec.spec import ServiceGroup
 
 JOBS: Final = "jobs"  # The name of the fact.
+LAST_RUN_AT_MAX: Final = 253_402_300_799  # Times after the year 9999 cannot be displayed.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +50,8 @@ class JobReport:
     schedule: str
     failure: ServiceFailure | None = None
     process: str = ""
+    last_result: str = ""  # This is empty if the job has not run, or if its host is too old.
+    last_run_at: int = 0  # The Unix time at which that run ended.
 
 
 def write(jobs: Iterable[JobReport]) -> bytes:
@@ -75,6 +79,8 @@ def _build_row(job: JobReport) -> dict[str, object]:
     }
     if job.process:
         row["process"] = job.process
+    if job.last_result:
+        row |= {"result": job.last_result, "at": job.last_run_at}
     if job.failure is not None:
         row["trouble"] = encode_failure(job.failure)
     return row
@@ -108,6 +114,8 @@ def read(body: bytes) -> tuple[JobReport, ...]:
             release=Ident.parse(one_line(row.get("release"), 4 * FACT_NAME_MAX)),
             schedule=one_line(row.get("schedule"), FACT_NAME_MAX),
             failure=parse_failure(row, JOBS),
+            last_result=one_line(row.get("result", ""), FACT_NAME_MAX),
+            last_run_at=Fields(row, JOBS).integer("at", 0, maximum=LAST_RUN_AT_MAX),
         )
         for row in rows
         if isinstance(row, dict)

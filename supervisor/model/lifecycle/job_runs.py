@@ -91,6 +91,17 @@ class Run:
     because: str = ""  # The reason for the outcome.
     holder: str = ""
     start_id: str = ""
+    interrupted: bool = False  # Whether the run was stopped without another run replacing it.
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether a finished run has left its work undone."""
+        return self.interrupted or self.outcome not in (JobOutcome.OK, JobOutcome.STOPPED)
+
+    @property
+    def result(self) -> str:
+        """The outcome as it is displayed."""
+        return "interrupted" if self.interrupted else str(self.outcome)
 
     @property
     def is_unfinished(self) -> bool:
@@ -428,6 +439,13 @@ def classify_exit(
     if not should_run:
         return JobOutcome.STOPPED
     return JobOutcome.UNKNOWN if code is None and signal is None else JobOutcome.FAILED
+
+
+def describe_exit(run: Run) -> str:
+    """Describe how a run has ended, without any text that could contain a secret."""
+    if run.signal:
+        return f"{run.result} (signal {run.signal})"
+    return f"{run.result} (exit code {run.code})" if run.code >= 0 else run.result
 
 
 def exit_code(run: Run) -> int:

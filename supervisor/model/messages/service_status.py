@@ -25,6 +25,7 @@ class RunRow(Struct, kw_only=True):
     ended: str | None = None
     code: int | None = None
     signal: int | None = None
+    interrupted: bool = False  # Whether it was stopped without another run replacing it.
 
 
 class IsolationNotice(Struct, frozen=True):

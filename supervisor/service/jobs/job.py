@@ -35,6 +35,8 @@ if TYPE_CHECKING:
 
 # The number of run histories of unloaded jobs to keep for `run-once`.
 JOB_HISTORIES_KEPT: Final = 256
+# A run with the same result as the published one is published only after this time.
+RUN_PUBLISH_PERIOD_S: Final = 240.0
 
 
 class Job:
@@ -51,6 +53,7 @@ class Job:
         self.is_recovered = not any(run.is_unfinished for run in self.history.runs)
         self._was_stopped = False  # Whether the job was stopped since it was last enabled.
         self._oom_start_id: str | None = None  # The last process that the OOM killer ended.
+        self._published_run: Run | None = None
         self._scheduler = Scheduler(service, self)
 
     @property
@@ -196,13 +199,26 @@ class Job:
         failure = service.failure_reporter.get_for_run(last_run, out_of_memory=was_oom_killed)
         if last_run is not None and self._scheduler.has_run_elsewhere_since(last_run):
             failure = None
+        published_run = self._choose_published_run(last_run) if last_run else None
         return JobReport(
             group=spec.service_group,
             process=get_process_name(service.name),
             release=service.release or spec.ident,
             schedule=schedule,
             failure=failure,
+            last_result=published_run.result if published_run else "",
+            last_run_at=round(published_run.ended_at) if published_run else 0,
         )
+
+    def _choose_published_run(self, last_run: Run) -> Run:
+        run = self._published_run
+        if (
+            run is None
+            or run.result != last_run.result
+            or abs(last_run.ended_at - run.ended_at) >= RUN_PUBLISH_PERIOD_S
+        ):
+            run = self._published_run = last_run
+        return run
 
     def on_adopted(self, start_id: str) -> None:
         """Record that a running process of the job has been adopted."""
@@ -278,6 +294,7 @@ class Job:
                 run.id,
                 start_id=event.start_id,
                 outcome=outcome,
+                interrupted=outcome is JobOutcome.STOPPED and self.history.requested_run is None,
                 code=code,
                 signal=signal,
                 because=reason,

@@ -68,6 +68,7 @@ def test_a_run_that_is_due_while_one_goes_on(root: Root, overlap: str, outcome: 
             "two were due", lambda: host.row("job")["skipped"] or len(host.started("job")) > 1
         )
         host.until("it is in the book", lambda: book(host)[: len(outcome)] == outcome)
+        assert host.inside.services["job"].job.report.failure is None
         with pytest.raises(ConflictError, match="is already running"):
             host.ask("run once", id="0123456789", ident="job")
         assert host.ask("unload", name="job")["state"] == "down"
@@ -142,3 +143,30 @@ def test_a_package_with_a_longer_name_is_not_taken_for_the_loaded_job(root: Root
         host.load("t/job", every="1h")
         with pytest.raises(ConflictError, match="is loaded as t/job, not as t/job2"):
             host.ask("run once", id="0123456789", ident="t/job2", options={"name": "job"})
+
+
+def test_an_interrupted_run_is_a_failure_until_a_run_succeeds(root: Root) -> None:
+    """The next supervisor has not read the job's secrets yet, but still states the cause."""
+    with simulated(root) as host:
+        host.does("job", "run", RUNS)
+        host.load("t/job", every="1h")
+        host.wait(3610)
+        host.stop_all()
+    with simulated(root) as host:
+        host.until_state("job", "scheduled")
+        report = host.inside.services["job"].job.report
+        assert report.last_result == "interrupted"
+        assert report.last_result in report.failure.reason
+        assert host.ask("run once", id="0123456789", ident="job")["exit_code"] == 0
+        report = host.inside.services["job"].job.report
+        assert (report.failure, report.last_result) == (None, "ok")
+
+
+def test_a_frequent_job_rarely_changes_its_report(root: Root) -> None:
+    with simulated(root) as host:
+        host.load("t/job", every="1m")
+        times = set()
+        for _ in range(7):
+            host.wait(62)
+            times.add(host.inside.services["job"].job.report.last_run_at)
+        assert len(times) == 2
