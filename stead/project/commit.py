@@ -10,6 +10,8 @@ from steadlib.linux.program import ProgramResult, run_program
 from supervisor.cli.options import get_login_name
 from supervisor.model.projects.record import Deployment, Relation
 
+VERSIONS_MAX = 100  # Reading a version of a file takes one run of git.
+
 
 def run_git(directory: Path, *args: str) -> ProgramResult:
     return run_program(["git", *args], cwd=directory)
@@ -63,6 +65,24 @@ def lacks_changes(directory: Path, new: str, running: str) -> bool:
     merged_tree = run_git(directory, "merge-tree", "--write-tree", new, running)  # Git 2.38
     own_tree = run_git(directory, "rev-parse", f"{new}^{{tree}}")
     return not merged_tree.ok or merged_tree.text != own_tree.text
+
+
+def read_versions(directory: Path, name: str, since: float) -> list[str]:
+    """Return the committed versions that a file has had on this branch since a Unix time.
+
+    The result is empty if the history is incomplete, or if the file has never been committed.
+    """
+    if run_git(directory, "rev-parse", "--is-shallow-repository").text.strip() != "false":
+        return []
+    log = run_git(directory, "rev-list", "--timestamp", f"-{VERSIONS_MAX}", "HEAD", "--", name)
+    commits = []
+    for line in log.text.splitlines():
+        committed_at, commit = line.split()
+        commits.append(commit)
+        if float(committed_at) <= since:
+            break
+    results = [run_git(directory, "show", f"{commit}:./{name}") for commit in commits]
+    return [result.text for result in results if result.ok]
 
 
 def list_project_files(directory: Path) -> list[str] | None:

@@ -10,14 +10,17 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError
 
 
-def confirm_plan(plan: Sequence[str], *, yes: bool) -> None:
-    """Show the plan, and raise ConflictError unless the user confirms or passed `--yes`."""
-    if not plan:
+def confirm_plan(plan: Sequence[str], *, yes: bool, notes: Sequence[str] = ()) -> None:
+    """Show the plan, and raise ConflictError unless the user confirms or passed `--yes`.
+
+    `notes` are further steps of the plan that need no confirmation of their own.
+    """
+    if not plan and not notes:
         return
     say("plan:")
-    for line in plan:
+    for line in (*plan, *notes):
         say(f"  {line}")
-    if yes:
+    if yes or not plan:
         return
     if not is_interactive():
         raise ConflictError(

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.configuration import variables
-from stead.project.configuration.project_file import PROJECT_FILE, Project
+from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
 from stead.project.desired_state import ALLOWED_HOSTS_VARIABLES
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.model.projects.record import Deployment, Relation, State, replaces_newer_commit
@@ -54,7 +54,8 @@ def append_state(states: Sequence[State], new: State) -> tuple[State, ...]:
         getattr(head, name) == getattr(new, name) for name in ("settings", "hosts", "generation")
     ):
         return tuple(states)
-    source = head.settings_source if head.settings == new.settings else new.settings_source
+    has_same_file = (head.settings, head.hosts) == (new.settings, new.hosts)
+    source = head.settings_source if has_same_file else new.settings_source
     new = replace(new, number=head.number + 1, parent=hash_state(head), settings_source=source)
     return (*states[1 - STATES_KEPT :], new)
 
@@ -174,6 +175,16 @@ def is_outdated_clone(checkout: Deployment, source: Deployment, relation: Relati
         and source.by != checkout.by
     )
     return lacks_uncommitted_edit or replaces_newer_commit(checkout, source, relation)
+
+
+def list_removed_hosts(states: Sequence[State]) -> set[str]:
+    """Return the labels of the hosts that have been removed since the data was last restored."""
+    labels = [
+        {Login.parse(login).label for login in state.hosts}
+        for state in states
+        if state.generation == states[-1].generation
+    ]
+    return set[str]().union(*labels).difference(*labels[-1:])
 
 
 def describe_change(state: State, previous: State | None) -> str:

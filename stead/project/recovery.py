@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
 
-from stead.project import data_rules, desired_state
+from stead.project import data_rules, desired_state, protection, running_jobs
 from stead.project.agent_protocol.replies import Package, StagedBackup
 from stead.project.backups import lineage
 from stead.project.backups.cutover_rules import Outcome
@@ -38,6 +38,7 @@ from stead.project.up import (
     RunContext,
     build_result,
     check_can_deploy,
+    check_listen_address,
     find_newer_deployment,
     finish_deployment,
     has_been_deployed,
@@ -104,9 +105,14 @@ def run_restore(
         if has_been_deployed(old_record):
             plan.append(f"stop {project.service} and replace its data and settings with {backup}")
         check_can_deploy(hosts, deployment, context.request)
+        if not context.request.force and "hosts" not in context.checkout.changed_keys:
+            states.reject_outdated_hosts(hosts, context.checkout, deployment, "restore")
+        # The restore discards what a job writes, so it does not wait for one.
+        jobs = running_jobs.select_project(hosts)
         confirm_plan(
             [
                 *plan,
+                *running_jobs.plan(jobs, wait_s=0),
                 *isolation.plan_restarts(hosts),
                 *removal.plan_removal(hosts, may_abandon_data=True),
             ],
@@ -115,16 +121,24 @@ def run_restore(
         package = install_on_hosts(context, deployment.release)
         data_rules.reject_split_data(project, package)
         staged = restore.stage_backup(hosts, options, backup, deployment.release, package)
+        check_listen_address(context, package)  # The backup may have decided the isolation.
+        unprepared = protection.find_unprepared_hosts(hosts)
         confirm_plan(
             [*staged.version_changes, *describe_other_changes(hosts, staged, package, deployment)],
             yes=hosts.assume_yes,
+            notes=protection.plan_installs(unprepared),
         )
+        protection.prepare_hosts(hosts, unprepared)
         abandoned_hosts.reset_listed(hosts)
         ring.read_ring_keys(hosts)  # This raises an error if the hosts are in different rings.
         cutover = Cutover(hosts, options.retry_command)
-        with add_hosts_for_restore(context, old_record, cutover), set_up_network(hosts, cutover):
+        with (
+            add_hosts_for_restore(context, deployment, old_record, cutover),
+            set_up_network(hosts, cutover),
+        ):
             prepare_hosts(hosts)
             backups.distribute_backup_key(hosts, backup.key)
+            running_jobs.finish(jobs, wait_s=0)
             run_cutover(context, cutover, deployment, package, backup, staged)
 
 
@@ -229,7 +243,7 @@ def set_up_network(hosts: Hosts, cutover: Cutover) -> Iterator[None]:
 
 @contextmanager
 def add_hosts_for_restore(
-    context: RunContext, old_record: Record, cutover: Cutover
+    context: RunContext, deployment: Deployment, old_record: Record, cutover: Cutover
 ) -> Iterator[None]:
     """Add the new hosts to the project for a cutover.
 
@@ -243,7 +257,7 @@ def add_hosts_for_restore(
         and not select_project_services(hosts.project.service, host.services)
     ]
     try:
-        join_ring(hosts)
+        join_ring(context, deployment)
         # A rollout that waits for a lost host would never finish.
         if not removal.find_lost_hosts(hosts):
             application.await_rollout(hosts)

@@ -15,7 +15,7 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from hart.ident import Ident
-from stead.project import commit, data_rules, desired_state
+from stead.project import commit, data_rules, desired_state, protection, running_jobs
 from stead.project.agent_protocol.operations import DescribePackage
 from stead.project.agent_protocol.replies import Package, PackageUpdate
 from stead.project.backups import lineage
@@ -81,6 +81,7 @@ class Request:
     restore_options: restore.RestoreOptions | None = None
     hosts_to_forget: Sequence[str] = ()
     unlisted_hosts: Sequence[str] = ()
+    checks_protection: bool = True  # Removing a host exposes nothing, and may be urgent.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,7 +116,8 @@ def up(checkout: ProjectDirectory, request: Request) -> Result:
     """Set up the hosts, build and deploy, and then remove the hosts that are leaving."""
     with build_and_lock(checkout, request) as (context, deployment):
         hosts = context.hosts
-        working_tree = deployment
+        # The commit does not contain the changes that this command makes to the project file.
+        working_tree = replace(deployment, dirty=deployment.dirty or checkout.is_changed)
         deployment = run_deployment(context, deployment)
         finish_deployment(hosts, checkout, request)
         mark_restore_finished(hosts)
@@ -276,13 +278,18 @@ def lock_hosts(hosts: Hosts, checkout: ProjectDirectory, request: Request) -> No
     operators.require_key(hosts, is_deployment=True)
 
 
-def join_ring(hosts: Hosts) -> None:
-    """Form the ring, and record the hosts of the project."""
+def join_ring(context: RunContext, working_tree: Deployment) -> None:
+    """Form the ring, and record the hosts of the project with the checkout that added them."""
+    hosts = context.hosts
     removal.stop_returned_hosts(hosts)
     ring.form_ring(hosts, yes=hosts.assume_yes)
     removal.wait_until_ring_detects_loss(hosts)
+    source = replace(working_tree, dirty=working_tree.dirty or context.checkout.is_changed)
+    sources = {host_id: member.source for host_id, member in hosts.project_record.hosts.items()}
     members = {
-        host.id: Member(login=str(host.ssh.login), member_id=host.member_id)
+        host.id: Member(
+            login=str(host.ssh.login), member_id=host.member_id, source=sources.get(host.id, source)
+        )
         for host in hosts.configured
     }
     hosts.update_record(
@@ -303,9 +310,9 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     if not request.force:
         states.reject_outdated_settings(hosts, deployment, request.command_name)
     start_generation_if_outdated(context)
-    confirm_and_save_changes(context)
+    confirm_and_save_changes(context, deployment)
     abandoned_hosts.reset_listed(hosts)
-    join_ring(hosts)
+    join_ring(context, deployment)
     removal.save_last_hosts(hosts)
     removal.mark_lost_hosts_departed(hosts)
     application.await_rollout(hosts)
@@ -317,6 +324,8 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     operators.apply_operators(hosts, working_tree, force=request.force)
     try:
         package = install_on_hosts(context, deployment.release)
+        if request.checks_protection:
+            check_listen_address(context, package)
         data.check_data_split(hosts, package, is_growing=is_growing)
         settings.share_secrets(hosts, project.group)
         # Keep tracking the data host even if this release has no data, because older data still
@@ -329,6 +338,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         isolation.convert_servers(hosts, context.builder)
         start_release(context, deployment, package)
     except ServiceError:
+        states.record_failure(hosts, request.command_name, deployment)
         if not any(
             host.services[project.service].release == deployment.release for host in hosts.running
         ):
@@ -376,13 +386,17 @@ def record_data_host(hosts: Hosts) -> None:
         hosts.update_record(data_host=host_id, generation=generation, restore=None)
 
 
-def confirm_and_save_changes(context: RunContext) -> None:
-    """Ask the user to confirm risky changes, and save stead.toml early if that is safe."""
+def confirm_and_save_changes(context: RunContext, working_tree: Deployment) -> None:
+    """Ask the user to confirm risky changes, install `nft`, and save stead.toml if that is safe."""
     hosts, request = context.hosts, context.request
     project = hosts.project
     plan = removal.plan_removal(
         hosts, may_abandon_data=request.may_abandon_data, labels_to_purge=request.hosts_to_purge
     )
+    if not request.force:
+        states.reject_outdated_hosts(
+            hosts, context.checkout, working_tree, request.command_name, request.unlisted_hosts
+        )
     # Only older versions of Stead set this field. Their restores could stop halfway.
     if interrupted_restore_command := hosts.project_record.restoring:
         if not request.force:
@@ -392,9 +406,15 @@ def confirm_and_save_changes(context: RunContext) -> None:
             )
             raise ConflictError(project.service, "has an unfinished restore", next=next_step)
         plan.append("start with data that may be only partially restored")
-    plan += refresh.plan_restarts(hosts, context.updates)
-    plan += isolation.plan_restarts(hosts)
-    confirm_plan(plan, yes=request.assume_yes)
+    restarts = refresh.plan_restarts(hosts, context.updates) + isolation.plan_restarts(hosts)
+    plan += restarts
+    notes = backing_services.plan_restarts(hosts)
+    stopping_hosts = hosts.connected if restarts or notes else hosts.leaving
+    notes += running_jobs.plan(running_jobs.select_project(hosts, stopping_hosts))
+    unprepared = protection.find_unprepared_hosts(hosts) if request.checks_protection else []
+    confirm_plan(plan, yes=request.assume_yes, notes=protection.plan_installs(unprepared) + notes)
+    if request.checks_protection:
+        protection.prepare_hosts(hosts, unprepared)
     is_risky_change = bool(plan) or "certificates" in context.checkout.changed_keys
     if not has_been_deployed(hosts.project_record) or not is_risky_change:
         # Save now so that the command can be rerun after a failure without repeating its options.
@@ -472,6 +492,19 @@ def install_on_hosts(context: RunContext, release: str) -> Package:
     return package
 
 
+def check_listen_address(context: RunContext, package: Package) -> None:
+    """Raise ConflictError if a restricted site without isolation would listen on all addresses."""
+    hosts = context.hosts
+    if hosts.is_isolated or not protection.list_restrictions(hosts.project):
+        return
+    applied = {}
+    if hosts.data_host.id in hosts.project_record.hosts:  # A new host has no supervisor yet.
+        applied = settings.read_applied_config(hosts.data_host, hosts.project.group)
+    taken_ports = () if hosts.running else context.used_ports
+    changes = desired_state.build_config_changes(hosts.project, package, applied, taken_ports)
+    protection.require_loopback(hosts.project, {**package.defaults, **applied, **changes})
+
+
 def prepare_hosts(hosts: Hosts) -> None:
     settings.share_webhook_secrets(hosts)
     web.set_up_proxy(hosts)
@@ -503,7 +536,11 @@ def start_release(context: RunContext, deployment: Deployment, package: Package)
         if hosts.running
         else ""
     )
+    unshared_servers = backing_services.find_unshared_servers(hosts)
+    if unshared_servers and not reason:
+        reason = "its databases restart"  # Requests then wait in the proxy instead of failing.
     with application.unload_and_revert_on_failure(hosts, reason) if reason else nullcontext():
+        backing_services.share_servers(hosts, unshared_servers)
         backing_services.start_backing_services(
             hosts, deployment.release, package, context.used_ports
         )

@@ -19,6 +19,7 @@ from typing import Any
 import click
 from click import Context
 
+from stead.project import running_jobs
 from stead.project.agent_protocol.operations import ReadLogs
 from stead.project.cli.options import env_option, show_equivalent_command, yes_option
 from stead.project.configuration import project_directory
@@ -43,6 +44,7 @@ from steadlib.errors import NotFoundError, UsageError
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.base.duration import normalize_time
+from supervisor.cli.options import seconds_option
 from supervisor.model.messages.service import StopService
 from supervisor.model.projects.services import (
     WEB_SERVER,
@@ -233,10 +235,11 @@ def run(command: tuple[str, ...], host: str | None, environment: str) -> int:
     section=declare.Section.DEPLOY,
     affects_others=True,
 )
+@seconds_option("--wait", "wait_s", "Wait up to SECONDS for running jobs [default: 300].")
 @env_option
 @yes_option
 @json_option
-def down(environment: str, *, yes: bool, as_json: bool) -> None:
+def down(wait_s: float | None, environment: str, *, yes: bool, as_json: bool) -> None:
     """Stop the application, its databases and its backups on all hosts.
 
     They stay stopped after a reboot. Data and secrets are kept for the next `stead up`. This is
@@ -244,16 +247,17 @@ def down(environment: str, *, yes: bool, as_json: bool) -> None:
     """
     with connect_hosts(environment, "stead svc stop NAME") as hosts:
         project = hosts.project
-        confirm_plan(
-            [f"stop {project.service} on {', '.join(host.label for host in hosts.configured)}"],
-            yes=yes,
-        )
+        jobs = running_jobs.select_project(hosts)
+        wait_s = running_jobs.WAIT_S if wait_s is None else wait_s
+        stop = f"stop {project.service} on {', '.join(host.label for host in hosts.configured)}"
+        confirm_plan([*running_jobs.plan(jobs, wait_s), stop], yes=yes)
         hosts.lock("down")
         operators.require_key(hosts)  # Without it, the user could not start the project again.
         map_concurrently(hosts.configured, Host.refresh_services)
         show_equivalent_command(["svc", "unload", project.service], "each host")
         stopped = [host.label for host in hosts.running]
         states.record_state(hosts, command="")
+        running_jobs.finish(jobs, wait_s)
         application.unload(hosts)  # Stop the application before the databases that it uses.
         for host in hosts.configured:
             for name in select_project_services(

@@ -32,7 +32,7 @@ REBOOT_TIMEOUT_S: Final = 900.0
 @seconds_option(
     "--wait",
     "wait_s",
-    "Wait up to SECONDS for each host's turn, and again for its recovery [default: 900].",
+    "Wait up to SECONDS each for a host's jobs, its turn and its recovery [default: 900].",
     minimum=1,
 )
 @env_option
@@ -43,7 +43,7 @@ def reboot(
 ) -> None:
     """Reboot the given hosts, or all hosts of the project, one at a time.
 
-    Each host finishes its requests first, and the next one follows when all its services are
+    Each host finishes its jobs and requests first, and the next one follows when its services are
     healthy again. The command refuses to reboot a host while another one is down, and stops at the
     first host that does not recover. The plan lists the services that will be unavailable, such as
     a database.
@@ -61,7 +61,7 @@ def reboot(
                 cause = f"is not in {PROJECT_FILE}{did_you_mean(label, known_labels)}"
                 raise NotFoundError(f"host {label}", cause)
         hosts.require_all_connected("no host is rebooted while one is missing")
-        order, plan = plan_reboots(hosts, labels)
+        order, plan = plan_reboots(hosts, labels, wait_s or REBOOT_TIMEOUT_S)
         confirm_plan(plan, yes=yes)
         hosts.lock("host reboot")
         reboot_hosts(hosts, order, wait_s or REBOOT_TIMEOUT_S)

@@ -28,17 +28,44 @@ from supervisor.model.messages.deploy import (
     RolloutStatus,
     StartRollout,
 )
-from supervisor.model.projects.record import State
+from supervisor.model.projects.record import Record, State
 
 
 class ReleaseRow(Struct, kw_only=True):
-    number: int
+    number: int | None  # A failed deployment has no number.
     at: str
     by: str
     command: str
     commit: str
     release: str
     changed: str
+    failed_after: list[ReleaseRow] = []  # The deployments that have failed in this state.
+
+
+def build_rows(record: Record, *, nests_failures: bool) -> list[ReleaseRow]:
+    """Return the history, starting with the newest entry.
+
+    Scripts rely on the first row being the current state, so they get the failures nested.
+    """
+    states_by_number = {state.number: state for state in record.states}
+    rows: list[ReleaseRow] = []
+    failures: list[ReleaseRow] = []
+    for entry in record.list_history():
+        row = ReleaseRow(
+            number=None,
+            at=clock.format_timestamp(entry.at),
+            by=entry.by,
+            command=entry.command or "found on the hosts",
+            commit=entry.deployment.commit[:7] + ("+" if entry.deployment.dirty else ""),
+            release=application.format_short_release(entry.deployment.release),
+            changed="failed",
+        )
+        if isinstance(entry, State):
+            row.number = entry.number
+            row.changed = history.describe_change(entry, states_by_number.get(entry.number - 1))
+            row.failed_after, failures = failures, []
+        (failures if nests_failures and row.number is None else rows).append(row)
+    return rows
 
 
 @declare.command(
@@ -50,7 +77,7 @@ def releases(environment: str, *, as_json: bool) -> None:
     """List the project's last 20 states, starting with the current one.
 
     Each deployment and each change of the variables or hosts adds a state. Pass its number to
-    `stead rollback` to return to it.
+    `stead rollback` to return to it. Failed deployments are listed without a number.
 
     Example:  stead releases
     """
@@ -64,21 +91,9 @@ def releases(environment: str, *, as_json: bool) -> None:
                 "the running release is not the latest in this list, because a change is in "
                 f"progress or was interrupted; next: {hosts.project.format_command('status')}"
             )
-        rows = [
-            ReleaseRow(
-                number=state.number,
-                at=clock.format_timestamp(state.at),
-                by=state.by,
-                command=state.command or "found on the hosts",
-                commit=state.deployment.commit[:7] + ("+" if state.deployment.dirty else ""),
-                release=application.format_short_release(state.deployment.release),
-                changed=history.describe_change(state, previous),
-            )
-            for previous, state in zip((None, *entries), entries, strict=False)
-        ]
         show_rows(
-            rows[::-1],
-            ReleaseRow.__struct_fields__,
+            build_rows(hosts.project_record, nests_failures=as_json),
+            ("number", "at", "by", "command", "commit", "release", "changed"),
             as_json=as_json,
             empty_message=f"the history begins with the next {hosts.project.format_command('up')}",
         )

@@ -107,7 +107,7 @@ def up(
 
 
 force_settings_option = click.option(
-    "--force", is_flag=True, help="Apply stead.toml even if it reverts newer settings."
+    "--force", is_flag=True, help="Apply stead.toml even if it reverts newer settings or hosts."
 )
 
 
@@ -198,6 +198,7 @@ def remove_host(
         )
     request = Request(
         command_name="host remove",
+        checks_protection=False,
         should_build=False,
         force=force,
         assume_yes=yes,

@@ -80,7 +80,7 @@ def examine(hosts: Hosts, host: Host) -> Examination:
             checks.append(Check(kind=CheckKind.BACKUP, saw=warning, command=command))
     problems = filter(None, [*private_network.list_problems(hosts), hosts.describe_fork()])
     checks += [Check(kind=CheckKind.OTHER, saw=text) for text in problems]
-    checks += capabilities.check_hosts(hosts)
+    checks += capabilities.check_hosts(hosts, reported=checks)
     checks += [
         Check(kind=CheckKind.OTHER, result=Level.AT_RISK, saw=text)
         for text in operators.list_warnings(hosts)

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
+from stead.project import running_jobs
 from stead.project.agent_protocol.operations import GetInventory, ReadRecord, StopSupervisor
 from stead.project.configuration.project_file import Login
 from stead.project.confirmation import confirm_plan
@@ -93,13 +94,18 @@ def stop(hosts: Hosts, host: Host) -> None:
     service = hosts.project.service
     if names := list_outdated_services(hosts, host):
         change = f"{describe_return(host)}: stop {service} on that host"
-        confirm_plan([change], yes=hosts.assume_yes)
+        confirm_plan([change, *plan_interruptions(hosts, host)], yes=hosts.assume_yes)
         for name in names:
             host.send(UnloadService(name=name))
         host.say(
             f"{service} is stopped. Its data and secrets are kept; "
             'to delete them, see "Remove" in docs/reference/installation.md'
         )
+
+
+def plan_interruptions(hosts: Hosts, host: Host) -> list[str]:
+    """Name a returned host's running jobs. They use outdated data, so nothing waits for them."""
+    return running_jobs.plan(running_jobs.select_project(hosts, [host]), wait_s=0)
 
 
 def describe_return(host: Host) -> str:
@@ -130,7 +136,7 @@ def reset_listed(hosts: Hosts) -> None:
         if not own_keys or own_keys & current_keys or is_in_use(hosts, host):
             continue
         change = f"{describe_return(host)}: stop its services and delete its outdated settings"
-        confirm_plan([change], yes=hosts.assume_yes)
+        confirm_plan([change, *plan_interruptions(hosts, host)], yes=hosts.assume_yes)
         shared_services = [name for name in (WEB_SERVER, NETWORK_SERVICE) if name in host.services]
         for name in (*list_outdated_services(hosts, host), *shared_services):
             host.send(UnloadService(name=name))

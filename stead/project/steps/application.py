@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.version import ident_key
-from stead.project import desired_state
+from stead.project import desired_state, running_jobs
 from stead.project.agent_protocol.operations import (
     DescribePackage,
     GetInventory,
@@ -343,6 +343,8 @@ def apply_load_options(hosts: Hosts, options: tuple[str, ...]) -> None:
     # Record both sets of options, so that the next command can finish an interrupted change.
     hosts.update_record(options=tuple(dict.fromkeys((*old_options, *options))), changing=True)
     for count, host in enumerate(hosts.running, start=1):
+        if has_other_isolation:  # Jobs stop when their files get another owner.
+            running_jobs.finish({host: [service]})
         host.say(f"applying the settings in stead.toml to {service}")
         try:
             load(host, old_options, options)
@@ -368,6 +370,7 @@ def unload_and_revert_on_failure(hosts: Hosts, reason: str) -> Iterator[None]:
     can_revert = has_ever_been_healthy(hosts)
     rows = {host: host.services[project.service] for host in hosts.running}
     previous_config = settings.read_applied_config(hosts.data_host, project.group)
+    running_jobs.finish(running_jobs.select_project(hosts))
     say(f"restarting {project.service} on all hosts: {reason}")
     unload(hosts)
     try:

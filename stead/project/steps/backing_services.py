@@ -6,10 +6,11 @@ service as a bind (a named dependency) in its plan, or else receives DATABASE_UR
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 
 from hart.ident import Ident
-from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.backing_services import BACKING_SERVICES, BackingService
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import GetDatabasePassword, LoadNeeds
 from stead.project.agent_protocol.replies import Package
@@ -18,6 +19,7 @@ from stead.project.steps import packages, settings
 from stead.project.steps.build import Builder
 from steadlib.cli.console import warn
 from steadlib.errors import ErrorCode, ServiceError, SteadError
+from steadlib.http.loopback import is_loopback
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService
 from supervisor.model.verdict import is_serving
 
@@ -83,6 +85,45 @@ def start_stopped(hosts: Hosts, package: Package) -> None:
 def list_application_hosts(hosts: Hosts) -> list[Host]:
     """Return the hosts that run the application, or are about to."""
     return [host for host in hosts.connected if host in hosts.configured or host in hosts.running]
+
+
+def find_unshared_servers(hosts: Hosts) -> dict[str, BackingService]:
+    """Return the running servers that listen only on loopback, although new hosts need them."""
+    project, host = hosts.project, hosts.data_host
+    if host not in hosts.running or all(other in hosts.running for other in hosts.configured):
+        return {}
+    servers = {}
+    for kind, server in BACKING_SERVICES.items():
+        name = f"{project.service}-{kind}"
+        is_bound = f"{kind}:{name}.default" in host.services[project.service].binds
+        if name in host.services and (is_bound or kind == project.database):
+            config = settings.read_applied_config(host, f"{name}.default")
+            has_password = server.password_key.partition(".")[0] in config
+            if has_password and is_loopback(str(config.get(server.listen_key, "localhost"))):
+                servers[name] = server
+    return servers
+
+
+def plan_restarts(hosts: Hosts) -> list[str]:
+    if not (servers := find_unshared_servers(hosts)):
+        return []
+    effect = "requests wait" if hosts.project.domains else "it is unavailable"
+    return [
+        *(
+            f"restart {name} on {hosts.data_host.label}, so that the other hosts can connect to it"
+            for name in servers
+        ),
+        f"stop {hosts.project.service} during that restart; {effect} in the meantime",
+    ]
+
+
+def share_servers(hosts: Hosts, servers: Mapping[str, BackingService]) -> None:
+    """Restart servers so that they listen on all addresses, and wait until they are ready."""
+    host = hosts.data_host
+    for name, server in servers.items():
+        host.say(f"restarting {name}")
+        change = {server.listen_key: server.all_interfaces_value}
+        settings.apply_config(hosts, host, f"{name}.default", change)
 
 
 def start_backing_services(

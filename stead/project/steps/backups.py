@@ -11,7 +11,7 @@ import os
 import secrets
 from typing import Final
 
-from stead.project import local_state
+from stead.project import local_state, running_jobs
 from stead.project.agent_protocol.operations import (
     BackupKey,
     ConfigureBackups,
@@ -204,6 +204,7 @@ def get_backup_warning(hosts: Hosts, state: BackupState, now_s: float) -> str:
 
 
 def unload_job(host: Host, job: str) -> None:
+    running_jobs.finish({host: [job]})
     host.send(UnloadService(name=job))
 
 

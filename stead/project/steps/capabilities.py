@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
 from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.errors import ErrorCode, SteadError
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
+from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.projects.checks import Check, CheckKind
 from supervisor.model.projects.services import WEB_SERVER, select_project_services
 from supervisor.model.verdict import Level
@@ -16,10 +21,15 @@ def list_host_warnings(hosts: Hosts) -> list[str]:
     return [check.summary for check in check_hosts(hosts)]
 
 
-def check_hosts(hosts: Hosts) -> list[Check]:
-    """Return one check for each finding, which names all hosts that have the finding."""
+def check_hosts(hosts: Hosts, reported: Sequence[Check] = ()) -> list[Check]:
+    """Return one check for each finding, which names all hosts that have the finding.
+
+    Omit the isolation notices that one of the `reported` checks already quotes.
+    """
     labels_by_finding: dict[HostFinding, list[str]] = {}
-    all_findings = map_concurrently(hosts.configured, lambda host: examine_host(hosts, host))
+    all_findings = map_concurrently(
+        hosts.configured, lambda host: examine_host(hosts, host, reported)
+    )
     for host, findings in zip(hosts.configured, all_findings, strict=True):
         for finding in findings:
             if finding.level is not FindingLevel.OK:
@@ -36,7 +46,7 @@ def check_hosts(hosts: Hosts) -> list[Check]:
     ]
 
 
-def examine_host(hosts: Hosts, host: Host) -> list[HostFinding]:
+def examine_host(hosts: Hosts, host: Host, reported: Sequence[Check] = ()) -> list[HostFinding]:
     """Return a host's findings. A failure is a finding too, so that it ends no command."""
     capabilities = HostCapabilities()  # An older host reports only the limits of each service.
     try:
@@ -47,17 +57,28 @@ def examine_host(hosts: Hosts, host: Host) -> list[HostFinding]:
             summary = f"the host cannot be examined ({error.cause})"
             fix = hosts.project.format_command("status")
             return [HostFinding("host", FindingLevel.WARN, summary, "warnings may be missing", fix)]
-    return compare(capabilities, build_requirements(hosts, host))
+    return compare(capabilities, build_requirements(hosts, host, reported))
 
 
-def build_requirements(hosts: Hosts, host: Host) -> Requirements:
+def omit_quoted_notices(row: ServiceRow, reported: Sequence[Check]) -> ServiceRow:
+    if not row.isolation:
+        return row
+    texts = "\n".join(check.saw for check in reported)
+    return replace(row, isolation=[item for item in row.isolation if item.problem not in texts])
+
+
+def build_requirements(hosts: Hosts, host: Host, reported: Sequence[Check] = ()) -> Requirements:
     project = hosts.project
     names = {project.service, *select_project_services(project.service, host.services)}
     if project.domains:
         names.add(WEB_SERVER)
     reboot_command = project.format_command("host reboot")
     return Requirements(
-        services=[row for name, row in host.services.items() if name in names],
+        services=[
+            omit_quoted_notices(row, reported)
+            for name, row in host.services.items()
+            if name in names
+        ],
         needs_private_network=len(project.hosts) > 1 and not hosts.uses_private_network,
         setup_command=project.format_command("up"),
         reboot_command=reboot_command,

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from stead.project import network_rules
+from stead.project import network_rules, running_jobs
 from stead.project.agent_protocol.operations import GetInventory, ReadFile
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
@@ -79,6 +79,7 @@ def set_up(hosts: Hosts, members: Sequence[Host]) -> None:
     if users and project.database and any(host in hosts.running for host in hosts.configured):
         # These hosts cannot follow DATABASE_URL into the tunnel, and would fail its rollout.
         for host in (host for host in members if not host.uses_tunnel):
+            running_jobs.finish(running_jobs.select_project(hosts, [host]))
             host.say(f"draining and stopping {project.service}")
             host.send(UnloadService(name=project.service))
             host.refresh_services()

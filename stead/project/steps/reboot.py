@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from stead.project import reboot_rules
+from stead.project import reboot_rules, running_jobs
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.ssh_transport.ssh import Ssh
 from stead.project.steps import private_network
@@ -36,18 +36,20 @@ READ_INHIBITORS: Final = (
 )
 
 
-def plan_reboots(hosts: Hosts, labels: Sequence[str]) -> tuple[list[str], list[str]]:
+def plan_reboots(hosts: Hosts, labels: Sequence[str], wait_s: float) -> tuple[list[str], list[str]]:
     """Return the hosts in the order in which they reboot, and the plan for the user to confirm."""
     services = {host.label: host.services for host in hosts.configured}
     order = reboot_rules.order_hosts(hosts.project.service, labels, services, hosts.data_host.label)
     require_others_serving(hosts, order[0])
     plan = []
     for label in order:
+        (host,) = (host for host in hosts.configured if host.label == label)
+        plan += running_jobs.plan(running_jobs.select_host(hosts, host), wait_s)
         line = f"{label}: drain and reboot"
         if interrupted := reboot_rules.list_interrupted_services(label, services):
             line += f"; unavailable until it is back: {', '.join(interrupted)}"
         plan.append(line)
-    return order, plan
+    return order, list(dict.fromkeys(plan))
 
 
 def require_others_serving(hosts: Hosts, label: str) -> None:
@@ -75,11 +77,14 @@ def reboot_hosts(hosts: Hosts, order: Sequence[str], timeout_s: float) -> None:
             host = hosts.configured[position]
             map_concurrently(hosts.configured, Host.refresh_services)
             require_others_serving(hosts, label)
+            jobs = running_jobs.select_host(hosts, host)
+            running_jobs.wait(jobs, timeout_s)  # Reserved turns would block other restarts.
             reserve_turns(hosts, host, timeout_s)
             require_no_inhibitor(host.ssh)
             # Another host may have failed during the wait.
             map_concurrently(hosts.configured, Host.refresh_services)
             require_others_serving(hosts, label)
+            running_jobs.finish(jobs, wait_s=0)
             deadline = time.monotonic() + timeout_s
             reboot(host, deadline)
             untouched = order[index + 1 :]

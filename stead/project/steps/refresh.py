@@ -15,6 +15,7 @@ from typing import Final
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.version import ident_key
+from stead.project import running_jobs
 from stead.project.agent_protocol.operations import GetInventory, ListIncludedPackages
 from stead.project.agent_protocol.replies import IncludedPackage, PackageUpdate
 from stead.project.hosts import Hosts
@@ -92,6 +93,7 @@ def restart_server(hosts: Hosts, builder: Builder, name: str, release: str) -> N
     # A service that is loaded again starts the newest installed release.
     installed = map(Ident.parse, host.call(GetInventory()).installed)
     newest = max((ident for ident in installed if ident.family == family), key=ident_key)
+    running_jobs.finish(running_jobs.select_project(hosts))
     host.say(f"restarting {name} with {format_package(release)}")
     if str(newest) == release:
         options = LoadOptions(name=name)

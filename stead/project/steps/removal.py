@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec import structs
 
-from stead.project import data_rules, local_state
+from stead.project import data_rules, local_state, running_jobs
 from stead.project.agent_protocol.operations import (
     DeleteSecrets,
     GetInventory,
@@ -225,6 +225,7 @@ def stop_returned_hosts(hosts: Hosts) -> None:
     """
     for host in hosts.leaving:
         if hosts.project_record.hosts[host.id].departed:
+            running_jobs.finish(running_jobs.select_project(hosts, [host]), wait_s=0)
             for name in select_project_services(hosts.project.service, host.services):
                 host.send(UnloadService(name=name))
             host.refresh_services()
@@ -342,6 +343,7 @@ def warn_about_exposed_secrets(hosts: Hosts, label: str) -> None:
 def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None:
     while hosts.leaving:
         host = hosts.leaving[0]
+        running_jobs.finish(running_jobs.select_project(hosts, [host]))
         host.say(f"draining and stopping {hosts.project.service}")
         is_unused = remove(hosts, host)
         warn_about_exposed_secrets(hosts, host.label)

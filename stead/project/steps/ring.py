@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from stead.project import running_jobs
 from stead.project.agent_protocol import operations
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
@@ -70,6 +71,7 @@ def form_ring(hosts: Hosts, *, yes: bool) -> None:
         yes=yes,
     )
     if keyless_hosts:
+        running_jobs.finish({host: list(host.services) for host in keyless_hosts})
         # A supervisor reads the ring key only at startup, so it must be restarted to use the key.
         map_concurrently(keyless_hosts, lambda host: host.call(operations.MarkRestart()))
         if not key_names_by_host[key_source]:

@@ -58,11 +58,13 @@ class Member(Struct, frozen=True, kw_only=True):
     """A project host, with its SSH login and its member ID in the ring.
 
     `departed` is true if the host is permanently lost, so that rollouts do not wait for it.
+    `source` is the checkout that added the host, unless an older version of Stead did.
     """
 
     login: str
     member_id: str = field(name="member", default="")
     departed: bool = False
+    source: Deployment | None = None
 
 
 class Restore(Struct, frozen=True, kw_only=True):
@@ -101,6 +103,16 @@ class State(Struct, frozen=True, kw_only=True):
     hosts: tuple[str, ...] = ()
 
 
+class FailedDeployment(Struct, frozen=True, kw_only=True):
+    """A deployment that has failed. `after` is the number of the state that preceded it, or 0."""
+
+    after: int
+    command: str
+    by: str
+    at: float
+    deployment: Deployment
+
+
 class Record(Struct, frozen=True, kw_only=True):
     """The state of a project as stored on each of its hosts.
 
@@ -112,6 +124,7 @@ class Record(Struct, frozen=True, kw_only=True):
     - `rolled_back_restore` is the last restore if it failed, until the next deployment or restore.
     - `deployments` is ordered from oldest to newest.
     - `states` is the history of the project's changes, ordered from oldest to newest.
+    - `failures` lists the recent failed deployments, which are no states to return to.
     - `default_jobs` is the value of the setting `jobs` if the project file has none.
     - `deployers` maps signing keys to users.
     - `operators_source` is the checkout that has last changed the operators of the ring.
@@ -135,6 +148,7 @@ class Record(Struct, frozen=True, kw_only=True):
     rolled_back_restore: Restore | None = None
     deployments: tuple[Deployment, ...] = ()
     states: tuple[State, ...] = ()
+    failures: tuple[FailedDeployment, ...] = ()
     default_jobs: str = ""
     deployers: Mapping[str, str] = {}
     operators_source: Deployment | None = None
@@ -173,6 +187,13 @@ class Record(Struct, frozen=True, kw_only=True):
     def is_data_host(self, member_id: str) -> bool:
         data_host = self.hosts.get(self.data_host)
         return data_host.member_id == member_id if data_host else len(self.hosts) == 1
+
+    def list_history(self) -> list[State | FailedDeployment]:
+        """Return the states and the failed deployments, starting with the newest."""
+        entries: list[State | FailedDeployment] = [*self.states, *self.failures]
+        # The deployers' clocks may differ, so the order comes from the numbers.
+        entries.sort(key=lambda entry: entry.number if isinstance(entry, State) else entry.after)
+        return entries[::-1]
 
     def find_deployment(self, release: str | None) -> Deployment | None:
         return next(

@@ -18,6 +18,7 @@ from supervisor.model.verdict import (
 WEB_SERVER: Final = "web-server"
 # The service group whose files announce the outcomes of cutovers to the other hosts.
 OUTCOMES_GROUP: Final = "stead.restores"
+PUBLIC_SOURCES: Final = frozenset({"any", "0.0.0.0/0", "::/0"})  # These publish a port to everyone.
 
 
 def list_possible_services(service: str) -> list[str]:

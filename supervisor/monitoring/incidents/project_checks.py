@@ -35,6 +35,7 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.verdict import is_serving
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom, is_broken
 from supervisor.monitoring.incidents.core.verdict import RETURNED_TOPIC
+from supervisor.monitoring.incidents.protection_checks import check_protection
 from supervisor.service.status import build_service_row, list_problems
 
 if TYPE_CHECKING:
@@ -91,6 +92,7 @@ class ProjectCheck:
     def run(self, backup: BackupState) -> Iterator[Symptom]:
         yield from self._check_backups(backup)
         yield from self._check_services()
+        yield from check_protection(self._host, self._service_name, self._record)
         yield from self._check_hosts()
         yield from self._check_database_url()
         yield from self._check_domains()

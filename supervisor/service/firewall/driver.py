@@ -128,6 +128,11 @@ class Firewall(HostPart):
             return {}
         return {CLIENTS_FACT: encode_clients(self._clients, self._inputs.own_addresses)}
 
+    @property
+    def problem(self) -> IsolationNotice | None:
+        """The reason why the kernel does not have the desired rules, if it does not."""
+        return self._problem
+
     def hide_gateway(self, get_address: Callable[[], tuple[str, int]]) -> None:
         """Keep isolated services away from an HTTP gateway that needs no authentication."""
         self._get_gateway_address = get_address

@@ -57,7 +57,7 @@ class Table:
     def find_obstacle(self) -> IsolationNotice | None:
         """Return why this process cannot change the table, if it cannot."""
         if find_nft() is None:
-            return report_open_ports("`nft` is not installed", "install the package nftables")
+            return NO_NFT
         try:
             self._query_rules("input")
         except PermissionError:
@@ -96,6 +96,9 @@ class Table:
 
 def report_open_ports(problem: str, fix: str) -> IsolationNotice:
     return IsolationNotice(problem, "the service's ports are not closed", fix)
+
+
+NO_NFT: Final = report_open_ports("`nft` is not installed", "install the package nftables")
 
 
 def find_nft() -> str | None:

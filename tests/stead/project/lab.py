@@ -20,12 +20,13 @@ from typing import Any
 from tests import debian
 from tests.isolation import entered, loopback_only
 from tests.scramble import unscramble
+from tests.stead.project.mirror import build_mirror
 from tests.supervisor.clouds.aws.front import serving
 from tests.supervisor.cluster.certificates.pebble import Pebble, pebble, programs
 from tests.waiting import until
 
-# the last two are in the smallest system of debootstrap
-PACKAGES = ("systemd", "openssh-server", "sudo", "apt", "tzdata", "nftables")
+# Add only packages that all common cloud images have. Hosts can install those of mirror.py.
+PACKAGES = ("systemd", "openssh-server", "sudo", "apt", "tzdata")
 ROUTER = "192.0.2.1"
 # A system on the kernel of this machine: what belongs to all of its systems is read-only.
 BOOT = r"""
@@ -60,6 +61,8 @@ echo {name} > /etc/hostname
 echo '127.0.0.1 localhost {name}' > /etc/hosts
 echo 'nameserver {router}' > /etc/resolv.conf
 : > /etc/machine-id
+rm -f /etc/apt/sources.list.d/*
+echo 'deb [trusted=yes] file:/srv/mirror ./' > /etc/apt/sources.list
 systemctl --quiet mask getty.target console-getty.service systemd-binfmt.service timers.target
 """
 # All systems on one kernel would otherwise share its boot ID.
@@ -94,6 +97,7 @@ class Lab:
         self.network = Path(f"/proc/{network}/ns/net")
         self.inside = ["nsenter", f"--net={self.network}"]
         self._hosts: dict[str, subprocess.Popen[bytes]] = {}
+        self._mirror = build_mirror(system)
         self._count, self.servers = 0, ExitStack()
         (folder / "bin").mkdir()
         subprocess.run(
@@ -164,6 +168,7 @@ class Lab:
         name = f"web{self._count}"
         for each in ("root", "changes", "work"):
             (self.folder / name / each).mkdir(parents=True)
+        shutil.copytree(self._mirror, self.folder / name / "changes/srv/mirror")
         with (self.folder / "ssh_config").open("a") as config:
             config.write(f"Host {name}.test\n  HostName {self.address(f'deploy@{name}.test')}\n")
         self._start(
@@ -211,6 +216,11 @@ class Lab:
     def get_namespace(self, host: str) -> Path:
         """Return the network namespace of a running host."""
         return Path(f"/proc/{self._hosts[host].pid}/ns/net")
+
+    def run_nft(self, host: str, script: str) -> str:
+        """Run this machine's `nft` in the network of a host, which may not have that program."""
+        argv = ["nsenter", f"--net={self.get_namespace(host)}", "nft", "-f", "-"]
+        return subprocess.check_output(argv, input=script, text=True)
 
     def point(self, domain: str, *hosts: str) -> None:
         """DNS leads to these hosts."""

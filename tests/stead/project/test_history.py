@@ -6,10 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from stead.project import history
+from stead.project.cli.releases import build_rows
 from stead.project.configuration.project_file import Project
 from steadlib.errors import ConflictError, NotFoundError
 from steadlib.messages import to_plain
-from supervisor.model.projects.record import Deployment, Record, State
+from supervisor.model.projects.record import Deployment, FailedDeployment, Record, State
 
 PROJECT = Project(name="shop", database="postgresql")
 FIRST = State(
@@ -119,3 +120,18 @@ def test_a_clone_is_outdated_if_it_lacks_a_colleagues_settings(checkout, relatio
     assert history.is_outdated_clone(Deployment(release="", **checkout), source, relation) is (
         is_outdated
     )
+
+
+def test_failed_deployments_are_listed_in_order_but_the_current_state_stays_first_in_json():
+    deployment = Deployment(release="shop/shop/1.0/20260101000000")
+    record = Record(
+        states=tuple(State(number=number, deployment=deployment) for number in (1, 2)),
+        failures=tuple(
+            FailedDeployment(after=after, command="up", by=by, at=0, deployment=deployment)
+            for after, by in ((0, "ann"), (2, "bob"), (2, "cay"))
+        ),
+    )
+    rows = build_rows(record, nests_failures=False)
+    assert [row.number or row.by for row in rows] == ["cay", "bob", 2, 1, "ann"]
+    rows = build_rows(record, nests_failures=True)
+    assert [(row.number, len(row.failed_after)) for row in rows] == [(2, 2), (1, 0)]

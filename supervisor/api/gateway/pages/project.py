@@ -50,6 +50,7 @@ async def show(context: PageContext, service: str) -> tuple[str, dict[str, objec
         "status": status,
         "can_roll_back": status is not None and can_roll_back(record.states, status),
         "states": record.states[::-1],
+        "history": record.list_history(),
         "command": lambda arguments: record.format_command(service, arguments),
         "jobs": [
             (member, job)

@@ -16,7 +16,7 @@ from supervisor.base import clock
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.record import Deployment, Record, State
+from supervisor.model.projects.record import Deployment, FailedDeployment, Record, State
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.metrics.core.graph import locate_times
 from supervisor.monitoring.metrics.core.spans import HOUR
@@ -42,7 +42,9 @@ def write_project(root, service, releases):
     ]
     directory = root / "projects" / service
     directory.mkdir(parents=True)
-    record = Record(deployments=tuple(deployments), states=tuple(states))
+    broken = Deployment(release=releases[-1], commit="f" * 40)
+    failure = FailedDeployment(after=1, command="up", by="bob", at=now, deployment=broken)
+    record = Record(deployments=tuple(deployments), states=tuple(states), failures=(failure,))
     (directory / "record.json").write_text(json.dumps(to_plain(record)))
     backup = BackupState(place="/var/backups/stead", saved=now, tested=now)
     (directory / "backup.json").write_text(json.dumps(to_plain(backup)))
@@ -60,6 +62,7 @@ async def test_the_page_shows_the_commit_the_log_and_the_backups(tmp_path):
         text = await page(gateway, token, "/projects/app")
         for expected in (">healthy<", "1111111", "ann@example.org", "/var/backups", "data-log="):
             assert expected in text
+        assert "fffffff" in text, "the failed deployment is listed"
 
 
 @pytest.mark.asyncio

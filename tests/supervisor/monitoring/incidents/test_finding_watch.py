@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -14,12 +15,20 @@ from steadlib.limits import RING_FACT_MAX
 from supervisor.base import clock
 from supervisor.cluster.certificates.keeper import CertificateKeeper
 from supervisor.cluster.certificates.pem import new_key
+from supervisor.holder import sock_diag
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.projects.record import Record
+from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents import finding_watch
 from supervisor.monitoring.incidents.core import findings
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.finding_watch import SymptomWatch
 from supervisor.monitoring.incidents.project_checks import CHANGE_GRACE_S
+from supervisor.monitoring.incidents.protection_checks import (
+    ACCESS_TOPIC,
+    ISOLATION_TOPIC,
+    check_protection,
+)
 from supervisor.monitoring.notifications.core.events import Event
 from supervisor.monitoring.notifications.message import describe_event
 from supervisor.monitoring.notifications.notifier import Notifier
@@ -243,3 +252,25 @@ def test_many_long_findings_fit_into_a_fact() -> None:
     assert [sign.key for sign in findings.decode_symptoms(body, "h1")][:8] == [
         sign.key for sign in signs[:8]
     ]
+
+
+@pytest.mark.parametrize(
+    ("rule", "address", "expected"),
+    [
+        ("maintenance=soon", "192.0.2.1", (ISOLATION_TOPIC, Level.AT_RISK)),
+        ("password-sha256=abc", "127.0.0.1", (ISOLATION_TOPIC, Level.AT_RISK)),
+        ("password-sha256=abc", "192.0.2.1", (ACCESS_TOPIC, Level.FAILED)),
+    ],
+)
+def test_missing_isolation_is_a_failure_only_if_it_voids_a_restriction(
+    watched: Watched, monkeypatch: pytest.MonkeyPatch, rule: str, address: str, expected: object
+) -> None:
+    watched.load("web-server")
+    watched.host.stead("config", "apply", "web", "web.domains=shop.example.org")
+    table = "[sites.web]\n{} = '{}'\n".format(*rule.split("="))
+    watched.host.ask("config apply", group="web-server.default", body=table.encode())
+    listener = SimpleNamespace(port=8080, address=address)
+    with monkeypatch.context() as patch:
+        patch.setattr(sock_diag, "iter_sockets", lambda *_: [listener])
+        (symptom,) = check_protection(watched.host.inside, "web", Record())
+    assert (symptom.topic, symptom.level) == expected

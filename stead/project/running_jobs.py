@@ -1,0 +1,99 @@
+"""Let running jobs finish before a planned stop, and name those that it interrupts.
+
+Every step that stops the application, one of its databases or a whole host goes through this
+module. A rollout and an upgrade of the supervisor do not, because they leave jobs running.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from stead.project.hosts import Host, Hosts, map_concurrently
+from steadlib.cli.console import say, warn
+from steadlib.cli.duration import describe_duration
+from supervisor.model.lifecycle.job_runs import JobOutcome
+from supervisor.model.messages.service_status import ProcessRow, ServiceRow
+from supervisor.model.projects.services import list_possible_services
+
+# The hosts are locked during the wait, so a job that hangs must not block them for long.
+WAIT_S: Final = 300.0
+POLL_S: Final = 1.0
+
+# The services on each host that a stop affects.
+Scope = Mapping[Host, Collection[str]]
+
+
+class RunningJob(NamedTuple):
+    """A job with a run in progress. `process` is empty if the job is a whole service."""
+
+    host: str
+    service: str
+    process: str
+
+    def __str__(self) -> str:
+        name = f"{self.process} of {self.service}" if self.process else self.service
+        return f"the job {name} on {self.host}"
+
+
+def select_project(hosts: Hosts, members: Collection[Host] | None = None) -> Scope:
+    """Return the project's services on the given hosts, or on all of them."""
+    services = list_possible_services(hosts.project.service)
+    return dict.fromkeys(hosts.connected if members is None else members, services)
+
+
+def select_host(hosts: Hosts, host: Host) -> Scope:
+    """Return all services of a host, and the project's services that use its databases."""
+    _backup_job, _application, *servers = list_possible_services(hosts.project.service)
+    clients = select_project(hosts) if host.services.keys() & servers else {}
+    return {**clients, host: list(host.services)}
+
+
+def _iter_jobs(host: Host, names: Collection[str]) -> Iterator[tuple[str, ServiceRow | ProcessRow]]:
+    for name, service in host.services.items():
+        if name in names:
+            rows: list[ServiceRow | ProcessRow] = [service, *(service.processes or ())]
+            yield from ((name, row) for row in rows if row.schedule)
+
+
+def read_running(scope: Scope) -> list[RunningJob]:
+    """Ask the hosts that have jobs which of them are running."""
+    hosts_with_jobs = [host for host, names in scope.items() if any(_iter_jobs(host, names))]
+    map_concurrently(hosts_with_jobs, Host.refresh_services)
+    return [
+        RunningJob(host.label, name, row.process if isinstance(row, ProcessRow) else "")
+        for host in hosts_with_jobs
+        for name, row in _iter_jobs(host, scope[host])
+        if any(run.outcome == JobOutcome.BEGUN for run in row.runs or ())
+    ]
+
+
+def plan(scope: Scope, wait_s: float = WAIT_S) -> list[str]:
+    """Describe what `finish` would do with the jobs that are running now."""
+    if not wait_s:
+        return [f"interrupt {job}" for job in read_running(scope)]
+    limit = describe_duration(wait_s)
+    return [f"wait up to {limit} for {job}, then interrupt it" for job in read_running(scope)]
+
+
+def wait(scope: Scope, wait_s: float) -> list[RunningJob]:
+    """Wait until no job is running. Return the jobs that are still running at the deadline."""
+    deadline = time.monotonic() + wait_s
+    announced: set[RunningJob] = set()
+    while (jobs := read_running(scope)) and time.monotonic() < deadline:
+        for job in sorted(set(jobs) - announced):
+            say(f"waiting up to {describe_duration(wait_s)} for {job} to finish")
+        announced.update(jobs)
+        time.sleep(POLL_S)
+    return jobs
+
+
+def finish(scope: Scope, wait_s: float = WAIT_S) -> None:
+    """Wait for the running jobs, and warn about each one that the caller is about to interrupt."""
+    for job in wait(scope, wait_s):
+        option = f" --process {job.process}" if job.process else ""
+        warn(
+            f"interrupting {job}; next: to repeat it later, run this on a host that has the job: "
+            f"sudo stead svc run-once {job.service}{option}"
+        )

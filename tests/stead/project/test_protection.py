@@ -1,0 +1,57 @@
+"""An access restriction is refused unless the application's own port can be closed."""
+
+import subprocess
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+
+from stead.project import protection
+from stead.project.configuration.project_file import Login, Project
+from steadlib.errors import ConflictError, SteadError
+
+
+@pytest.mark.parametrize(
+    "restriction", [{}, {"requires_password": True}, {"allowed_networks": ("10.0.0.0/8",)}]
+)
+@pytest.mark.parametrize(
+    ("failing_script", "is_isolated", "published", "is_enforced"),
+    [
+        (None, True, (), True),
+        (None, True, ("10.0.0.0/8",), True),
+        (None, True, ("0.0.0.0/0",), False),
+        (None, False, (), False),
+        ("INSTALL_SCRIPT", True, (), False),
+        ("TEST_SCRIPT", True, (), False),
+    ],
+)
+def test_only_an_unenforceable_restriction_is_refused(
+    restriction, failing_script, is_isolated, published, is_enforced
+):
+    def run(script):
+        if failing_script and getattr(protection, failing_script) in script:
+            raise SteadError("web1", "failed", exit_code=1)
+
+    host = SimpleNamespace(label="web1", ssh=SimpleNamespace(run=run))
+    logins = (Login.parse("web1"), Login.parse("web2"))
+    project = Project(name="shop", hosts=logins, published_networks=published, **restriction)
+    hosts = SimpleNamespace(project=project, configured=[host], is_isolated=is_isolated)
+    with pytest.raises(ConflictError) if restriction and not is_enforced else nullcontext():
+        protection.prepare_hosts(hosts, [host])
+
+
+def test_without_isolation_only_loopback_is_accepted():
+    project = Project(name="shop", requires_password=True)
+    protection.require_loopback(project, {"host": "127.0.0.1"})
+    for config in ({}, {"host": "::"}):
+        with pytest.raises(ConflictError):
+            protection.require_loopback(project, config)
+
+
+def test_a_host_without_apt_uses_dnf_and_reports_its_failure(tmp_path):
+    (tmp_path / "dnf").write_text('#!/bin/sh\necho "$@"; exit 3\n')
+    (tmp_path / "dnf").chmod(0o755)
+    script = protection.INSTALL_SCRIPT.replace("$PATH:/usr/sbin:/sbin", str(tmp_path))
+    assert str(tmp_path) in script, "the script must not find this machine's package manager"
+    result = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
+    assert (result.returncode, result.stdout.split()[-2:]) == (3, ["install", "nftables"])

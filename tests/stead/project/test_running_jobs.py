@@ -1,0 +1,49 @@
+"""A planned stop waits for the jobs that it affects, and names those that it interrupts."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from stead.project import running_jobs
+from stead.project.configuration.project_file import Project
+from stead.project.hosts import Host
+from stead.project.running_jobs import RunningJob
+from supervisor.model.messages.service_status import ProcessRow, RunRow, ServiceRow
+
+
+class JobHost(Host):
+    """A host on which each service has a job that runs for a number of polls."""
+
+    def __init__(self, label, *names, polls=100):
+        self.label, self.names, self.polls = label, names, polls
+        self.refresh_services()
+
+    def send(self, _):
+        self.polls -= 1
+        run = RunRow(id="1", outcome="begun" if self.polls > 0 else "ok", because="")
+        job = ProcessRow(process="invoices", state="running", schedule="daily", runs=[run])
+        return [ServiceRow(service=name, state="ready", processes=[job]) for name in self.names]
+
+
+def test_a_stop_waits_until_the_job_has_finished(monkeypatch):
+    monkeypatch.setattr(running_jobs, "POLL_S", 0)
+    host = JobHost("web1", "shop", polls=5)
+    assert running_jobs.wait({host: ["shop"]}, 60) == []
+    assert host.polls == 0
+
+
+def test_a_job_that_outlasts_the_wait_is_named(capsys):
+    scope = {JobHost("web1", "shop", "forum"): ["shop"]}
+    assert running_jobs.wait(scope, 0) == [RunningJob("web1", "shop", "invoices")]
+    assert len(running_jobs.plan(scope)) == 1
+    running_jobs.finish(scope, 0)
+    assert "invoices" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("neighbor", "clients"), [("forum", []), ("shop-redis", ["shop"])])
+def test_a_reboot_affects_all_local_jobs_and_the_clients_of_a_database(neighbor, clients):
+    first, second = JobHost("web1", "shop", neighbor), JobHost("web2", "shop", "forum")
+    hosts = SimpleNamespace(project=Project(name="shop"), connected=[first, second])
+    jobs = running_jobs.read_running(running_jobs.select_host(hosts, first))
+    assert [job.service for job in jobs if job.host == "web1"] == ["shop", neighbor]
+    assert [job.service for job in jobs if job.host == "web2"] == clients
