@@ -229,7 +229,12 @@ def searched(tmp_path: Path) -> Iterator[Searched]:
         yield Searched(host)
 
 
-MEANT = ("svc/web/config/", "user/web/config/user.toml", "sup/default/ring/documents/")
+MEANT = (
+    "svc/web/config/",
+    "user/web/config/user.toml",
+    "sup/default/ring/documents/",
+    "sup/default/running/web.configs",
+)
 
 
 def test_what_is_secret_is_nowhere_but_where_it_is_meant_to_be(searched: Searched) -> None:

@@ -97,6 +97,20 @@ def test_changes_to_one_key_are_a_conflict_until_an_operator_resolves_it(fleet, 
     assert [list_conflicts(host) for host in fleet.hosts] == [[], [], []]
 
 
+def test_a_late_change_does_not_return_after_the_other_side_has_undone_it(fleet):
+    a, b = start_web(fleet)
+    configure(a, 'word = "now"')
+    fleet.until_serving(word="now")
+    fleet.partition([a], [b])
+    configure(a, 'word = "then"')
+    configure(b, 'word = "then"')
+    configure(b, 'word = "now"')
+    fleet.heal()
+    fleet.wait(60)
+    assert [row["keys"] for row in list_conflicts(a)] == [["word"]]
+    fleet.until_serving(word="now")
+
+
 def test_a_release_that_lost_to_another_one_is_a_conflict(fleet):
     a, b = start_web(fleet, "rolling")
     releases = [fleet.publish(f"t/web/{number}", channel="other") for number in (2, 3)]

@@ -56,17 +56,32 @@ def find_fork(group: ServiceGroup, displaced: Record, history: Sequence[Record])
     if (branch := find_branch(displaced, history)) is None:
         return None
     current, lost = parse_version(history[0]), parse_version(displaced)
+    forked_at = branch.ancestor.version.major if branch.ancestor is not None else 0
+    # It takes two versions to make a change and to undo it.
+    later = (
+        parse_record(item) for item in history if item.body and item.version.major > forked_at + 1
+    )
     try:
         base, displaced_table, current_table = (
             parse_record(record).parse_table(group) if record and record.body else {}
             for record in (branch.ancestor, displaced, current.record)
         )
+        was_undone = any(
+            not document.reverted_version and not find_changes(base, document.parse_table(group))
+            for document in later
+        )
     except InputError:
         return None
-    forked_at = branch.ancestor.version.major if branch.ancestor is not None else 0
+    displaced_changes = find_changes(base, displaced_table)
+    current_changes = find_changes(base, current_table)
+    if was_undone:  # An operator has asked for the old values, so they count as changes too.
+        values = dict(_flatten(current_table))
+        current_changes = {
+            key: values.get(key, REMOVED) for key in displaced_changes
+        } | current_changes
     return Fork(
-        displaced=find_changes(base, displaced_table),
-        current=find_changes(base, current_table),
+        displaced=displaced_changes,
+        current=current_changes,
         versions=frozenset(
             record.version.major
             for record in (displaced, *history)
