@@ -11,7 +11,7 @@ from typing import Final
 
 from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import Project
-from stead.project.health.visitor import Visit
+from stead.project.visitor import Visit
 from supervisor.model.projects.checks import Check, CheckKind
 from supervisor.model.verdict import Level
 
@@ -85,5 +85,5 @@ def judge_visit(project: Project, visit: Visit, place: str, *, judges_page: bool
     needs_password = project.requires_password and not project.allowed_networks
     if judges_page and needs_password and visit.status < 300:
         saw += " without the password"
-        return Check(kind=CheckKind.OTHER, saw=saw, command=project.format_command("up"))
+        return Check(kind=CheckKind.ACCESS, saw=saw, command=project.format_command("up"))
     return Check(kind=CheckKind.SITE, result=Level.PASSED, saw=saw)

@@ -20,7 +20,7 @@ from stead.project.agent_protocol.operations import (
     TryWebhook,
 )
 from stead.project.agent_protocol.replies import SiteResponse
-from stead.project.health.visitor import start_tls
+from stead.project.visitor import start_tls
 from supervisor.base import clock
 from supervisor.model.messages.ring import GetRingStatus
 from supervisor.monitoring.notifications.core.chat import detect_format

@@ -15,9 +15,9 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import removal
 from steadlib.errors import ErrorCode, SteadError
 from supervisor.model.messages.monitoring import GetProjectProblems
-from supervisor.model.messages.project import CheckProject, ProjectReport
 from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.checks import Check, CheckKind, build_lost_host_check
+from supervisor.model.projects.messages import CheckProject, ProjectReport
 from supervisor.model.verdict import Level
 
 T = TypeVar("T")

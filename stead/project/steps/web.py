@@ -19,8 +19,8 @@ from stead.project.agent_protocol.operations import (
 from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
-from stead.project.health.outside import OutsideCheck
 from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.outside_check import OutsideCheck
 from stead.project.steps import authority, settings, tls_keys
 from steadlib import legacy_text
 from steadlib.cli.console import say, warn

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
@@ -37,6 +38,7 @@ class CheckKind(StrEnum):
     APPLICATION = "application"
     RESPONSES = "responses"
     SITE = "site"
+    ACCESS = "access"  # The password or the address list can be bypassed.
     JOB = "job"
     SERVICE = "service"  # A service that serves, but has another problem.
     BACKUP = "backup"
@@ -73,6 +75,11 @@ EFFECTS: Final[Mapping[str, frozenset[CheckKind]]] = {
     CheckKind.APPLICATION: VISITOR_EFFECTS,
     CheckKind.RESPONSES: VISITOR_EFFECTS,
 }
+# The suggested fleet commands that also work in a project's directory, where they accept `--env`.
+FORWARDED_COMMAND: Final = re.compile(
+    r"stead (?P<arguments>(?:--on \S+ )?(?:why|doctor|svc (?:logs|status|restart)|ring members"
+    r"|rollout status|config history|certificate list)(?: [\w.-]+)?)$"
+)
 VERDICTS: Final = {
     Level.FAILED: "needs attention",
     Level.AT_RISK: "at risk",
@@ -234,3 +241,11 @@ def classify_service(name: str, application: str) -> CheckKind:
         WEB_SERVER: CheckKind.PROXY,
         NETWORK_SERVICE: CheckKind.TUNNEL,
     }.get(name, CheckKind.DATABASE)
+
+
+def adapt_command(command: str, service: str, record: Record) -> str:
+    if command == f"stead rollout rollback {service}.default":
+        return record.format_command(service, "rollback")
+    return FORWARDED_COMMAND.sub(
+        lambda match: record.format_command(service, match["arguments"]), command
+    )

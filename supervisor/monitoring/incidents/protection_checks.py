@@ -19,13 +19,13 @@ from supervisor.model.projects.services import PUBLIC_SOURCES, WEB_SERVER
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
+from supervisor.monitoring.incidents.core.verdict import ACCESS_TOPIC
 from supervisor.service.firewall.table import NO_NFT
 from supervisor.service.isolation.notices import list_isolation_gaps
 
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
 
-ACCESS_TOPIC: Final = "access restriction"
 FIREWALL_TOPIC: Final = "firewall"
 ISOLATION_TOPIC: Final = "isolation"
 RESTRICTIONS: Final = {"password-sha256": "password", "allow-from": "address list"}

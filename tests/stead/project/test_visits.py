@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from stead.project.health import outside, visitor
+from stead.project import outside_check, visitor
 from stead.project.ssh_transport.ssh import Ssh
 from tests.stead.project.test_site_rules import read
 
@@ -33,8 +33,8 @@ def pages(monkeypatch):
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         Thread(target=server.serve_forever, args=(0.005,)).start()
         monkeypatch.setitem(visitor.PORTS, "http", server.server_port)
-        monkeypatch.setattr(outside, "RETRY_DELAY_S", 0)
-        monkeypatch.setattr(outside, "getproxies", dict)
+        monkeypatch.setattr(outside_check, "RETRY_DELAY_S", 0)
+        monkeypatch.setattr(outside_check, "getproxies", dict)
         yield pages
         server.shutdown()
 
@@ -45,7 +45,7 @@ def check(address="127.0.0.1", settings="", domains=DOMAINS):
     hosts = SimpleNamespace(
         project=read(settings), configured=[host], get_recorded_login=lambda _: "web1"
     )
-    checks = outside.OutsideCheck(hosts, domains, judges_page=True, timeout_s=30).run()
+    checks = outside_check.OutsideCheck(hosts, domains, judges_page=True, timeout_s=30).run()
     return [f"{item.kind} {item.result}" for item in checks]
 
 
@@ -78,7 +78,7 @@ def test_a_closed_port_fails_only_if_visitors_take_the_same_route(pages):
 
 
 def test_a_protected_site_must_ask_for_its_password(pages):
-    assert check(settings="password = true") == ["other failed"]
+    assert check(settings="password = true") == ["access failed"]
     pages["/"] = 401
     assert check(settings="password = true") == ["site passed"]
 

@@ -37,9 +37,9 @@ from supervisor.model.messages.monitoring import (
     SetIncidentRules,
     SilenceRow,
 )
-from supervisor.model.messages.project import CheckProject, ProjectReport
 from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.checks import RANKS, CheckKind
+from supervisor.model.projects.messages import CheckProject, ProjectReport
 from supervisor.model.projects.record import Record
 from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core import verdict

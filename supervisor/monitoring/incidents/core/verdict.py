@@ -15,15 +15,15 @@ from msgspec import structs
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects import checks
 from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.checks import Check, CheckKind
+from supervisor.model.projects.checks import Check, CheckKind, adapt_command
 from supervisor.model.projects.record import Record
 from supervisor.model.projects.services import WEB_SERVER, list_possible_services
 from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.core.service_problems import CRASHES_TOPIC, RESPONSES_TOPIC
-from supervisor.monitoring.notifications.core.projects import adapt_command
 
 RETURNED_TOPIC: Final = "returned host"
+ACCESS_TOPIC: Final = "access restriction"
 PORT_TOPIC: Final = "closed port"
 SHORTAGES: Final = {
     IncidentKind.DISK_FULL: CheckKind.DISK,
@@ -234,7 +234,7 @@ def _classify(symptom: Symptom, service: str, project: ProjectView) -> CheckKind
     if symptom.topic == service:
         is_working = symptom.group in project.serving_groups and role is not CheckKind.TUNNEL
         return CheckKind.SERVICE if is_working else role
-    return CheckKind.OTHER
+    return CheckKind.ACCESS if symptom.topic == ACCESS_TOPIC else CheckKind.OTHER
 
 
 def _describe(symptom: Symptom, service: str) -> str:

@@ -5,20 +5,13 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import Final
 
+from supervisor.model.projects.checks import adapt_command
 from supervisor.model.projects.record import Record
 from supervisor.model.projects.services import list_possible_services
 from supervisor.monitoring.notifications.core.events import Event, EventKind
-
-# The suggested fleet commands that also work in a project's directory, where they accept `--env`.
-FORWARDED_COMMAND: Final = re.compile(
-    r"stead (?P<arguments>(?:--on \S+ )?(?:why|doctor|svc (?:logs|status|restart)|ring members"
-    r"|rollout status|config history|certificate list)(?: [\w.-]+)?)$"
-)
 
 
 def add_project_details(
@@ -56,11 +49,3 @@ def find_project_service(group: str, services: Collection[str]) -> str:
     """Return the project to which a service group belongs, or ""."""
     name = group.removesuffix(".default")
     return next((service for service in services if name in list_possible_services(service)), "")
-
-
-def adapt_command(command: str, service: str, record: Record) -> str:
-    if command == f"stead rollout rollback {service}.default":
-        return record.format_command(service, "rollback")
-    return FORWARDED_COMMAND.sub(
-        lambda match: record.format_command(service, match["arguments"]), command
-    )

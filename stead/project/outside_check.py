@@ -12,10 +12,9 @@ from urllib.request import getproxies, proxy_bypass
 
 from msgspec.structs import replace
 
-from stead.project import site_rules
-from stead.project.health import visitor
-from stead.project.health.visitor import Visit
+from stead.project import site_rules, visitor
 from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.visitor import Visit
 from steadlib.errors import SteadError
 from supervisor.model.messages.capabilities import GetCapabilities
 from supervisor.model.projects.checks import Check, CheckKind, build_closed_port_check
