@@ -66,7 +66,7 @@ SUITES = {
     "proxy": Suite(("e2e/test_web_server.py", "supervisor/cluster/certificates"), workers=3),
     "aws": Suite(("stead/aws", "steadlib/clouds", "supervisor/clouds")),
     "up": Suite(("e2e/projects", "stead/project"), dist="load"),
-    "health": project_suite("health"),
+    "health": project_suite("health", "traffic"),
     "outages": project_suite("outages"),
     "isolation": project_suite("isolation", "protection"),
     "private-network": Suite(

@@ -49,7 +49,14 @@ HISTORY_COLUMNS = ("at", "result", "to", "from", "by", "why", "members", "becaus
 # Display names for results. JSON output keeps the values that earlier releases used.
 RESULT_LABELS = {"never changed": "no rollout yet", "turning back": "rolling back"}
 FIELD_LABELS = {"here": "this host", "said": "last command"}
-HIDDEN_FIELDS = ("rows", "can_skip", "from_release", "desired_release", "is_manual_rollback")
+HIDDEN_FIELDS = (
+    "rows",
+    "failure",
+    "can_skip",
+    "from_release",
+    "desired_release",
+    "is_manual_rollback",
+)
 Status = TypeVar("Status", RolloutStatus, RolloutSummary)
 message_option = click.option(
     "-m",
@@ -149,6 +156,8 @@ def show_rollout(rollout: RolloutStatus, *, as_json: bool) -> None:
         since = f" since {quarantined.at}" if quarantined.at else ""
         quarantine_lines.append(f"{quarantined.release}{since}: {quarantined.reason}")
     fields["quarantine"] = quarantine_lines
+    if rollout.traffic:
+        fields["traffic"] = rollout.traffic.describe()
     show_fields(
         {FIELD_LABELS.get(key, key): value for key, value in fields.items() if value}, as_json=False
     )

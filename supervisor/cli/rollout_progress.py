@@ -8,7 +8,7 @@ from typing import Final
 
 from steadlib.cli import console
 from steadlib.cli.live_line import LiveLine
-from supervisor.base.control.progress import RolloutEvent, get_event
+from supervisor.base.control.progress import RolloutEvent, TrafficSummary, get_event
 
 BAR_WIDTH: Final = 20
 # After this long without progress, the user is told what the rollout waits for.
@@ -18,6 +18,8 @@ REMINDER_DELAY_S: Final = 20.0
 def format_bar(event: RolloutEvent, elapsed_s: int) -> str:
     """Return a status line such as `[=====     ] 1/2 hosts, 12 s, web2: health checks`."""
     text = f"{elapsed_s} s, {describe_activity(event)}"
+    if event.traffic is not None and event.traffic.errors:
+        text += f", failed requests: {event.traffic.errors}"
     if not event.total:  # Supervisors of old releases send no counts.
         return text
     filled = "=" * (BAR_WIDTH * event.finished // event.total)
@@ -36,6 +38,19 @@ def describe_activity(event: RolloutEvent) -> str:
     return f"{event.host}: {activity}"
 
 
+class FailedRequests:
+    """A filter that reports the first failed request, and then each doubling of their number."""
+
+    def __init__(self) -> None:
+        self._next_errors = 1
+
+    def describe_increase(self, traffic: TrafficSummary | None) -> str:
+        if traffic is None or traffic.errors < self._next_errors:
+            return ""
+        self._next_errors = 2 * traffic.errors
+        return traffic.describe_counts()
+
+
 class RolloutDisplay:
     """The progress output of one command. Messages not about a rollout go to `fallback`."""
 
@@ -44,6 +59,7 @@ class RolloutDisplay:
         self._indent = indent
         self._printed: set[str] = set()
         self._latest = RolloutEvent(state="preparing")
+        self._failed_requests = FailedRequests()
         self._bar: LiveLine | None = None
         self._reminder: threading.Timer | None = None
 
@@ -63,6 +79,8 @@ class RolloutDisplay:
                 self._print_once(f"{host}: updating ({position}/{event.total})")
             if event.is_switching and not event.total:
                 self._print_once(f"{event.host}: updating")
+            if line := self._failed_requests.describe_increase(event.traffic):
+                self._print(line)
         if event.needs_operator:
             self._print(f"{event.state}: {detail}")
         elif event.can_skip:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections import deque
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -18,11 +18,11 @@ from steadlib.errors import SteadError
 from steadlib.files import read_optional
 from steadlib.limits import MIB
 from supervisor.base import clock
+from supervisor.model.traffic.history import ResponseHistory
 from supervisor.model.traffic.responses import (
     NO_RESPONSES,
     NO_SPLIT_RESPONSES,
     GroupCounters,
-    Responses,
     SplitResponses,
     parse_group_counters,
 )
@@ -32,8 +32,6 @@ REQUEST_COUNTERS_DIR: Final = "var/requests"  # Relative to the reverse proxy's 
 # The maximum number of counter files to read, which covers ten minutes of restarts.
 COUNTER_FILES_MAX: Final = 32
 COUNTER_FILE_SIZE_MAX: Final = 4 * MIB  # This is enough for thousands of groups.
-HISTORY_S: Final = 600.0
-HISTORY_STEP_S: Final = 10.0  # The minimum time between two entries of the history.
 
 
 def read_counter_files(
@@ -64,13 +62,12 @@ def read_counter_files(
 
 
 class RequestCounters:
-    """The responses that this host's reverse proxies have counted in the last ten minutes."""
+    """The responses that this host's reverse proxies have counted recently."""
 
     def __init__(self) -> None:
         # The last contents of the files, by directory, file name and group.
         self._files: dict[Path, dict[str, Mapping[str, GroupCounters]]] = {}
-        self._totals: Mapping[str, Responses] = {}  # By group, since this supervisor started.
-        self._history: deque[tuple[float, Mapping[str, Responses]]] = deque()
+        self._histories: dict[str, ResponseHistory] = defaultdict(ResponseHistory)  # By group.
         self._lock = asyncio.Lock()
         self.has_proxy = False
 
@@ -78,32 +75,16 @@ class RequestCounters:
         """Read the counter files in the directories of the proxies."""
         async with self._lock:
             self.has_proxy = bool(directories)
-            totals = dict(self._totals)
             for directory in directories:
                 earlier = self._files.get(directory)
                 self._files[directory] = files = await asyncio.to_thread(
                     read_counter_files, directory, parse_group_counters, earlier or {}
                 )
                 if earlier is not None:  # The first reading is only the starting point.
-                    _add_increase(totals, files, earlier)
-            self._totals = totals
-            now = clock.now()
-            if not self._history or now - self._history[-1][0] >= HISTORY_STEP_S:
-                self._history.append((now, totals))
-            while now - self._history[0][0] > HISTORY_S:
-                self._history.popleft()
+                    self._add_increase(files, earlier)
 
-    def get_total(self, group: str) -> Responses:
-        return self._totals.get(group, NO_RESPONSES)
-
-    def get_recent(self, group: str, period_s: float) -> Responses:
-        """Return the responses of about the last `period_s`, or of the whole history if shorter."""
-        since = clock.now() - period_s
-        earlier = [totals for at, totals in self._history if at <= since]
-        if not self._history:
-            return NO_RESPONSES
-        start = earlier[-1] if earlier else self._history[0][1]
-        return self.get_total(group) - start.get(group, NO_RESPONSES)
+    def get_history(self, group: str) -> ResponseHistory:
+        return self._histories[group]
 
     def get_split(self, group: str, split_id: str) -> SplitResponses:
         entries = (groups.get(group) for files in self._files.values() for groups in files.values())
@@ -112,14 +93,13 @@ class RequestCounters:
             NO_SPLIT_RESPONSES,
         )
 
-
-def _add_increase(
-    totals: dict[str, Responses],
-    files: Mapping[str, Mapping[str, GroupCounters]],
-    earlier: Mapping[str, Mapping[str, GroupCounters]],
-) -> None:
-    for name, groups in files.items():
-        for group, counters in groups.items():
-            before = earlier.get(name, {}).get(group, GroupCounters(NO_RESPONSES))
-            if counters.total != before.total:
-                totals[group] = totals.get(group, NO_RESPONSES) + (counters.total - before.total)
+    def _add_increase(
+        self,
+        files: Mapping[str, Mapping[str, GroupCounters]],
+        earlier: Mapping[str, Mapping[str, GroupCounters]],
+    ) -> None:
+        for name, groups in files.items():
+            for group, counters in groups.items():
+                before = earlier.get(name, {}).get(group, GroupCounters(NO_RESPONSES))
+                if counters.total != before.total:
+                    self._histories[group].add(counters.total - before.total, clock.now())

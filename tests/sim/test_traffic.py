@@ -2,20 +2,29 @@
 
 import pytest
 
-from tests.sim.traffic import Site, list_false_rollbacks, roll_out
+from tests.sim.traffic import (
+    COMBINATIONS,
+    Site,
+    disturb,
+    draw_good_site,
+    list_false_rollbacks,
+    roll_out,
+    roll_out_bad_releases,
+)
 
 
 @pytest.mark.parametrize(
     "count", [20, pytest.param(1000, marks=[pytest.mark.slow, pytest.mark.long])]
 )
-def test_at_most_one_good_release_in_a_thousand_is_rolled_back(count):
-    assert len(list_false_rollbacks(range(count))) <= count // 1000
+@pytest.mark.parametrize("draw_site", [disturb, draw_good_site])
+def test_at_most_one_good_release_in_a_thousand_is_rolled_back(count, draw_site):
+    assert len(list_false_rollbacks(range(count), draw_site)) <= count // 1000
 
 
 @pytest.mark.parametrize("error_rate", [1.0, 0.2])
 def test_a_bad_release_fails_few_requests(error_rate):
     for seed in range(10):
-        is_rolled_back, failed = roll_out(Site(rate=50 / 3, new_error_rate=error_rate), seed)
+        is_rolled_back, failed, *_ = roll_out(Site(rate=50 / 3, new_error_rate=error_rate), seed)
         assert is_rolled_back
         assert failed <= 25
 
@@ -32,3 +41,12 @@ def test_a_disturbance_does_not_hide_a_bad_release(has_control, disturbance):
 def test_a_bad_release_is_found_with_one_request_per_second():
     results = [roll_out(Site(rate=1, new_error_rate=1.0), seed)[0] for seed in range(5)]
     assert all(results)
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize(("rate", "hosts", "overlap"), COMBINATIONS)
+def test_a_release_that_fails_a_fifth_of_its_requests_is_caught(rate, hosts, overlap):
+    for run in roll_out_bad_releases(rate, hosts, overlap, range(100)):
+        assert run.is_rolled_back or run.is_reported
+        assert run.seconds <= 5 if rate == 50 and not overlap else run.failed <= 25

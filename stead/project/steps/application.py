@@ -483,7 +483,10 @@ def roll_out(
 
     def send() -> None:
         with report_interrupt(project), show_progress(indent="  ") as on_progress:
-            host.send(request, told=on_progress)
+            traffic = host.send(request, told=on_progress).traffic
+        if traffic and traffic.is_unverified:
+            say(f"  {traffic.describe()}")
+            say(f"  the hosts keep watching, and {project.format_command('status')} reports errors")
 
     settings.start_and_supply_missing_values(hosts, host, send)
     map_concurrently(hosts.running, Host.refresh_services)

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from steadlib.errors import NotFoundError
@@ -174,6 +175,7 @@ def get_channel_delay(host: Host, group: ServiceGroup) -> str:
 def build_status(host: Host, rollout: Rollout) -> RolloutStatus:
     """Build the overall status of a rollout, without the rows for its members."""
     situation = get_situation(host, rollout)
+    view = host.rollouts.view(rollout.group)
     return RolloutStatus(
         group=str(rollout.group),
         rollout_id=rollout.id,
@@ -183,8 +185,9 @@ def build_status(host: Host, rollout: Rollout) -> RolloutStatus:
         is_unfinished=rollout.open,
         reason=situation.reason,
         blocked_by=situation.blocking_host or None,
-        can_skip=rollout.open
-        and status.build_event(rollout, host.rollouts.view(rollout.group), situation).can_skip,
+        can_skip=rollout.open and status.build_event(rollout, view, situation).can_skip,
+        failure=status.find_failure(rollout, view) or UNSET,
+        traffic=status.summarize_traffic(rollout, view) or UNSET,
         to=str(rollout.target),
         from_=str(rollout.base),
         desired=str(rollout.desired),
@@ -281,6 +284,7 @@ async def wait_for_rollout(
             event.host,
             event.in_health_check,
             event.can_skip,
+            event.traffic.errors if event.traffic else 0,
             NUMBER_PATTERN.sub("", text),
         )
         if progress_key != last_progress_key:

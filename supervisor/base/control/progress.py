@@ -16,6 +16,34 @@ from steadlib import legacy_text
 from steadlib.messages import to_plain
 
 
+class TrafficSummary(Struct, kw_only=True, frozen=True):
+    """The requests that the new and the old instances of a rollout have handled on all hosts."""
+
+    level: str  # A Level.
+    requests: int
+    errors: int
+    old_requests: int
+    old_errors: int
+
+    @property
+    def is_unverified(self) -> bool:
+        return self.level == "unverified"
+
+    def describe_counts(self, update: str = "the update") -> str:
+        return (
+            f"{self.errors} of {self.requests} requests failed since {update}, compared with "
+            f"{self.old_errors} of {self.old_requests} before"
+        )
+
+    def describe(self, update: str = "the update") -> str:
+        if not self.is_unverified:
+            return self.describe_counts(update)
+        return (
+            f"too few requests to verify {update} ({self.errors} of {self.requests} failed, "
+            f"compared with {self.old_errors} of {self.old_requests} before)"
+        )
+
+
 class RolloutEvent(Struct, tag="rollout", kw_only=True, omit_defaults=True, frozen=True):
     """The state of a rollout in progress, and of the host that it waits for."""
 
@@ -30,6 +58,7 @@ class RolloutEvent(Struct, tag="rollout", kw_only=True, omit_defaults=True, froz
     finished: int = 0  # The number of hosts that have finished updating or rolling back.
     # The number of hosts in the rollout. It is 0 if the supervisor is too old to say.
     total: int = 0
+    traffic: TrafficSummary | None = None
 
     @property
     def is_rolling_back(self) -> bool:

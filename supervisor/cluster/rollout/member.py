@@ -36,6 +36,7 @@ from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.preparation import RolloutPreparation
 from supervisor.cluster.rollout.step_down import LeaderStepDown
+from supervisor.cluster.rollout.traffic_watch import TrafficWatch
 from supervisor.gossip.messages import MemberId
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.lifecycle.health_counter import PASSING_RESULTS
@@ -88,6 +89,7 @@ class LocalMember:
         self._reason_due_at = 0.0  # When to publish a pending new reason, or 0 if there is none.
         self._restarts_base = self._has_lost_overlap()
         self._gate: TrafficGate | None = None
+        self._watch: TrafficWatch | None = None
         self.step_down = LeaderStepDown(observed.leases)
 
     def _has_lost_overlap(self) -> bool:
@@ -172,6 +174,36 @@ class LocalMember:
         period_s = self.local_state.policy.subtract_warm_up(self._measure_warm_up(now))
         return max(0.0, period_s - held_s)
 
+    def _open_watch(self, service: Service, rollout: Rollout) -> None:
+        """Begin to count the responses for a rollout, or resume after a restart."""
+        report, member = self.local_state.report, service.published.last_member
+        if self._watch is not None and self._watch.service is not service:
+            self._close_watch()  # The service has been unloaded and loaded again.
+        if self._watch is not None or not rollout.is_same_attempt(report):
+            return
+        if report.traffic is not None:
+            is_needed = not report.traffic.is_final
+        else:
+            is_routed = member is not None and member.web is not None
+            is_update = not self.local_state.target.matches(self.local_state.base)
+            is_needed = rollout.open and is_routed and is_update
+        if is_needed:
+            self._watch = TrafficWatch(
+                self.host, service, self._observed, lambda: self.local_state.report
+            )
+
+    def _close_watch(self) -> None:
+        if self._watch is not None:
+            self._watch.close()
+            self._watch = None
+
+    def _get_traffic_failure(self) -> str:
+        """Return why the responses of all hosts fail this member's update, even after its turn."""
+        state = self.local_state
+        is_updated = state.report.step in (RolloutStep.SWITCHING, RolloutStep.DONE)
+        is_checked = state.policy.traffic_check is not TrafficCheck.OFF
+        return self._watch.failure if self._watch and is_updated and is_checked else ""
+
     def _open_gate(self, service: Service) -> None:
         """Begin the traffic checks of this member's turn if its policy has any."""
         policy = self.local_state.policy
@@ -184,6 +216,7 @@ class LocalMember:
                 self.host,
                 service,
                 policy,
+                self._watch,
                 is_update_running=self._is_update_running,
                 get_remaining_period_s=lambda: self._measure_remaining_period(clock.now()),
                 list_base_members=self._list_base_members,
@@ -255,7 +288,7 @@ class LocalMember:
     def refresh(self, local_state: LocalState, now: float) -> bool:
         """Update the in-memory state, and return whether to publish it.
 
-        The state is not saved, because a new supervisor process can derive it again. Every host
+        Only a new traffic verdict is saved, because a new supervisor derives the rest. Every host
         reads each report, so a change that affects only the reason is briefly delayed. This avoids
         publishing each transient state of a restart.
         """
@@ -266,6 +299,11 @@ class LocalMember:
             if now < self._reason_due_at:
                 return False
         changed = local_state != self.local_state
+        old, new = self.local_state.report.traffic, local_state.report.traffic
+        if old and new and (old.level, old.is_final) != (new.level, new.is_final):
+            self.save(local_state)
+        if old != new:
+            self.host.changed.notify_all()
         self.local_state = local_state
         self._reason_due_at = 0.0
         return changed
@@ -336,6 +374,8 @@ class LocalMember:
         is_serving = self.is_serving_desired_state()
         warmed_s = self._measure_warm_up(now)
         is_switching = self.local_state.report.step is RolloutStep.SWITCHING
+        if service is not None and rollout is not None:
+            self._open_watch(service, rollout)
         if service is not None and is_switching:
             self._open_gate(service)
         if self._gate is not None:
@@ -375,7 +415,8 @@ class LocalMember:
             passed_checks=self.count_passed_checks(),
             active_s=self._measure_step(now),
             has_just_resumed=has_just_resumed,
-            failure_reason=failure,
+            failure_reason=failure or self._get_traffic_failure(),
+            traffic=self._watch.published if self._watch else self.local_state.report.traffic,
             requested_preparation=preparation.state if preparation is not None else None,
             is_preparation_done=preparation is not None and preparation.ready,
             preparation_error=preparation.permanent_error if preparation is not None else "",
@@ -550,6 +591,9 @@ class LocalMember:
                 is_rolling_back = local_state.report.step in ACTIVE_STEPS
                 self._gate.close(is_approved=not is_rolling_back)
                 self._gate = None
+        old, new = self.local_state.report, local_state.report
+        if (old.rollout_id, old.attempt) != (new.rollout_id, new.attempt):
+            self._close_watch()
         self.local_state = local_state
         self.last_error = ""
         return True

@@ -5,6 +5,7 @@ measures the old instance before the update, and then puts the new one through t
 
 1. The service's own pages are requested directly, which also works without any traffic.
 2. The local reverse proxy shifts requests to the new instance, and their responses are compared.
+   They also count towards the verdict of all hosts (see traffic_watch.py).
 3. The growth of the service's Prometheus counter is compared.
 
 The decisions are made in model/traffic/. If no instance of the old release is left to compare with,
@@ -21,27 +22,28 @@ from supervisor.base import clock
 from supervisor.cluster.rollout.traffic_probes import find_page_error, measure_increase
 from supervisor.model.groups.web_routes import LOCALHOST, format_member_address
 from supervisor.model.groups.web_table import TrafficSplit, WebTable
-from supervisor.model.projects.services import list_project_groups
 from supervisor.model.spec.update_policy import Policy, TrafficCheck
 from supervisor.model.template_rendering.release import build_web_table
-from supervisor.model.traffic.comparison import CONFIRMATION_S, BaselineComparison, SplitComparison
+from supervisor.model.traffic.comparison import BaselineComparison, SplitComparison
+from supervisor.model.traffic.dependencies import Dependencies
 from supervisor.model.traffic.error_counter import (
     ErrorCounter,
     Increase,
     describe_counter_regression,
 )
 from supervisor.model.traffic.evidence import MIN_REQUESTS
-from supervisor.model.traffic.responses import NO_RESPONSES, NO_SPLIT_RESPONSES
+from supervisor.model.traffic.responses import NO_SPLIT_RESPONSES, SplitResponses
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
+    from supervisor.cluster.rollout.traffic_watch import TrafficWatch
     from supervisor.service.host import HostResources
     from supervisor.service.instance import Service
 
 POLL_S: Final = 0.1
 IDLE_POLL_S: Final = 1.0
-BASELINE_S: Final = 300.0  # The period before the update with which the responses are compared.
+CONFIRMATION_S: Final = 8.0  # The loss of a database's host is usually detected within this time.
 # A service has traffic if it had MIN_REQUESTS in this period.
 RECENT_TRAFFIC_S: Final = 20.0
 PATIENCE_MIN_S: Final = 1.0  # The proxy reports new traffic within this time once it has a split.
@@ -72,6 +74,7 @@ class TrafficGate:
         host: HostResources,
         service: Service,
         policy: Policy,
+        watch: TrafficWatch | None,
         *,
         is_update_running: Callable[[], bool],
         get_remaining_period_s: Callable[[], float],
@@ -82,10 +85,10 @@ class TrafficGate:
         self._get_remaining_period_s = get_remaining_period_s
         self._list_base_members = list_base_members
         self._group = str(service.spec.service_group)
-        self._baseline = NO_RESPONSES
+        self._watch = watch
         self._working_pages: list[str] = []
         self._counter_before: Increase | None = None
-        self._dependencies: list[str] = []  # The groups that were serving before the update.
+        self._dependencies = Dependencies()
         self.has_baseline = self.is_checking = False
         self.wait_reason = "measuring the responses before the update"
         self.failure = ""
@@ -120,6 +123,8 @@ class TrafficGate:
     def _finish(self) -> None:
         self.has_baseline, self.is_checking = True, False
         self._service.published.set_split(None)
+        if self._watch is not None:
+            self._watch.end_split()
         if not self.failure:
             self._service.overlap.release_handover(is_approved=True)
         self._set_wait_reason("")
@@ -152,10 +157,8 @@ class TrafficGate:
         member = self._service.published.last_member
         if member is None or not member.serving:
             return  # Any new instance is an improvement.
-        self._dependencies = self._list_serving_dependencies()
+        self._dependencies.update(self._service.host.census, self._service.spec)
         if member.web is not None and self._policy.traffic_check is not TrafficCheck.OFF:
-            await self._host.refresh_request_counters()
-            self._baseline = self._host.request_counters.get_recent(self._group, BASELINE_S)
             address = format_member_address(LOCALHOST, member)
             self._working_pages = [
                 path
@@ -181,7 +184,7 @@ class TrafficGate:
     async def _check_pages(self, web: WebTable) -> str:
         for path in (path for path in self._working_pages if path in web.paths):
             error = await self._request_new_page(web, path)
-            if error and self._dependencies and not self._list_control():
+            if error and self._dependencies.serving and not self._list_control():
                 await asyncio.sleep(CONFIRMATION_S)
                 error = (
                     "" if self._is_dependency_down() else await self._request_new_page(web, path)
@@ -203,74 +206,71 @@ class TrafficGate:
         return error
 
     async def _shift_traffic(self, web: WebTable) -> str:
-        """Compare the responses, and return the failure if there is one.
-
-        Without an old instance on this host, other hosts are the control only to confirm errors.
-        Many applications treat requests from another host's proxy differently.
-        """
+        """Compare the responses, and return the failure if there is one."""
         await self._host.refresh_request_counters()
-        if not self._host.request_counters.has_proxy:
+        if self._watch is None or not self._host.request_counters.has_proxy:
             return ""
-        remaining_s = self._get_remaining_period_s()
         checks_latency = self._policy.traffic_check is TrafficCheck.LATENCY
-        if not self._has_old_instance:
-            alone = BaselineComparison(
+        comparison: SplitComparison | BaselineComparison
+        if self._has_old_instance:
+            comparison = SplitComparison(
                 started_at=clock.now(),
-                duration_s=remaining_s,
-                baseline=self._baseline,
+                min_duration_s=self._get_remaining_period_s(),
+                patience_s=self._choose_patience_s(),
                 checks_latency=checks_latency,
             )
-            if (failure := await self._compare(web, alone)) is not None:
-                return failure
-            remaining_s = 0.0
-        split = SplitComparison(
-            started_at=clock.now(),
-            min_duration_s=remaining_s,
-            patience_s=self._choose_patience_s(),
-            checks_latency=checks_latency,
-        )
-        if (failure := await self._compare(web, split)) is None:
-            raise InstanceChangedError
-        return failure
+        else:
+            comparison = BaselineComparison(
+                started_at=clock.now(),
+                duration_s=self._get_remaining_period_s(),
+                baseline=self._watch.tally.baseline,
+                judge=self._watch.judge,
+                checks_latency=checks_latency,
+            )
+        return await self._compare(web, comparison, self._watch)
 
     async def _compare(
-        self, web: WebTable, comparison: SplitComparison | BaselineComparison
-    ) -> str | None:
-        """Run a comparison and return its failure or "", or None if the other kind is needed."""
+        self, web: WebTable, comparison: SplitComparison | BaselineComparison, watch: TrafficWatch
+    ) -> str:
         host = self._host
         nonce = f"{host.random_source.getrandbits(32):08x}"
-        is_alone = isinstance(comparison, BaselineComparison)
+        counted: dict[str, SplitResponses] = {}  # What the watch has received, by split ID.
         while self._is_update_running():
-            control = self._list_control()
-            can_confirm = isinstance(comparison, BaselineComparison) and comparison.is_confirming
-            if (can_confirm and control) or (not is_alone and not control):
-                return None
-            if is_alone and self._is_dependency_down():
+            control = self._list_control() if comparison.share < 1 else ()
+            if isinstance(comparison, SplitComparison):
+                if not control:
+                    break
+                comparison.set_patience(self._choose_patience_s())
+            elif self._is_dependency_down():
                 return ""
             split = TrafficSplit(
                 id=f"{nonce}-{comparison.round}",
-                share=comparison.share,
+                share=comparison.share if control else 1.0,
                 candidate=f"{LOCALHOST}:{web.port}",
-                control=() if is_alone else control,
+                control=control,
             )
             self._service.published.set_split(split)
             self._set_wait_reason(f"checking the responses with {split.share:.0%} of the requests")
             await asyncio.sleep(POLL_S)
             await host.refresh_request_counters()
             responses = host.request_counters.get_split(self._group, split.id)
-            if isinstance(comparison, SplitComparison):
-                comparison.set_patience(self._choose_patience_s())
+            before, counted[split.id] = counted.get(split.id, NO_SPLIT_RESPONSES), responses
+            await watch.add_split(
+                responses.candidate - before.candidate, responses.control - before.control
+            )
+            if watch.failure:
+                return watch.failure
             if (verdict := comparison.update(responses, clock.now())).is_final:
                 self._service.published.set_split(None)
                 if responses == NO_SPLIT_RESPONSES and self._has_traffic:
                     self._warn("the reverse proxy reported no requests to compare; it may be old")
-                return verdict.failure and f"the new instance is worse: {verdict.failure}"
+                return verdict.failure
         raise InstanceChangedError
 
     @property
     def _has_traffic(self) -> bool:
-        recent = self._host.request_counters.get_recent(self._group, RECENT_TRAFFIC_S)
-        return recent.requests >= MIN_REQUESTS
+        history = self._host.request_counters.get_history(self._group)
+        return history.get_recent(clock.now() - RECENT_TRAFFIC_S).requests >= MIN_REQUESTS
 
     def _choose_patience_s(self) -> float:
         """Return how long to wait for enough requests to compare."""
@@ -298,14 +298,9 @@ class TrafficGate:
         ]
         return tuple(peers[:CONTROL_MAX])
 
-    def _list_serving_dependencies(self) -> list[str]:
-        """Return the bound groups and the service's own databases, if they are serving."""
-        census, spec = self._service.host.census, self._service.spec
-        groups = {*(bind.group for bind in spec.binds), *list_project_groups(spec.name)}
-        return [group for group in groups - {self._group} if census.serving_members(group)]
-
     def _is_dependency_down(self) -> bool:
-        return not set(self._dependencies) <= set(self._list_serving_dependencies())
+        self._dependencies.update(self._service.host.census, self._service.spec)
+        return self._dependencies.is_down
 
     async def _measure_counter(self) -> Increase | None:
         if not self._policy.error_counter:

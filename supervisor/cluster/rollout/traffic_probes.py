@@ -39,7 +39,7 @@ async def find_page_error(
 ) -> str:
     """Request a page as the reverse proxy would, and describe its failure or return "".
 
-    Redirects within the domain are followed, because many home pages lead to a sign-in page.
+    Redirects within its domains are followed, because many home pages lead to a sign-in page.
     If two instances share the port, a request with `is_marked` set goes to the new one.
     """
     domain = next((name for name in web.domains if "*" not in name), "")
@@ -61,8 +61,9 @@ async def find_page_error(
                 if status >= SERVER_ERROR or status == BAD_REQUEST:
                     return f"returns HTTP {status}"
                 target = urlsplit(urljoin(f"https://{domain}{path}", location))
-                if not location or target.hostname != domain:
+                if not location or target.hostname not in web.domains:
                     break
+                headers["Host"] = domain = str(target.hostname)
                 path = f"{target.path or '/'}?{target.query}".removesuffix("?")
     except TimeoutError:
         return f"does not respond within {TIMEOUT_S:g} s"

@@ -21,6 +21,7 @@ from supervisor.base.control.messages import (
     Request,
     Revision,
 )
+from supervisor.base.control.progress import TrafficSummary
 
 
 class RolloutState(StrEnum):
@@ -51,6 +52,13 @@ class MemberProgress(Struct, kw_only=True):
     is_serving: bool | None = field(name="serves")
     # "yes" if the host is reachable, and otherwise its state, such as "dead".
     reachability: str = field(name="heard")
+    reason: str = field(name="because")
+
+
+class RolloutFailure(Struct):
+    """The cause of a rollback. `host` is empty if it is a command or an alarm."""
+
+    host: str
     reason: str = field(name="because")
 
 
@@ -102,6 +110,8 @@ class RolloutStatus(Struct, kw_only=True):
     # A release in the channel that is available as an update.
     available_release: str | None = field(name="available", default=None)
     next: str | None = None  # A suggested command.
+    failure: RolloutFailure | UnsetType = UNSET
+    traffic: TrafficSummary | UnsetType = UNSET
     rows: list[MemberProgress] = []
     from_release: str | None = None
     desired_release: str | None = None

@@ -6,7 +6,7 @@ responses. Its counters restart whenever `round` changes. There are two ways to 
 - `SplitComparison` has instances of the old release serve the remaining requests at the same time.
   They are the *control*. An outage or a malicious client affects both sides alike.
 - `BaselineComparison` gives the candidate all requests, and compares its responses with those
-  before the update.
+  before the update. It leaves the errors to judge.py, which also sees those of other hosts.
 
 This module performs no I/O.
 """
@@ -17,7 +17,8 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from supervisor.model.traffic import evidence
-from supervisor.model.traffic.evidence import CLEAR_EVIDENCE, ErrorCounts
+from supervisor.model.traffic.evidence import CLEAR_EVIDENCE, SUSPICIOUS_EVIDENCE, ErrorCounts
+from supervisor.model.traffic.judge import UpdateJudge
 from supervisor.model.traffic.responses import NO_SPLIT_RESPONSES, Responses, SplitResponses
 
 
@@ -36,17 +37,13 @@ class Step(NamedTuple):
 # An error rate of 20% goes unnoticed in these 40 requests with a probability of 0.01%. A larger
 # share would need more failed requests for the same evidence.
 STEPS: Final = (Step(0.1, 0.25, 5), Step(0.25, 0.75, 35))
-# The evidence above which a comparison is extended. A single error on the candidate is enough, and
-# so is a single pending request, until it has succeeded or failed.
-SUSPICIOUS_EVIDENCE: Final = 1.7
 EXTENSION_MAX_S: Final = 60.0
 # The evidence that fails an update once the extension has run out, which happens only with little
 # traffic.
 FINAL_EVIDENCE: Final = 1_000.0
-# Without a control, errors are counted again in this period after they were first found. It begins
-# after a brief disturbance has ended, and ends after the loss of a database's host is detected.
-CONFIRMATION_FROM_S: Final = 3.0
-CONFIRMATION_S: Final = 8.0
+# The candidate's share while the judge examines the other hosts, and while it confirms errors.
+CONTROL_CHECK_SHARE: Final = 0.1
+CONFIRMATION_SHARE: Final = 0.9
 CONTROL_NAME: Final = "on the other instances"
 BASELINE_NAME: Final = "before the update"
 
@@ -130,50 +127,31 @@ class SplitComparison:
 class BaselineComparison:
     """A comparison with the responses before the update, which lasts at least `duration_s`.
 
-    Errors count only if they are found again in a second, separate round. The comparison is
-    extended while most requests are still waiting for their response.
+    It is extended while the judge needs more evidence, or most requests are still waiting for their
+    response. Other hosts get a share of the requests only to confirm errors, because many
+    applications treat requests from another host's proxy differently.
     """
 
     started_at: float
     duration_s: float
     baseline: Responses
+    judge: UpdateJudge = field(default_factory=UpdateJudge)
     checks_latency: bool = False
     round: int = 0
-    share: float = 1.0
-    _suspected_at: float | None = None
-    _is_pausing: bool = False  # Whether the current round is ignored.
 
     @property
-    def is_confirming(self) -> bool:
-        """Whether errors have been found and are being counted again."""
-        return self._suspected_at is not None
+    def share(self) -> float:
+        if not self.judge.is_confirming:
+            return 1.0
+        return CONTROL_CHECK_SHARE if self.judge.needs_control else CONFIRMATION_SHARE
 
     def update(self, responses: SplitResponses, now: float) -> TrafficVerdict:
-        """Evaluate the responses of the current round, and begin the next round if it is due."""
         candidate = responses.candidate
-        weight = evidence.measure_regression(candidate, self.baseline)
         elapsed_s = now - self.started_at
-        if self._suspected_at is not None and now - self._suspected_at < CONFIRMATION_S:
-            if self._is_pausing and now - self._suspected_at >= CONFIRMATION_FROM_S:
-                self._is_pausing = False
-                self.round += 1
-            return UNDECIDED
-        if weight >= CLEAR_EVIDENCE and self._suspected_at is not None:
-            return fail(evidence.describe_errors(candidate, self.baseline, BASELINE_NAME))
         if elapsed_s >= self.duration_s + EXTENSION_MAX_S:
             return PASSED
         is_hanging = responses.candidate_pending > max(evidence.MIN_REQUESTS, candidate.requests)
-        if weight >= CLEAR_EVIDENCE:
-            self._begin_round(suspected_at=now)
-        elif weight >= SUSPICIOUS_EVIDENCE or is_hanging:
-            pass
-        elif elapsed_s >= self.duration_s:
-            slowdown = evidence.describe_slowdown(candidate, self.baseline, BASELINE_NAME)
-            return fail(slowdown) if self.checks_latency and slowdown else PASSED
-        elif self._suspected_at is not None:
-            self._begin_round(suspected_at=None)
-        return UNDECIDED
-
-    def _begin_round(self, suspected_at: float | None) -> None:
-        self._suspected_at, self._is_pausing = suspected_at, suspected_at is not None
-        self.round += 1
+        if self.judge.is_suspicious or is_hanging or elapsed_s < self.duration_s:
+            return UNDECIDED
+        slowdown = evidence.describe_slowdown(candidate, self.baseline, BASELINE_NAME)
+        return fail(slowdown) if self.checks_latency and slowdown else PASSED

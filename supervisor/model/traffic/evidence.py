@@ -16,12 +16,17 @@ import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from supervisor.model.traffic.responses import BUCKETS, Responses
+from supervisor.model.traffic.responses import Responses
 
 # The alternatives: how many times as often the new instance fails, and the weight of each.
 ERROR_RATIOS: Final = {1000.0: 0.5, 12.0: 0.3, 2.5: 0.2}
 # The evidence that fails an update. Five errors on a side with 10% of the requests are enough.
 CLEAR_EVIDENCE: Final = 20_000.0
+# The evidence above which a comparison is extended. A single error on the candidate is enough, and
+# so is a single pending request, until it has succeeded or failed.
+SUSPICIOUS_EVIDENCE: Final = 1.7
+BROKEN_RATE: Final = 0.2  # The tests of an error rate are tuned to detect this one.
+MAIN_CLIENT_SHARE: Final = 0.25
 # A smaller increase of the error rate is not worth a rollback, however certain it is.
 ERROR_RATE_MARGIN: Final = 0.01
 MIN_REQUESTS: Final = 10  # Fewer responses are no basis for a rate or a median.
@@ -50,6 +55,13 @@ def measure_evidence(periods: Sequence[ErrorCounts]) -> float:
     return evidence
 
 
+def compare_rates(responses: Responses, rate: float, other_rate: float) -> float:
+    """Return the log-likelihood ratio of two error rates. It is positive if `rate` fits better."""
+    successes = max(0, responses.requests - responses.errors)
+    error_score = responses.errors * math.log(rate / other_rate)
+    return error_score + successes * math.log((1 - rate) / (1 - other_rate))
+
+
 def has_higher_error_rate(candidate: Responses, control: Responses) -> bool:
     return candidate.error_rate >= control.error_rate + ERROR_RATE_MARGIN
 
@@ -76,16 +88,20 @@ def describe_slowdown(candidate: Responses, control: Responses, control_name: st
 def discount_single_client(responses: Responses, earlier: Responses) -> Responses:
     """Return the responses without those of a single client that may be provoking errors.
 
-    If there are enough other clients, the one with the most errors is omitted. Otherwise, only the
-    clients that also sent requests in the `earlier` period are kept.
+    The client with the most errors is omitted, unless it had a large part of the successes in the
+    `earlier` period, as a load balancer does, or has been almost the only client.
     """
-    worst = max(range(BUCKETS), key=responses.client_errors.__getitem__)
-    others = responses.select_clients(set(range(BUCKETS)) - {worst})
-    if others.requests >= MIN_REQUESTS:
-        return others
-    return responses.select_clients(
-        bucket for bucket, count in enumerate(earlier.client_requests) if count >= MIN_REQUESTS
+    if not responses.errors:
+        return responses
+    worst = responses.client_errors.index(max(responses.client_errors))
+    requests = earlier.client_requests[worst]
+    successes = requests - earlier.client_errors[worst]
+    others = responses.without_client(worst)
+    is_main = successes >= max(
+        MIN_REQUESTS, MAIN_CLIENT_SHARE * (earlier.requests - earlier.errors)
     )
+    is_alone = max(others.requests, earlier.requests - requests) < MIN_REQUESTS <= requests
+    return responses if is_main or is_alone else others
 
 
 def measure_regression(after: Responses, before: Responses) -> float:

@@ -14,7 +14,7 @@ Older proxies write only `requests` and `errors`. This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import accumulate
 from operator import add
@@ -51,27 +51,32 @@ class Responses:
         totals = accumulate(self.latencies)
         return 1 << next(bucket for bucket, total in enumerate(totals) if total >= half)
 
+    def to_wire(self) -> dict[str, list[int]]:
+        """Encode the counts for `parse_responses`, without the latencies."""
+        return {"client_requests": [*self.client_requests], "client_errors": [*self.client_errors]}
+
     def __add__(self, other: Responses) -> Responses:
         return self._combine(other, add)
 
     def __sub__(self, earlier: Responses) -> Responses:
-        return self._combine(earlier, lambda now, before: max(0, now - before))
+        return self._combine(earlier, lambda now, before: now - before if now > before else 0)
 
     def _combine(self, other: Responses, operation: Callable[[int, int], int]) -> Responses:
+        if other == NO_RESPONSES:
+            return self
         return Responses(
             tuple(map(operation, self.client_requests, other.client_requests)),
             tuple(map(operation, self.client_errors, other.client_errors)),
             tuple(map(operation, self.latencies, other.latencies)),
         )
 
-    def select_clients(self, buckets: Iterable[int]) -> Responses:
-        """Return the counts of some client buckets. The latencies still cover all clients."""
-        selected = set(buckets)
+    def without_client(self, bucket: int) -> Responses:
+        """Return the counts without one client bucket. The latencies still cover all clients."""
 
-        def select(counts: tuple[int, ...]) -> tuple[int, ...]:
-            return tuple(count if bucket in selected else 0 for bucket, count in enumerate(counts))
+        def omit(counts: tuple[int, ...]) -> tuple[int, ...]:
+            return (*counts[:bucket], 0, *counts[bucket + 1 :])
 
-        return Responses(select(self.client_requests), select(self.client_errors), self.latencies)
+        return Responses(omit(self.client_requests), omit(self.client_errors), self.latencies)
 
 
 NO_RESPONSES: Final = Responses()
@@ -109,11 +114,11 @@ class GroupCounters:
 
 def parse_group_counters(entry: object) -> GroupCounters | None:
     """Parse a group's entry in a counter file, or return None if it is invalid."""
-    if not isinstance(entry, dict) or (total := _parse_responses(entry)) is None:
+    if not isinstance(entry, dict) or (total := parse_responses(entry)) is None:
         return None
     match entry.get("split"):
         case {"id": str(split_id), "candidate": dict(raw_candidate), "control": dict(raw_control)}:
-            candidate, control = _parse_responses(raw_candidate), _parse_responses(raw_control)
+            candidate, control = parse_responses(raw_candidate), parse_responses(raw_control)
             pending = raw_candidate.get("pending", 0), raw_control.get("pending", 0)
             if candidate is not None and control is not None and all(map(_is_count, pending)):
                 return GroupCounters(total, split_id, SplitResponses(candidate, control, *pending))
@@ -122,7 +127,9 @@ def parse_group_counters(entry: object) -> GroupCounters | None:
     return GroupCounters(total)
 
 
-def _parse_responses(entry: dict[str, object]) -> Responses | None:
+def parse_responses(entry: object) -> Responses | None:
+    if not isinstance(entry, dict):
+        return None
     # The counts of an older proxy are treated as those of a single client.
     histograms = [
         entry.get("client_requests", [entry.get("requests"), *ZEROS[1:]]),

@@ -30,6 +30,7 @@ from supervisor.monitoring.incidents.core.incidents import (
     detect_symptoms,
     find_groups_of_lost_hosts,
 )
+from supervisor.monitoring.incidents.update_symptoms import add_update_symptoms
 from supervisor.ring.reach import describe_low_reachability
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ def collect_all_symptoms(
     symptoms += iter_host_symptoms(host)
     symptoms += iter_lost_host_symptoms(host, rollout_statuses)
     symptoms += iter_halted_rollout_symptoms(observed, rollout_statuses)
-    return symptoms, unrecovered_keys
+    return add_update_symptoms(symptoms, observed, rollout_statuses), unrecovered_keys
 
 
 def iter_halted_rollout_symptoms(

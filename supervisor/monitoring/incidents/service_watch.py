@@ -1,19 +1,22 @@
 """Watch the responses and crashes of this host's services.
 
 core/service_problems.py decides what counts as a problem. Only what has happened since a service's
-last update is considered, so that a fix resolves the incident.
+last update is considered, so that a fix resolves the incident. update_symptoms.py reports the
+errors that began with an update.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.model.groups.census import GroupMember, ServiceFailure
-from supervisor.model.traffic.responses import NO_RESPONSES, Responses
+from supervisor.model.traffic.dependencies import Dependencies
+from supervisor.model.traffic.outage import OutageDetector
+from supervisor.model.traffic.responses import Responses
 from supervisor.monitoring.incidents.core import service_problems
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.core.service_problems import CRASHES_TOPIC, RESPONSES_TOPIC
@@ -21,10 +24,8 @@ from supervisor.monitoring.incidents.core.service_problems import CRASHES_TOPIC,
 if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
 
-BASELINE_S: Final = 300.0
-WATCH_S: Final = 600.0  # How long after an update new errors are attributed to it.
-OUTAGE_PERIOD_S: Final = 15.0
-REGRESSION_PERIOD_S: Final = 60.0
+# A service that gets no requests cannot show that it has recovered, so its errors expire.
+ERRORS_EXPIRE_S: Final = 900.0
 REPORT_AFTER_S: Final = 30.0
 
 
@@ -32,15 +33,17 @@ REPORT_AFTER_S: Final = 30.0
 class Observation:
     """What is known about a service since it began to serve in its current `state`.
 
-    `since` is a Unix time. `total_at_update` is the value of the response counters at that time.
-    `baseline` holds the responses before the update, and `latest` those before the last check.
+    `since` and `last_error_at` are Unix times. `total` is the value of the response counters at the
+    last check.
     """
 
     state: RolloutTarget
     since: float
-    total_at_update: Responses
-    baseline: Responses = NO_RESPONSES
-    latest: Responses = NO_RESPONSES
+    total: Responses
+    last_change: tuple[int, int] = (0, 0)  # The process, and when its state last changed.
+    last_error_at: float = 0.0
+    outage: OutageDetector = field(default_factory=OutageDetector)
+    dependencies: Dependencies = field(default_factory=Dependencies)
 
 
 class ServiceWatch:
@@ -77,8 +80,7 @@ class ServiceWatch:
         return Observation(
             state=state,
             since=clock.wall(),
-            total_at_update=self._host.request_counters.get_total(str(member.group)),
-            baseline=previous.latest if previous is not None else NO_RESPONSES,
+            total=self._host.request_counters.get_history(str(member.group)).total,
         )
 
     def _check_member(self, member: GroupMember, observation: Observation) -> Iterator[Symptom]:
@@ -88,32 +90,29 @@ class ServiceWatch:
             host.local_timeline.entries, group, observation.since, clock.wall()
         ):
             yield self._build_symptom(group, CRASHES_TOPIC, crashes, why)
-        if member.web is None or not member.serving:
-            return
-        observation.latest = host.request_counters.get_recent(group, BASELINE_S)
-        regression = service_problems.describe_regression(
-            self._get_recent(group, observation, REGRESSION_PERIOD_S),
-            observation.baseline,
-            str(observation.state),
-        )
-        if regression:
-            rollback = f"stead rollout rollback {group}"
-            yield self._build_symptom(group, RESPONSES_TOPIC, regression, rollback)
-            return
-        if clock.wall() - observation.since > WATCH_S:
-            observation.baseline = NO_RESPONSES
-        if outage := service_problems.describe_outage(
-            self._get_recent(group, observation, OUTAGE_PERIOD_S), observation.latest
-        ):
+        if member.web is not None and (failing := self._find_outage(member, observation)):
             logs = f"stead --on {host.sys.hostname} svc logs {member.group.service}"
-            yield self._build_symptom(group, RESPONSES_TOPIC, outage, logs)
+            reason = service_problems.describe_outage(failing)
+            yield self._build_symptom(group, RESPONSES_TOPIC, reason, logs)
 
-    def _get_recent(self, group: str, observation: Observation, period_s: float) -> Responses:
-        """Return the responses of the last `period_s`, but none from before the update."""
-        counters = self._host.request_counters
-        since_update = counters.get_total(group) - observation.total_at_update
-        recent = counters.get_recent(group, period_s)
-        return recent if recent.requests < since_update.requests else since_update
+    def _find_outage(self, member: GroupMember, observation: Observation) -> Responses | None:
+        """Count the responses since the last check, and return those of the current outage."""
+        host, dependencies = self._host, observation.dependencies
+        history = host.request_counters.get_history(str(member.group))
+        added, observation.total = history.total - observation.total, history.total
+        was_down = dependencies.is_down
+        dependencies.update(host.census, host.services[member.group.service].spec)
+        # Errors from before a repair say nothing about the service as it is now.
+        change = (member.instance_id, member.state_changed_at)
+        has_changed, observation.last_change = change != observation.last_change, change
+        if not member.serving or has_changed or (was_down and not dependencies.is_down):
+            observation.outage = OutageDetector()
+            return None
+        observation.outage.update(added, history.window)
+        if added.errors:
+            observation.last_error_at = clock.wall()
+        has_expired = clock.wall() - observation.last_error_at > ERRORS_EXPIRE_S
+        return None if has_expired else observation.outage.failing
 
     def _build_symptom(self, group: str, topic: str, reason: str, next_step: str) -> Symptom:
         return Symptom(

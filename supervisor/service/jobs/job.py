@@ -342,7 +342,7 @@ class Job:
         if outcome not in (JobOutcome.OK, JobOutcome.STOPPED):
             text = self._service.secrets.redact(f"job run finished ({outcome}): {reason}")
             group = str(self._service.spec.service_group)
-            code = EntryCode.OUT_OF_MEMORY if out_of_memory else EntryCode.INFO
+            code = EntryCode.OUT_OF_MEMORY if out_of_memory else EntryCode.JOB_RUN
             self._host.local_timeline.record(
                 clock.wall(), EntryKind.CRASH, text, group=group, code=code
             )

@@ -50,8 +50,8 @@ def load(lab, hosts, rate):
     for host in hosts:
         command = [
             *("curl", "-s", "--noproxy", "*", "--cacert", lab.folder / "root.pem"),
-            *("--resolve", f"{DOMAIN}:443:{lab.address(host)}", "--rate", f"{rate}/s"),
-            *("-w", "%{stderr}%{http_code}\n", f"https://{DOMAIN}/cart?[1-{rate * 400}]"),
+            *("--resolve", f"{DOMAIN}:443:{lab.address(host)}", "--rate", f"{rate * 60:.0f}/m"),
+            *("-w", "%{stderr}%{http_code}\n", f"https://{DOMAIN}/cart?[1-{rate * 900:.0f}]"),
         ]
         log = (lab.folder / f"{host}.codes").open("w+")
         client = subprocess.Popen([*lab.inside, *command], stdout=subprocess.DEVNULL, stderr=log)

@@ -108,6 +108,7 @@ from supervisor.cluster.rollout.core.steps import (
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.spec.update_policy import Policy
+from supervisor.model.traffic.tally import Tally
 
 REBOOT_WAIT_S: Final = 600.0  # How long a rollout waits for a host that was shut down cleanly.
 ROLLBACK_BLOCKERS_SHOWN: Final = 3  # The number of members named in a reason for waiting.
@@ -215,6 +216,7 @@ class MemberInputs:
     warmed_s: float = 0.0
     held_s: float = 0.0
     traffic_wait: str = ""
+    traffic: Tally | None = None
     lacks_baseline: bool = False
     is_checking_traffic: bool = False
     passed_checks: int | None = None

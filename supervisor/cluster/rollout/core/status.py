@@ -15,7 +15,7 @@ from typing import Final
 from msgspec import structs
 
 from steadlib.cli.duration import describe_duration
-from supervisor.base.control.progress import RolloutEvent
+from supervisor.base.control.progress import RolloutEvent, TrafficSummary
 from supervisor.cluster.rollout.core.decide import (
     MemberInputs,
     describe_capacity_shortage,
@@ -23,6 +23,7 @@ from supervisor.cluster.rollout.core.decide import (
     find_turn_blocker,
 )
 from supervisor.cluster.rollout.core.document import (
+    ROLLBACK_MODES,
     Mode,
     Result,
     Rollout,
@@ -44,7 +45,15 @@ from supervisor.cluster.rollout.core.steps import (
 )
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.model.messages.deploy import HostOutcome, MemberProgress, PastRollout, RolloutState
+from supervisor.model.messages.deploy import (
+    HostOutcome,
+    MemberProgress,
+    PastRollout,
+    RolloutFailure,
+    RolloutState,
+)
+from supervisor.model.spec.update_policy import TrafficCheck
+from supervisor.model.verdict import Level
 
 EXAMPLES_MAX: Final = 3  # The number of hosts or reasons that a summary lists.
 # How long a member must be unreachable before it is shown as blocking the rollout.
@@ -108,6 +117,7 @@ def build_event(rollout: Rollout, view: View, situation: RolloutSituation) -> Ro
         updating=dict(updating[:UPDATING_NAMES_MAX]),
         finished=sum(is_finished(entry) for entry in rollout.roster),
         total=len(rollout.roster),
+        traffic=summarize_traffic(rollout, view),
     )
     blocker = next(
         (entry for entry in rollout.roster if entry.name == situation.blocking_host), None
@@ -128,6 +138,47 @@ def build_event(rollout: Rollout, view: View, situation: RolloutSituation) -> Ro
         reason=report.reason,
         in_health_check=report.in_health_check_period,
     )
+
+
+def summarize_traffic(rollout: Rollout, view: View) -> TrafficSummary | None:
+    """Add up the members' responses, or return None if there is nothing to say about them."""
+    tallies = {
+        member: report.traffic
+        for member, report in view.reports.items()
+        if report.traffic is not None and rollout.is_same_attempt(report)
+    }
+    # Each member judges the responses of all, but an unreachable one cannot revise its verdict.
+    levels = {
+        tally.level
+        for member, tally in tallies.items()
+        if view.health.get(member, MemberHealth.DEAD) <= MemberHealth.SUSPECT
+    }
+    if not levels or rollout.mode in ROLLBACK_MODES or rollout.base_never_served:
+        return None
+    level = next((level for level in (Level.FAILED, Level.PASSED) if level in levels), None)
+    is_checked = rollout.policy.traffic_check is not TrafficCheck.OFF
+    is_in_effect = rollout.result in (Result.OPEN, Result.DONE)
+    if level is not Level.FAILED and not (is_checked and is_in_effect):
+        return None
+    old = [side for tally in tallies.values() for side in (tally.baseline, tally.control)]
+    return TrafficSummary(
+        level=str(level or Level.UNVERIFIED),
+        requests=sum(tally.candidate.requests for tally in tallies.values()),
+        errors=sum(tally.candidate.errors for tally in tallies.values()),
+        old_requests=sum(side.requests for side in old),
+        old_errors=sum(side.errors for side in old),
+    )
+
+
+def find_failure(rollout: Rollout, view: View) -> RolloutFailure | None:
+    """Return the command, alarm or first failed member that counts against a rollout."""
+    if reason := rollout.forced_rollback_reason or rollout.alarm_reason:
+        return RolloutFailure("", reason)
+    for entry in rollout.roster:
+        report = view.reports.get(entry.id)
+        if report is not None and report.failed and rollout.is_same_attempt(report):
+            return RolloutFailure(entry.name, report.reason)
+    return None
 
 
 def _describe_result(rollout: Rollout) -> str:

@@ -4,7 +4,7 @@ A rollout moves each member from the base (the last good state) to the target. A
 called its turn. The report is a ring record with this key and these fields:
     member/<id>/change/<service.group>
         {mark, change, attempt, step, at, serving, failed, because, began, inherited, bad,
-         initialized, never_served, base_failing, proving}
+         initialized, never_served, base_failing, proving, traffic}
 
 Some keys keep older words: "mark" is the revision ID, "change" the rollout ID, "at" the running
 state, "because" the reason, "bad" a failure from an earlier rollout, and "proving" is true during
@@ -35,6 +35,7 @@ from steadlib.wire import decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
+from supervisor.model.traffic.tally import Tally
 
 
 class RevisionId(NamedTuple):
@@ -131,6 +132,7 @@ class MemberReport:
     never_served: bool = False
     fails_with_base: bool = False
     in_health_check_period: bool = False  # Whether only the health-check period remains.
+    traffic: Tally | None = None  # The responses that this host's reverse proxy has counted.
 
     @property
     def is_settled(self) -> bool:
@@ -165,6 +167,8 @@ class MemberReport:
             encoded["base_failing"] = True
         if self.in_health_check_period:
             encoded["proving"] = True
+        if self.traffic is not None:
+            encoded["traffic"] = self.traffic.to_wire()
         return encode(encoded)
 
     @classmethod
@@ -212,6 +216,7 @@ class MemberReport:
             initialized=fields.get("initialized") is True,
             never_served=fields.get("never_served") is True,
             fails_with_base=fields.get("base_failing") is True,
+            traffic=Tally.from_wire(fields.get("traffic")),
             # Older versions do not write this key, so it is inferred from their reason.
             in_health_check_period=fields.get("proving", legacy_text.is_health_check_period(reason))
             is True,

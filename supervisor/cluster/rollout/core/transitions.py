@@ -86,6 +86,7 @@ def apply_decision(
         running_state=state.classify(me.running_state),
         serving=me.carries_load,
         in_health_check_period=False,
+        traffic=me.traffic,
         fails_with_base=step is not RolloutStep.DONE and fails_with_base(state, me),
     )
     if decision.action is RolloutAction.BEGIN:
@@ -146,6 +147,7 @@ def _keep_progress(report: MemberReport, previous: MemberReport) -> MemberReport
         turn_began_at=previous.turn_began_at,
         is_failure_inherited=previous.is_failure_inherited,
         earlier_failure=previous.earlier_failure,
+        traffic=previous.traffic,
     )
 
 
@@ -233,6 +235,7 @@ def refresh_report(
         serving=me.carries_load,
         reason=reason,
         initialized=initialized,
+        traffic=me.traffic,
     )
     return replace(local_state, report=report)
 

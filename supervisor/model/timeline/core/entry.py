@@ -40,6 +40,7 @@ class EntryCode(StrEnum):
     INFO = "info"
     PROBLEM = "problem"  # Every crash is a problem, whatever its code.
     OUT_OF_MEMORY = "oom"
+    JOB_RUN = "job"  # The crash is a failed run of a job.
     RESTART = "restart"
     SUPERVISOR_START = "boot"
 

@@ -8,33 +8,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from supervisor.model.timeline.core.entry import Entry, EntryKind
-from supervisor.model.traffic import evidence
+from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind
 from supervisor.model.traffic.responses import Responses
 
 RESPONSES_TOPIC: Final = "responses"
+RELEASE_TOPIC: Final = "release"  # The errors began with the latest update.
+TRAFFIC_TOPIC: Final = "traffic"  # The latest update has handled too few requests.
 CRASHES_TOPIC: Final = "crashes"
-OUTAGE_ERROR_RATE: Final = 0.5
 CRASH_PERIOD_S: Final = 300.0
 REPEATED_CRASHES: Final = 2  # A single crash is a restart like any other.
 
 
-def describe_outage(recent: Responses, earlier: Responses) -> str:
-    """Describe the recent responses if most of them have failed, or else return ""."""
-    counted = evidence.discount_single_client(recent, earlier)
-    if counted.requests < evidence.MIN_REQUESTS or counted.error_rate < OUTAGE_ERROR_RATE:
-        return ""
-    return f"{_format_rate(recent)} of the requests fail"
-
-
-def describe_regression(recent: Responses, baseline: Responses, update: str) -> str:
-    """Describe the recent responses if they are clearly worse than before an update."""
-    if evidence.measure_regression(recent, baseline) < evidence.CLEAR_EVIDENCE:
-        return ""
-    return (
-        f"{_format_rate(recent)} of the requests fail since the update to {update}, compared with "
-        f"{_format_rate(baseline)} before"
-    )
+def describe_outage(failing: Responses) -> str:
+    return f"{_format_rate(failing)} of the requests fail"
 
 
 def _format_rate(responses: Responses) -> str:
@@ -51,6 +37,7 @@ def describe_crashes(entries: Sequence[Entry], group: str, since: float, now: fl
         entry
         for entry in entries
         if (entry.kind, entry.group, entry.rollout) == (EntryKind.CRASH, group, "")
+        and entry.code != EntryCode.JOB_RUN
         and entry.at >= max(since, now - CRASH_PERIOD_S)
     ]
     if len(crashes) < REPEATED_CRASHES:

@@ -20,7 +20,11 @@ from supervisor.model.projects.record import Record
 from supervisor.model.projects.services import WEB_SERVER, list_possible_services
 from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
-from supervisor.monitoring.incidents.core.service_problems import CRASHES_TOPIC, RESPONSES_TOPIC
+from supervisor.monitoring.incidents.core.service_problems import (
+    CRASHES_TOPIC,
+    RELEASE_TOPIC,
+    RESPONSES_TOPIC,
+)
 
 RETURNED_TOPIC: Final = "returned host"
 ACCESS_TOPIC: Final = "access restriction"
@@ -105,7 +109,7 @@ def link_causes(symptoms: Sequence[Symptom], projects: Iterable[ProjectView]) ->
         for symptom, check in (pair for pair in pairs if pair[1].result is Level.FAILED):
             remedies.setdefault(symptom, {})[check.remedy] = None
             # The traffic check has ruled out other causes already.
-            should_wait = check.kind in WAITING_KINDS and symptom.topic != "release"
+            should_wait = check.kind in WAITING_KINDS and symptom.topic != RELEASE_TOPIC
             linked[symptom] = replace(
                 linked[symptom],
                 next_step="; and ".join(remedies[symptom]),

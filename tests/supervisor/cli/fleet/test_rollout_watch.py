@@ -1,12 +1,22 @@
-"""The live view survives a restart of the supervisor, but not its end."""
+"""The live view states each fact once, and survives a restart of the supervisor."""
 
 from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec import convert
+from rich.console import Console
 
 from steadlib.errors import UnavailableError
-from supervisor.cli.fleet.rollout_watch import OUTAGE_S, REFRESH_S, add_retries
+from supervisor.cli.fleet.rollout_watch import (
+    OUTAGE_S,
+    REFRESH_S,
+    EventLog,
+    add_retries,
+    render_rollout,
+)
+from supervisor.model.messages.deploy import RolloutStatus
+from tests.sim.fleet_traffic import visited_site
 
 
 def failing(times: int) -> Callable[[], dict[str, Any]]:
@@ -31,3 +41,25 @@ def test_a_missing_supervisor_is_an_error_in_the_end() -> None:
     with pytest.raises(UnavailableError):
         add_retries(failing(10_000), sleep=slept.append)()
     assert sum(slept) == OUTAGE_S
+
+
+@pytest.mark.simulation
+def test_failed_requests_are_shown_early_and_the_cause_of_a_rollback_once(tmp_path) -> None:
+    log, lines, statuses = EventLog(), [], []
+    with visited_site(tmp_path, rate=12, hosts=3) as site:
+        site.error_rates = {site.new: 0.3}
+        site.deploy()
+        while not statuses or statuses[-1].is_unfinished:
+            site.wait(REFRESH_S)
+            statuses.append(convert(site.ask("deploy status"), RolloutStatus))
+            lines += log.describe_changes(statuses[-1])
+    print(*lines, sep="\n")
+    first = next(status for status in statuses if status.traffic and status.traffic.errors)
+    assert not first.failure
+    assert first.traffic.describe_counts() in lines
+    reason = statuses[-1].failure.reason
+    assert "\n".join(lines).count(reason) == 1
+    for status in (status for status in statuses if status.failure):
+        with (console := Console(width=500)).capture() as screen:
+            console.print(render_rollout(status))
+        assert screen.get().count(reason) == 1

@@ -209,7 +209,7 @@ def test_without_the_check_a_regression_is_an_incident_until_the_rollback(tmp_pa
         assert deploy(host) == "done"
         host.wait(75)
         (incident,) = host.ask("incident list")["incidents"]
-        assert (incident["event"], incident["topic"]) == ("degraded", "responses")
+        assert (incident["event"], incident["topic"]) == ("degraded", "release")
         assert WEB_2 in incident["because"]
         host.ask("deploy rollback", group=GROUP)
         await_result(host)

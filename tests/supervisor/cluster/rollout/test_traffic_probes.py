@@ -36,12 +36,21 @@ async def serve(*responses):
         ([f"{OK}Content-Length: 99\r\n\r\npage"], True),
         (["HTTP/1.1 302 Go\r\nLocation: /login\r\n\r\n", "HTTP/1.1 500 No\r\n\r\n"], True),
         (["HTTP/1.1 302 Go\r\nLocation: https://other.test/\r\n\r\n"], False),
+        (["HTTP/1.1 302 Go\r\nLocation: //id.test/\r\n\r\n", "HTTP/1.1 500 No\r\n\r\n"], True),
     ],
-    ids=["works", "missing", "rejects the domain", "truncated", "fails after a redirect", "leaves"],
+    ids=[
+        "works",
+        "missing",
+        "rejects the domain",
+        "truncated",
+        "fails after a redirect",
+        "leaves",
+        "fails on its second domain",
+    ],
 )
 async def test_a_page_fails_if_users_would_get_an_error(responses, fails):
     async with serve(*responses) as port:
-        web = WebTable(domains=("shop.test",), paths=("/",), port=port)
+        web = WebTable(domains=("shop.test", "id.test"), paths=("/",), port=port)
         assert bool(await traffic_probes.find_page_error(f"127.0.0.1:{port}", web, "/")) is fails
 
 

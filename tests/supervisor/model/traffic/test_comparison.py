@@ -132,7 +132,7 @@ def test_another_kind_of_page_is_not_taken_for_metrics(text, is_valid):
 def test_hanging_requests_extend_a_comparison_without_a_control():
     comparison = BaselineComparison(started_at=0, duration_s=3, baseline=from_one_client(500))
     assert not comparison.update(SplitResponses(candidate_pending=50), 10).is_final
-    assert finish(comparison, SplitResponses(from_one_client(50, 50)))[1].failure
+    assert comparison.update(SplitResponses(from_one_client(50)), 11).is_final
 
 
 @pytest.mark.parametrize("text", ["name", "name@0", "name@99999", "name@example.org:80", 5])

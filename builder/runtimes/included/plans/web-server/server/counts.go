@@ -20,7 +20,7 @@ import (
 
 const (
 	countsInterval = 5 * time.Second
-	splitInterval  = 100 * time.Millisecond // while a rollout is waiting for the counts
+	urgentInterval = 100 * time.Millisecond // while a rollout is waiting, or requests fail
 	// after an instance exits; the supervisor reads every minute
 	countsRetention = 10 * time.Minute
 	longPollMemory  = 10 * time.Minute
@@ -36,7 +36,7 @@ const (
 type counts struct {
 	groups       sync.Map // by name: *groupCounts
 	changed      atomic.Bool
-	splitChanged atomic.Bool
+	urgentChange atomic.Bool
 	writing      sync.Mutex
 }
 
@@ -134,8 +134,8 @@ func (c *counts) startWriting(directory string) {
 	file := filepath.Join(directory, fmt.Sprintf("%d-%d.json", time.Now().Unix(), os.Getpid()))
 	caddy.OnExit(func(context.Context) { c.write(file) })
 	go func() {
-		for written := time.Now(); ; time.Sleep(splitInterval) {
-			if c.splitChanged.Swap(false) {
+		for written := time.Now(); ; time.Sleep(urgentInterval) {
+			if c.urgentChange.Swap(false) {
 				c.changed.Store(true)
 			} else if time.Since(written) < countsInterval {
 				continue
@@ -223,4 +223,7 @@ func (w *countingWriter) record(status int) {
 	}
 	w.group.total.add(w.client, waited, isError)
 	w.all.changed.Store(true)
+	if isError {
+		w.all.urgentChange.Store(true)
+	}
 }

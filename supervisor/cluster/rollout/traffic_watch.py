@@ -1,0 +1,224 @@
+"""Count a member's responses for a rollout, and judge them together with those of the others.
+
+A watch begins when the member learns of the rollout, and outlasts the rollout until the update has
+handled enough requests. Its tally is published and stored in the member's report. During the
+member's turn, the counts come from traffic_gate.py, which can tell the instances apart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from supervisor.base import clock
+from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Result, Rollout
+from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS, MemberReport, RunningState
+from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.web_table import choose_web_port
+from supervisor.model.traffic import evidence
+from supervisor.model.traffic.dependencies import Dependencies
+from supervisor.model.traffic.judge import UpdateJudge
+from supervisor.model.traffic.responses import Responses
+from supervisor.model.traffic.tally import Tally, pool
+from supervisor.model.verdict import Level
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from supervisor.cluster.rollout.observed import ObservedRollouts
+    from supervisor.service.host import HostResources
+    from supervisor.service.instance import Service
+
+POLL_S: Final = 0.5
+IDLE_POLL_S: Final = 5.0  # This applies after WATCH_S.
+# New errors are attributed to an update for at least this long and for this many requests.
+WATCH_S: Final = 600.0
+WATCH_REQUESTS: Final = 100
+REPORTS_PER_S: Final = 6.0  # The limit for a whole group, because every host reads every report.
+PASSED_SLOWDOWN: Final = 20  # The counts of an update that has passed are published less often.
+LAG_S: Final = 1.0  # The time in which a published error reaches another host's judge.
+CONNECT_TIMEOUT_S: Final = 1.0
+HOST_LOSS_S: Final = 20.0  # The ring detects a lost host within this time.
+RECONNECT_S: Final = 15.0  # How long a service may keep failing after its database has returned.
+
+
+async def accepts_connections(member: GroupMember) -> bool:
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            port = choose_web_port(member.exports)
+            _, writer = await asyncio.open_connection(member.sys.ip, port)
+    except OSError:
+        return False
+    writer.close()
+    return True
+
+
+class TrafficWatch:
+    """One member's watch over one attempt of a rollout.
+
+    `published` is the tally for the member's report. It is None on a host without a reverse proxy.
+    `failure` is set while the update fails clearly more requests than its base.
+    """
+
+    def __init__(
+        self,
+        host: HostResources,
+        service: Service,
+        observed: ObservedRollouts,
+        get_report: Callable[[], MemberReport],
+    ) -> None:
+        self._host, self.service, self._observed = host, service, observed
+        self._get_report = get_report
+        self._group = service.spec.service_group
+        self._history = host.request_counters.get_history(str(self._group))
+        self.published = get_report().traffic
+        self.tally = self.published or Tally()
+        self.judge = UpdateJudge()
+        self.failure = ""
+        self._dependencies = Dependencies()
+        self._has_passed_gate = False
+        self._next_report_at = self._excused_until = 0.0
+        self._blamed_at: float | None = None  # When the judge's failure takes effect.
+        self._lock = asyncio.Lock()
+        self._task = service.error_boundary.spawn(self._run, "traffic watch")
+
+    def close(self) -> None:
+        self._task.cancel()
+
+    async def add_split(self, candidate: Responses, control: Responses) -> None:
+        """Count and judge further responses from the member's turn."""
+        self.tally = replace(
+            self.tally,
+            candidate=self.tally.candidate + candidate,
+            control=self.tally.control + control,
+        )
+        await self._evaluate()
+
+    def end_split(self) -> None:
+        """Publish the counts of the member's turn, and resume counting all of its responses."""
+        self._has_passed_gate = True
+        if self.published is not None:
+            self._publish()
+
+    async def _run(self) -> None:
+        await self._host.refresh_request_counters()
+        if self.published is None:
+            if not self._host.request_counters.has_proxy:
+                return
+            self.tally = replace(self.tally, baseline=self._history.choose_baseline(clock.now()))
+            self._publish()
+        started_at = clock.now()
+        while (rollout := self._get_rollout()) is not None and not self._is_over(rollout):
+            total, state = self._history.total, self._find_serving_state()
+            await asyncio.sleep(IDLE_POLL_S if _has_watch_time_passed(rollout) else POLL_S)
+            await self._host.refresh_request_counters()
+            added = self._history.total - total
+            if state is self._find_serving_state() is RunningState.TARGET:
+                self.tally = replace(self.tally, candidate=self.tally.candidate + added)
+            elif state is self._find_serving_state() is RunningState.BASE:
+                self.tally = replace(self.tally, control=self.tally.control + added)
+            await self._evaluate()
+        if rollout is not None and rollout.result is Result.ROLLED_BACK:
+            self._history.discard_since(started_at)
+        self.tally = replace(self.tally, is_final=True)
+        self._publish()
+
+    def _get_rollout(self) -> Rollout | None:
+        rollout = self._observed.get_rollout(self._group)
+        return rollout if rollout and rollout.is_same_attempt(self._get_report()) else None
+
+    def _is_over(self, rollout: Rollout) -> bool:
+        if rollout.mode in ROLLBACK_MODES or rollout.result not in (Result.OPEN, Result.DONE):
+            return True
+        if not _has_watch_time_passed(rollout) or self.tally.level is not Level.PASSED:
+            return False
+        return self._pool(self._list_peers(rollout)).candidate.requests >= WATCH_REQUESTS
+
+    def _find_serving_state(self) -> RunningState:
+        """Return the state that handles all of this host's requests, or OTHER if none does."""
+        report, service = self._get_report(), self.service
+        is_mixed = report.step in ACTIVE_STEPS and (
+            not self._has_passed_gate
+            or report.running_state is not RunningState.TARGET
+            or service.overlap.serving_old_run is not None
+        )
+        return report.running_state if service.serving and not is_mixed else RunningState.OTHER
+
+    def _list_peers(self, rollout: Rollout) -> list[MemberReport]:
+        return [
+            report
+            for member, report in self._observed.view(self._group).reports.items()
+            if member != self._observed.own_member_id and rollout.is_same_attempt(report)
+        ]
+
+    def _pool(self, peers: list[MemberReport]) -> Tally:
+        return pool([self.tally, *(peer.traffic for peer in peers if peer.traffic is not None)])
+
+    async def _evaluate(self) -> None:
+        async with self._lock:
+            if (rollout := self._get_rollout()) is None:
+                return
+            interval_s = max(POLL_S, len(rollout.roster) / REPORTS_PER_S)
+            pooled = self._update_judge(rollout, interval_s)
+            level = await self._rule_out_lost_hosts(self.judge.level)
+            self.failure = ""
+            if level is Level.FAILED:
+                self.failure = evidence.describe_errors(
+                    pooled.candidate, pooled.baseline + pooled.control, "before the update"
+                )
+            has_new_level, self.tally = level != self.tally.level, replace(self.tally, level=level)
+            if has_new_level or clock.now() >= self._next_report_at:
+                is_settled = not rollout.open and level is not Level.UNVERIFIED
+                slowdown = PASSED_SLOWDOWN if is_settled else 1
+                self._next_report_at = clock.now() + interval_s * slowdown
+                self._publish()
+
+    def _update_judge(self, rollout: Rollout, interval_s: float) -> Tally:
+        """Pass the responses of all hosts to the judge, and return them."""
+        service, now = self.service, clock.now()
+        peers = self._list_peers(rollout)
+        pooled = self._pool(peers)
+        self._dependencies.update(service.host.census, service.spec)
+        if self._dependencies.is_down:
+            self._excused_until = now + RECONNECT_S
+        if now < self._excused_until:
+            self.judge.excuse(pooled)
+            return pooled
+        has_control = service.overlap.serving_old_run is not None or any(
+            report.running_state is RunningState.BASE and report.serving
+            for report in (self._get_report(), *peers)
+        )
+        is_local = pooled.candidate.requests == self.tally.candidate.requests
+        self.judge.update(
+            pooled,
+            now,
+            can_roll_back=rollout.open,
+            has_control=rollout.open and has_control,
+            lag_s=0.0 if is_local else LAG_S + interval_s,
+        )
+        return pooled
+
+    async def _rule_out_lost_hosts(self, level: Level) -> Level:
+        """Delay a failure while the ring may have yet to notice that a dependency is lost."""
+        if level is not Level.FAILED:
+            self._blamed_at = None
+            return level
+        if self._blamed_at is None:
+            remote = [
+                member
+                for member in self._dependencies.serving
+                if member.sys.member_id != self._host.sys.member_id
+            ]
+            are_reachable = all(await asyncio.gather(*map(accepts_connections, remote)))
+            self._blamed_at = clock.now() + (0.0 if are_reachable else HOST_LOSS_S)
+        return level if clock.now() >= self._blamed_at else Level.UNVERIFIED
+
+    def _publish(self) -> None:
+        if self.published != self.tally:
+            self.published = self.tally
+            self._host.rollout_wakeup.set()
+
+
+def _has_watch_time_passed(rollout: Rollout) -> bool:
+    return not rollout.open and clock.wall() - rollout.ended_at >= WATCH_S

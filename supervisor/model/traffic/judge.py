@@ -1,0 +1,171 @@
+"""Decide from the responses of all hosts whether an update fails more requests than its base.
+
+The same judge runs from the start of a rollout until after its end, so no evidence is lost between
+hosts or phases. A failure takes two steps:
+
+1. The update is *suspected* when its error rate is probably higher than that of the old release.
+2. After a pause, in which a brief disturbance ends, a sequential test on new requests confirms or
+   dismisses the suspicion. It is also dismissed if the old instances have begun to fail too.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+from typing import Final
+
+from supervisor.model.traffic import evidence
+from supervisor.model.traffic.evidence import BROKEN_RATE, SUSPICIOUS_EVIDENCE
+from supervisor.model.traffic.outage import Recovery
+from supervisor.model.traffic.responses import Responses
+from supervisor.model.traffic.tally import Tally
+from supervisor.model.verdict import Level
+
+# An error rate of 20% goes unnoticed in this many requests with a probability of 0.01%.
+ENOUGH_REQUESTS: Final = 40
+PROBABLE_EVIDENCE: Final = 50.0
+# A short baseline never yields that evidence. This many errors are then suspected if their rate is
+# high, and a multiple of the earlier one.
+SUSPECTED_ERRORS: Final = 4
+HIGH_RATE: Final = 0.1
+HIGH_RATIO: Final = 3
+# The log-likelihood ratios that end the second step. A report needs less than a rollback.
+CONFIRMING_SCORE: Final = math.log(1000)
+REPORTING_SCORE: Final = math.log(300)
+PAUSE_S: Final = 2.5
+PAUSE_WITH_CONTROL_S: Final = 1.2  # The control reveals a longer disturbance.
+CONTROL_REQUESTS: Final = 15  # An outage that fails 20% of the requests shows in 96% of such sets.
+CONTROL_WAIT_S: Final = 20.0  # The hosts with the old release may get no requests.
+NORMAL_RATE_RANGE: Final = (0.001, 0.85)  # The lower bound keeps one error from confirming.
+# For a report, but not for a rollback, a shorter baseline is padded with successful requests.
+ASSUMED_REQUESTS: Final = 100
+
+
+@dataclass(slots=True)
+class Suspicion:
+    """Errors that await confirmation. The counters are those at its start and after the pause."""
+
+    since: float
+    excess_rate: float
+    reference: Responses
+    control: Responses
+    candidate: Responses | None = None
+
+    def measure_score(self, responses: Responses, normal_rate: float) -> float:
+        """Return how much better the suspected error rate fits than the normal one."""
+        excess_rate = max(self.excess_rate, normal_rate, evidence.ERROR_RATE_MARGIN)
+        broken_rate = normal_rate + min(excess_rate, BROKEN_RATE * (1 - normal_rate))
+        return evidence.compare_rates(responses, broken_rate, normal_rate)
+
+
+class UpdateJudge:
+    """The verdict on one update.
+
+    `is_suspicious` means that there are errors that need more evidence, and `needs_control` that
+    requests should go to the old instances for now.
+    """
+
+    def __init__(self) -> None:
+        self.is_suspicious = self.needs_control = False
+        self._has_passed = False
+        self._latest = Tally()
+        self._excused = Tally()  # The responses that no longer count.
+        self._shared_outage: Responses | None = None  # The control's responses, if it fails too.
+        self._suspicion: Suspicion | None = None
+        self._recovery: Recovery | None = None
+
+    @property
+    def level(self) -> Level:
+        if self._recovery is not None:
+            return Level.FAILED
+        return Level.PASSED if self._has_passed and not self.is_confirming else Level.UNVERIFIED
+
+    @property
+    def is_confirming(self) -> bool:
+        return self._suspicion is not None
+
+    def excuse(self, tally: Tally) -> None:
+        """Disregard the responses so far, because the update has not caused their errors."""
+        if tally.control.errors == self._excused.control.errors:
+            tally = replace(tally, control=self._excused.control)  # It remains a valid reference.
+        self._excused = tally
+        self._suspicion = self._recovery = None
+        self.is_suspicious = self.needs_control = False
+
+    def update(
+        self, tally: Tally, now: float, *, can_roll_back: bool, has_control: bool, lag_s: float
+    ) -> None:
+        """Judge the pooled tally, in which other hosts' errors appear up to `lag_s` late."""
+        previous, self._latest = self._latest, tally
+        if self._recovery is not None:
+            if self._recovery.update(tally.candidate - previous.candidate):
+                self.excuse(tally)
+            return
+        if self._suspicion is None and tally != previous:
+            self._look_for_errors(tally, now)
+        if (suspicion := self._suspicion) is None:
+            return
+        pause_s = lag_s + (PAUSE_WITH_CONTROL_S if has_control else PAUSE_S)
+        if suspicion.candidate is None and now - suspicion.since >= pause_s:
+            suspicion.candidate = tally.candidate
+        control = tally.control - suspicion.control
+        lacks_control = (
+            control.requests < CONTROL_REQUESTS and now - suspicion.since < CONTROL_WAIT_S
+        )
+        self.needs_control = has_control and (suspicion.candidate is None or lacks_control)
+        if suspicion.candidate is not None:
+            candidate = tally.candidate - suspicion.candidate
+            self._confirm(suspicion, candidate, control, can_roll_back=can_roll_back)
+
+    def _look_for_errors(self, tally: Tally, now: float) -> None:
+        candidate = tally.candidate - self._excused.candidate
+        reference = self._shared_outage or tally.baseline + (tally.control - self._excused.control)
+        weight = evidence.measure_regression(candidate, reference)
+        counted = evidence.discount_single_client(candidate, reference + candidate)
+        is_high = counted.error_rate >= max(HIGH_RATE, HIGH_RATIO * reference.error_rate)
+        self.is_suspicious = is_high or weight >= SUSPICIOUS_EVIDENCE
+        if weight >= PROBABLE_EVIDENCE or (is_high and counted.errors >= SUSPECTED_ERRORS):
+            excess_rate = candidate.error_rate - reference.error_rate
+            self._suspicion = Suspicion(now, excess_rate, reference, tally.control)
+        elif candidate.requests >= ENOUGH_REQUESTS and not self.is_suspicious:
+            self._has_passed = True
+
+    def _confirm(
+        self, suspicion: Suspicion, candidate: Responses, control: Responses, *, can_roll_back: bool
+    ) -> None:
+        reference = suspicion.reference
+        # A client that only ever gets errors cannot cause a rollback.
+        known = reference if can_roll_back else reference + self._latest.candidate
+        counted = evidence.discount_single_client(candidate, known)
+        normal_rate = estimate_normal_rate(reference, ASSUMED_REQUESTS)
+        score = suspicion.measure_score(counted, normal_rate)
+        is_confirmed = score >= REPORTING_SCORE
+        if can_roll_back:
+            highest_rate = estimate_normal_rate(
+                reference if control.errors else reference + control
+            )
+            is_confirmed = suspicion.measure_score(counted, highest_rate) >= CONFIRMING_SCORE
+        if score <= -CONFIRMING_SCORE:
+            self.excuse(self._latest)
+        elif not is_confirmed or self.needs_control:
+            return
+        elif evidence.measure_regression(control, reference) >= PROBABLE_EVIDENCE:
+            self._shared_outage = control
+            self.excuse(self._latest)
+        elif not has_control_errors(control, candidate, reference):
+            self._recovery = Recovery(candidate, normal_rate)
+
+
+def has_control_errors(control: Responses, candidate: Responses, reference: Responses) -> bool:
+    """Return whether the control's error rate is closer to the candidate's than to the usual."""
+    return 2 * control.error_rate > candidate.error_rate + reference.error_rate
+
+
+def estimate_normal_rate(reference: Responses, min_requests: int = 1) -> float:
+    """Return an upper estimate of the old release's error rate, which few requests make high."""
+    errors = reference.errors + 1.5 * math.sqrt(reference.errors) + 2
+    lowest, highest = NORMAL_RATE_RANGE
+    rate = max(lowest, reference.error_rate, errors / max(min_requests, reference.requests))
+    return min(rate, highest)

@@ -1,0 +1,136 @@
+"""The responses of all hosts decide about an update, during its rollout and afterwards."""
+
+import pytest
+
+from supervisor.cluster.rollout.member import LocalMember
+from supervisor.model.verdict import Level
+from supervisor.monitoring.incidents.ring_symptoms import collect_all_symptoms, get_rollout_statuses
+from tests.sim.fleet_traffic import visited_site
+from tests.sim.traffic import COMBINATIONS
+
+pytestmark = pytest.mark.simulation
+
+
+def read_symptoms(site):
+    host = site.fleet.hosts[0].inside
+    states = {name: status.state for name, status in get_rollout_statuses(host.rollouts).items()}
+    symptoms, _ = collect_all_symptoms(host, host.rollouts, states)
+    return {symptom.topic: symptom.level for symptom in symptoms if symptom.topic}
+
+
+@pytest.mark.parametrize(("rate", "hosts", "overlap"), COMBINATIONS)
+def test_a_release_that_fails_a_fifth_of_its_requests_is_caught(tmp_path, rate, hosts, overlap):
+    with visited_site(tmp_path, rate=rate, hosts=hosts, overlap=overlap) as site:
+        site.error_rates = {site.new: 0.2}
+        site.deploy()
+        site.until(lambda: site.alerts or "failure" in site.ask("deploy status"))
+        seconds = site.fleet.now - site.new_since
+        result = site.finish()["result"]
+        print(f"{rate=} {hosts=} {overlap=}: {result}, {site.failed} failed, {seconds:.1f} s")
+        assert seconds <= 5 if rate == 50 and not overlap else site.failed <= 25
+        assert read_symptoms(site) == ({"release": Level.FAILED} if result == "done" else {})
+
+
+def test_an_update_is_unverified_until_all_hosts_together_have_enough_requests(tmp_path):
+    with visited_site(tmp_path, rate=0, hosts=3, age_s=1) as site:
+        site.deploy()
+        status = site.finish()
+        assert (status["result"], status["traffic"]["level"]) == ("done", "unverified")
+        assert read_symptoms(site) == {"traffic": Level.UNVERIFIED}
+        site.rate = 1
+        site.until(lambda: not read_symptoms(site))
+        assert 40 <= site.ask("deploy status")["traffic"]["requests"] < 60
+        assert not site.alerts
+
+
+@pytest.mark.parametrize("repair", ["rollback", "recovery"])
+def test_the_watch_outlasts_a_silence_and_a_restart_and_its_incident_ends(tmp_path, repair):
+    with visited_site(tmp_path, rate=0.5, clients=1) as site:
+        site.rate, site.error_rates = 0, {site.new: 1.0}
+        site.deploy()
+        site.finish()
+        site.fleet.hosts[0].kill_supervisor()
+        site.fleet.wait(900)
+        site.rate = 0.5
+        site.until(lambda: site.alerts)
+        site.wait(60)
+        assert read_symptoms(site) == {"release": Level.FAILED}
+        if repair == "rollback":
+            site.rate = 0
+            site.ask("deploy rollback")
+        else:
+            site.error_rates = {}
+        site.until(lambda: Level.FAILED not in read_symptoms(site).values(), within_s=40)
+        site.wait(60)
+        assert len(site.alerts) == 1
+
+
+def test_errors_on_a_finished_host_stop_the_rollout(tmp_path):
+    with visited_site(tmp_path, rate=12, hosts=3) as site:
+        site.deploy()
+        site.until(lambda: site.new_since)
+        site.ask("deploy pause")
+        site.wait(30)
+        site.error_rates = {site.new: 0.3}
+        assert site.finish()["result"] == "rolled back"
+
+
+@pytest.mark.parametrize("is_finished", [False, True])
+def test_a_lost_database_host_is_not_blamed_on_the_release(tmp_path, is_finished):
+    with visited_site(tmp_path, rate=50) as site:
+        site.fleet.publish("t/web-postgresql/1")
+        database = site.fleet.add_host(load=False)
+        database.load("t/web-postgresql")
+        site.deploy()
+        site.until(lambda: site.new_since)
+        if is_finished:
+            site.finish()
+        database.power_off()
+        site.error_rates = {site.old: 1.0, site.new: 1.0}
+        for _ in range(60):
+            site.wait(1)
+            assert "release" not in read_symptoms(site)
+        assert site.finish()["result"] == "done"
+
+
+@pytest.mark.parametrize("overlap", [False, True])
+def test_an_outage_that_hits_the_old_release_too_is_not_blamed_on_the_new(tmp_path, overlap):
+    with visited_site(tmp_path, rate=12, hosts=3, overlap=overlap) as site:
+        site.deploy()
+        site.until(lambda: site.new_since)
+        site.error_rates = {site.old: 0.5, site.new: 0.5}
+        assert site.finish()["result"] == "done"
+        site.wait(45)
+        assert read_symptoms(site)["responses"] is Level.FAILED
+
+
+def test_an_outage_of_a_quiet_site_is_reported_until_requests_succeed(tmp_path):
+    with visited_site(tmp_path, rate=0.2, clients=1, age_s=120) as site:
+        site.error_rates = {site.old: 1.0}
+        site.until(lambda: site.alerts)
+        assert site.failed <= 25
+        site.error_rates = {}
+        site.until(lambda: not read_symptoms(site), within_s=75)
+
+
+def test_a_failed_release_does_not_hide_the_next_one(tmp_path):
+    with visited_site(tmp_path, rate=4) as site:
+        for error_rate in (1.0, 1.0, 0.2):
+            site.error_rates = {site.new: error_rate}
+            site.deploy()
+            status = site.finish()
+            assert (status["result"], status["traffic"]["old_errors"]) == ("rolled back", 0)
+            site.wait(2)
+
+
+def test_hosts_that_publish_no_counts_take_part(tmp_path, monkeypatch):
+    open_watch = LocalMember._open_watch
+    monkeypatch.setattr(
+        LocalMember,
+        "_open_watch",
+        lambda member, *args: member.host.sys.hostname == "h1" or open_watch(member, *args),
+    )
+    with visited_site(tmp_path, rate=12, hosts=2) as site:
+        site.error_rates = {site.new: 0.5}
+        site.deploy()
+        assert site.finish()["result"] == "rolled back"
