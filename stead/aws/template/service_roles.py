@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from copy import deepcopy
 from dataclasses import replace
 
 from hart.toml import dumps, loads
 from stead.aws.template.elements import Output, Resource, Value, attribute, resource
 from stead.aws.template.fleet import POLICY_ARN, Fleet
 from steadlib.errors import UsageError
+from supervisor.model.spec.publication import ANY_SOURCE, Publication
 from supervisor.model.spec.spec import ServiceSpec
 
 
@@ -106,16 +108,19 @@ def build_service_role_outputs(fleet: Fleet) -> dict[str, Output]:
 
 
 def render_host_file(fleet: Fleet) -> str:
-    """Return the host file for Fn::Sub, with a placeholder for each role that the stack creates."""
+    """Return the host file for Fn::Sub, with a placeholder for each role that the stack creates.
+
+    An isolated service admits its load balancer, unless the file names the networks to admit.
+    """
     # Escape `${` in the user's text, so that Fn::Sub does not treat it as a placeholder.
     escaped_text = fleet.host_file.replace("${", "${!")
-    if not fleet.service_roles:
-        return escaped_text
-    document = loads(escaped_text, thing="--file")
-    for name in fleet.service_roles:
-        placeholder = f"${{{get_logical_id(name)}.Arn}}"
-        service = document["service"][name]
-        service |= {"isolate": True, "aws_role": placeholder}
-        if service.get("load_balancers"):
-            service.setdefault("publish", ["any"])  # The security group limits the sources.
-    return dumps(document)
+    original = loads(escaped_text, thing="--file")
+    document = deepcopy(original)
+    for name, service in document.get("service", {}).items():
+        if name in fleet.service_roles:
+            service |= {"isolate": True, "aws_role": f"${{{get_logical_id(name)}.Arn}}"}
+        sources = service.get("publish", [])
+        is_closed = all(Publication.parse(source).is_group for source in sources)
+        if service.get("isolate") and service.get("load_balancers") and is_closed:
+            service["publish"] = [*sources, ANY_SOURCE]  # The security group limits the sources.
+    return escaped_text if document == original else dumps(document)

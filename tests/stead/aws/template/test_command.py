@@ -133,3 +133,24 @@ def test_a_template_above_the_inline_limit_comes_with_the_option_that_deploys_it
     assert len(large.stdout.encode()) > TEMPLATE_MAX
     assert "--s3-bucket" in large.stderr
     assert "--s3-bucket" not in template().stderr
+
+
+def test_every_isolated_service_admits_its_load_balancer(tmp_path):
+    balancer = 'load_balancers = ["aws-target-group:web"]\n'
+    cases = {
+        "plain": (f"{balancer}isolate = true", ["any"]),
+        "group": (f'{balancer}isolate = true\npublish = ["a.default"]', ["a.default", "any"]),
+        "subnet": (f'{balancer}isolate = true\npublish = ["10.0.8.0/24"]', ["10.0.8.0/24"]),
+        "shared": (balancer, None),
+        "worker": ("isolate = true", None),
+    }
+    path = tmp_path / "host.toml"
+    path.write_text(
+        "".join(
+            f'[service.{name}]\nident = "acme/{name}"\n{text}\n'
+            for name, (text, _) in cases.items()
+        )
+    )
+    services = host_file(template("--file", str(path), "--json"))["service"]
+    for name, (_, expected) in cases.items():
+        assert services[name].get("publish") == expected
