@@ -36,6 +36,7 @@ LOOPBACK = "127.0.0.1"
 NO_RECORD: Final = Record()
 NEWER_OPTIONS: Final = ("--traffic-check=", "--jobs=", "--run-on=")
 ISOLATE_OPTION: Final = "--isolate=true"
+ROLE_PREFIX: Final = "--aws-role="  # Without an ARN, the option removes the role.
 PUBLISH_PREFIX: Final = "--publish="  # Without a source, the option publishes nothing.
 
 
@@ -79,7 +80,10 @@ def choose_isolation(project: Project, record: Record, rows: Sequence[ServiceRow
 def list_isolation_options(project: Project) -> list[str]:
     """Return the options of an isolated application, whose port is public if it has no domains."""
     sources = project.published_networks or ([""] if project.domains else ["any"])
-    return [ISOLATE_OPTION, *(PUBLISH_PREFIX + source for source in sources)]
+    options = [ISOLATE_OPTION, *(PUBLISH_PREFIX + source for source in sources)]
+    if project.aws_role:
+        options.append(ROLE_PREFIX + project.aws_role)
+    return options
 
 
 def keep_published(old_options: Sequence[str], new_options: Sequence[str]) -> tuple[str, ...]:
@@ -138,6 +142,7 @@ def read_load_options(stored: Sequence[str]) -> LoadOptions:
         jobs=last_values.get("jobs"),
         isolate=last_values["isolate"] == "true" if "isolate" in last_values else None,
         publish=[value for name, value in pairs if name == "publish"] or None,
+        aws_role=last_values.get("aws-role"),
     )
 
 
@@ -194,8 +199,12 @@ def build_reload_options(old_options: Sequence[str], new_options: Sequence[str])
     That command keeps any option it is not given, so removed limits and instance counts are passed
     with an empty value to restore the plan's defaults.
     """
-    # For example, `--limit=memory=1G` is reset by `--limit=memory=`.
-    resets = [option.rpartition("=")[0] + "=" for option in old_options if option.count("=") == 2]
+    resets = []
+    for option in old_options:
+        if option.startswith(ROLE_PREFIX):  # The name of a role can contain `=`.
+            resets.append(ROLE_PREFIX)
+        elif option.count("=") == 2:  # `--limit=memory=1G` is reset by `--limit=memory=`.
+            resets.append(option.rpartition("=")[0] + "=")
     if ISOLATE_OPTION in old_options and ISOLATE_OPTION not in new_options:
         resets += ["--isolate=false", PUBLISH_PREFIX]
     return [

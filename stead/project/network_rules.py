@@ -18,12 +18,11 @@ from supervisor.model.private_network import Network, NetworkConfig, TunnelHost,
 
 # The last range is reserved for benchmarks, so it is free even if hosts route all private ranges.
 RANGES: Final = ("10.213.0.0/20", "10.157.0.0/20", "192.168.208.0/20", "198.19.240.0/20")
-PRIVATE_NETWORKS: Final = tuple(
-    map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"))
-)
+PRIVATE_NETWORKS: Final = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
+VPN_NETWORK: Final = IPv4Network("100.64.0.0/10")  # Tailscale and similar VPNs use this range.
 # Shorter prefixes are default routes, such as the two halves of 0.0.0.0/0 that a VPN adds.
 SPECIFIC_PREFIX_MIN: Final = 8
-ENDPOINT_ATTEMPTS_MAX: Final = 3  # Each attempt that fails delays the command by seconds.
+FALLBACKS_MAX: Final = 4  # Each path that fails prolongs an outage by seven seconds.
 
 Statuses = Mapping[str, TunnelStatus]
 
@@ -72,22 +71,35 @@ def choose_address(config: NetworkConfig, member_id: str) -> str:
     return next((address for address in candidates if address not in taken), "")
 
 
-def list_private_addresses(member_id: str, statuses: Statuses) -> list[str]:
-    """Return a host's private addresses to which another host has a route."""
+def list_fallbacks(member_id: str, statuses: Statuses) -> tuple[str, ...]:
+    """Return the addresses at which other hosts may reach a host: private, public, then VPN."""
     others = [status for other, status in statuses.items() if other != member_id]
     routes = [network for status in others for network in list_used_networks(status)]
-    return [
-        address
-        for address in statuses[member_id].addresses
-        if any(IPv4Address(address) in network for network in PRIVATE_NETWORKS)
-        and any(IPv4Address(address) in route for route in routes)
-        and not any(address in status.addresses for status in others)  # Such as Docker's bridge.
-    ]
+    private, public, vpn = list[str](), list[str](), list[str]()
+    for text in statuses[member_id].addresses:
+        if any(text in status.addresses for status in others):  # Such as Docker's bridge.
+            continue
+        address = IPv4Address(text)
+        if not any(address in network for network in (*PRIVATE_NETWORKS, VPN_NETWORK)):
+            public.append(text)
+        elif any(address in route for route in routes):
+            (vpn if address in VPN_NETWORK else private).append(text)
+    return (*private, *public, *vpn)[:FALLBACKS_MAX]
 
 
 def list_users(config: NetworkConfig) -> set[str]:
     """Return the hosts whose tunnel is in use. Any other endpoint may never have passed a test."""
     return {user for network in config.networks.values() for user in network.users}
+
+
+def list_failed_peers(statuses: Statuses) -> set[str]:
+    """Return the hosts that another of these hosts does not reach on the preferred path."""
+    return {
+        peer
+        for status in statuses.values()
+        for peer, link in status.links.items()
+        if peer in statuses and (link.state != "up" or link.preferred)
+    }
 
 
 def get_database_ip(database: str) -> str:
@@ -118,33 +130,18 @@ def will_change(
     return bool(network.users) or get_database_ip(database) not in addresses
 
 
-def list_endpoint_choices(config: NetworkConfig, statuses: Statuses) -> list[dict[str, str]]:
-    """Return the endpoints to try for the new hosts, in order. The last choice uses none."""
-    candidates = {
-        member_id: addresses
-        for member_id in statuses.keys() - list_users(config)
-        if (addresses := list_private_addresses(member_id, statuses))
-    }
-    attempts = min(ENDPOINT_ATTEMPTS_MAX, max(map(len, candidates.values()), default=0))
-    choices = [
-        {
-            member_id: addresses[index % len(addresses)]
-            for member_id, addresses in candidates.items()
-        }
-        for index in range(attempts)
-    ]
-    return [*choices, {}]
-
-
 def with_peers(
-    config: NetworkConfig, name: str, statuses: Statuses, endpoints: Mapping[str, str]
+    config: NetworkConfig, name: str, statuses: Statuses, outdated: Collection[str] = ()
 ) -> NetworkConfig:
-    """Connect hosts to a network without moving traffic. Known hosts keep their addresses."""
+    """Connect hosts to a network without moving traffic. Known hosts keep their addresses.
+
+    New hosts and those in `outdated` prefer their ring address, and get their current fallbacks.
+    """
     config = replace(config, range=choose_range(config, statuses))
     for member_id, status in sorted(statuses.items()):
         host = config.hosts.get(member_id) or TunnelHost(choose_address(config, member_id), "", "")
-        if member_id not in list_users(config):
-            host = replace(host, endpoint=endpoints.get(member_id, ""))
+        if member_id in outdated or member_id not in list_users(config):
+            host = replace(host, endpoint="", fallbacks=list_fallbacks(member_id, statuses))
         host = replace(host, public_key=status.public_key)
         config = replace(config, hosts={**config.hosts, member_id: host})
     network = config.networks.get(name, Network())

@@ -15,6 +15,7 @@ from supervisor.model.private_network import (
     NETWORK_GROUP,
     NETWORK_SERVICE,
     STATUS_FILE,
+    LinkFault,
     PrivateNetwork,
     TunnelStatus,
     describe_link,
@@ -37,6 +38,8 @@ class NetworkMonitor(HostPart):
 
     def __init__(self, host: ServicesHost) -> None:
         self._host = host
+        self._faults: tuple[LinkFault, ...] = ()  # The faults that have outlasted the grace period.
+        self._fault_times: dict[tuple[str, bool], float] = {}  # By member ID and `is_broken`.
 
     async def run(self) -> None:
         host = self._host
@@ -44,14 +47,25 @@ class NetworkMonitor(HostPart):
         while True:
             network = host.census.network
             if network.range is None:
+                self._track_faults([])
                 host.set_network_problem("")
                 await host.sync.services_notified.wait()
                 worked_at = clock.now()
                 continue
             if not (problem := await self._find_problem(network)):
                 worked_at = clock.now()
-            host.set_network_problem(problem if clock.now() - worked_at > GRACE_S else "")
+            host.set_network_problem(
+                problem if clock.now() - worked_at > GRACE_S else "", self._faults
+            )
             await asyncio.sleep(INTERVAL_S)
+
+    def _track_faults(self, faults: list[LinkFault]) -> None:
+        now = clock.now()
+        current = {(fault.member_id, fault.is_broken): fault for fault in faults}
+        self._fault_times = {key: self._fault_times.get(key, now) for key in current}
+        self._faults = tuple(
+            fault for key, fault in current.items() if now - self._fault_times[key] > GRACE_S
+        )
 
     async def _find_problem(self, network: PrivateNetwork) -> str:
         host = self._host
@@ -72,6 +86,10 @@ class NetworkMonitor(HostPart):
             if host.ring.get_member_health(bytes.fromhex(peer)) is MemberHealth.ALIVE
         ]
         broken_links = list_broken_links(network, status, live_peers)
+        fallbacks = [peer for peer, link in status.links.items() if link.preferred]
+        self._track_faults(
+            [LinkFault(peer, status.links.get(peer)) for peer in (*broken_links, *fallbacks)]
+        )
         if status.error or not broken_links:
             return status.error
         peer, *others = broken_links

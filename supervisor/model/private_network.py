@@ -29,12 +29,14 @@ DEFAULT_PORT: Final = 9639
 class TunnelHost(Struct, frozen=True, rename="kebab"):
     """A host's tunnel address and key.
 
-    Two hosts that both have an `endpoint` send packets there instead of to the ring address.
+    Two hosts that both have an `endpoint` prefer it to the ring address. The `fallbacks` are tried
+    in turn if neither works.
     """
 
     address: str
     public_key: str
     endpoint: str = ""
+    fallbacks: tuple[str, ...] = ()
 
 
 class Network(Struct, frozen=True):
@@ -63,6 +65,18 @@ class Link(Struct, frozen=True):
 
     endpoint: str = ""
     state: str = ""
+    preferred: str = ""  # The endpoint that has failed, if the link works through a fallback.
+
+
+class LinkFault(Struct, frozen=True):
+    """A link to a live host that is broken, is missing, or works only through a fallback."""
+
+    member_id: str
+    link: Link | None
+
+    @property
+    def is_broken(self) -> bool:
+        return self.link is None or self.link.state != "up"
 
 
 class TunnelStatus(Struct, frozen=True):

@@ -10,6 +10,9 @@ configuration files and a change may restart services. An address that disappear
 a delay. The delay grows with each change in the past day, so that a flapping network restarts a
 service only a few times.
 
+`stead up` can store a preferred address. It takes effect at once, and outranks the default route
+for as long as the host has it.
+
 This module performs no I/O.
 """
 
@@ -59,8 +62,12 @@ class Network:
 
     assigned: tuple[InterfaceAddress, ...] = ()
     sources: tuple[InterfaceAddress, ...] = ()
+    preferred: str = ""
+    is_behind_nat: bool = False  # Whether `preferred` is valid without being on an interface.
 
     def has(self, host: str) -> bool:
+        if self.is_behind_nat and host == self.preferred:
+            return True
         return any(address.host == host for address in self.assigned)
 
 
@@ -85,6 +92,11 @@ def get_ip_versions(listen_host: str, *, is_explicit: bool = True) -> tuple[int,
 
 def choose_address(network: Network, ip_versions: tuple[int, ...]) -> AddressChoice | None:
     """Return the address to advertise, or None if none is usable by other hosts."""
+    if (
+        network.has(network.preferred)
+        and InterfaceAddress(network.preferred).version in ip_versions
+    ):
+        return AddressChoice(network.preferred, is_on_default_route=False)
     for version in ip_versions:
         for source in network.sources:
             if source.version == version and is_usable(source.host):
@@ -139,10 +151,12 @@ class AddressTracker:
         self, ip_versions: tuple[int, ...], network: Network, last: AddressChoice | None = None
     ) -> None:
         self._ip_versions = ip_versions
+        self._preferred = network.preferred
         self.choice = choose_address(network, ip_versions)
         if (
             last is not None
             and self.choice is not None
+            and self.choice.host != network.preferred
             and network.has(last.host)
             and InterfaceAddress(last.host).version in ip_versions
         ):
@@ -162,10 +176,11 @@ class AddressTracker:
         """Re-evaluate the address and return whether it has changed."""
         current = self.choice
         candidate = choose_address(network, self._ip_versions)
+        is_requested, self._preferred = network.preferred != self._preferred, network.preferred
         if candidate is None or not self._should_replace(candidate, network):
             self._candidate = None
             return False
-        if current is not None:
+        if current is not None and not is_requested:
             if self._candidate is None or self._candidate.host != candidate.host:
                 self._candidate, self._candidate_since = candidate, now
             self._change_times = [
@@ -192,6 +207,8 @@ class AddressTracker:
             return True
         if candidate.host == current.host:
             return False
+        if candidate.host == network.preferred:
+            return True
         return not network.has(current.host) or (
             candidate.is_on_default_route and not current.is_on_default_route
         )

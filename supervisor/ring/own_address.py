@@ -11,6 +11,9 @@ restricts gossip to the local host and reports the problem.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
 
 from steadlib.errors import UnavailableError
 from steadlib.files import make_dirs, write_atomic
@@ -34,6 +37,24 @@ from supervisor.ring.addresses import (
 )
 from supervisor.ring.netlink import read_network
 
+PREFERENCE_FILE: Final = "PREFERRED_ADDRESS"  # This file is in the ring's state directory.
+
+
+def save_preference(directory: Path, address: str) -> None:
+    """Ask the supervisor to advertise an address. One that no interface has is taken for NAT."""
+    line = address if read_network().has(address) else f"{address} nat"
+    make_dirs(directory, mode=0o700)
+    write_atomic(directory / PREFERENCE_FILE, f"{line}\n".encode())
+
+
+def read_address_file(path: Path) -> tuple[str, str]:
+    """Return a stored address and its flag, which are empty if the file is missing or invalid."""
+    try:
+        host, _, flag = path.read_text(errors="replace").strip().partition(" ")
+    except OSError:
+        return "", ""
+    return (host, flag) if host and normalize_ip(host) == host and is_usable(host) else ("", "")
+
 
 class HostAddress:
     """The address at which other members reach this host.
@@ -44,10 +65,10 @@ class HostAddress:
     """
 
     def __init__(self, settings: Settings, listening: str = "") -> None:
-        network = read_network()
+        self._path = settings.ring_state_dir / "ADDRESS"
+        network = self._read_network()
         configured_host, _ = settings.ring.listen
         listening = listening or choose_listen_host(settings.ring, network)
-        self._path = settings.ring_state_dir / "ADDRESS"
         self._saved = self._read_saved_address()
         self.host = normalize_ip(settings.ip)
         if not self.host and listening not in WILDCARD_ADDRESSES:
@@ -68,7 +89,7 @@ class HostAddress:
 
     def refresh(self, now: float) -> bool:
         """Check the network interfaces and return whether `host` has changed."""
-        if self._detector is None or not self._detector.refresh(read_network(), now):
+        if self._detector is None or not self._detector.refresh(self._read_network(), now):
             return False
         old_host, self.host = self.host, self._detector.host
         return self.host != old_host
@@ -89,13 +110,12 @@ class HostAddress:
 
     def _read_saved_address(self) -> AddressChoice | None:
         """Return the saved address, or None if it is missing or unreadable."""
-        try:
-            host, _, flag = self._path.read_text(errors="replace").strip().partition(" ")
-        except OSError:
-            return None
-        if normalize_ip(host) == host and host and is_usable(host):
-            return AddressChoice(host, is_on_default_route=flag == "routed")
-        return None
+        host, flag = read_address_file(self._path)
+        return AddressChoice(host, is_on_default_route=flag == "routed") if host else None
+
+    def _read_network(self) -> Network:
+        host, flag = read_address_file(self._path.with_name(PREFERENCE_FILE))
+        return replace(read_network(), preferred=host, is_behind_nat=flag == "nat")
 
 
 def choose_listen_host(ring: RingSettings, network: Network) -> str:

@@ -23,7 +23,7 @@ from supervisor.model.groups.census import Sys
 from supervisor.model.groups.config import GroupConfigs
 from supervisor.model.groups.files import RingFiles
 from supervisor.model.lifecycle.traffic import Traffic
-from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_SERVICE, LinkFault
 from supervisor.model.settings import Settings
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
@@ -43,6 +43,7 @@ class HostState:
     traffic: Traffic = Traffic.ALL  # The requests that this host's services should receive.
     shutdown_reason: str = ""  # The reason why all services are being stopped, or "".
     network_problem: str = ""  # The reason why traffic cannot pass the private network, or "".
+    link_faults: tuple[LinkFault, ...] = ()
 
 
 @dataclass(kw_only=True)
@@ -99,7 +100,12 @@ class HostResources:
     def network_problem(self) -> str:
         return self.state.network_problem
 
-    def set_network_problem(self, problem: str) -> None:
+    @property
+    def link_faults(self) -> tuple[LinkFault, ...]:
+        return self.state.link_faults
+
+    def set_network_problem(self, problem: str, faults: tuple[LinkFault, ...] = ()) -> None:
+        self.state.link_faults = faults
         if problem and not self.state.network_problem:
             self.journal.write("service", NETWORK_SERVICE, problem, level="warning")
         self.state.network_problem = problem
@@ -136,4 +142,6 @@ class ServicesHost(HostPort, Protocol):
     @property
     def request_counters(self) -> RequestCounters: ...
     async def refresh_request_counters(self) -> None: ...
-    def set_network_problem(self, problem: str) -> None: ...
+    @property
+    def link_faults(self) -> tuple[LinkFault, ...]: ...
+    def set_network_problem(self, problem: str, faults: tuple[LinkFault, ...] = ()) -> None: ...

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from supervisor.model.cloud import Clouds
     from supervisor.model.groups.census import Census, Sys
     from supervisor.model.groups.config import GroupConfigs
-    from supervisor.model.groups.exposure import Exposure
+    from supervisor.model.groups.exposure import Exposure, Rejection
     from supervisor.model.groups.files import RingFiles
     from supervisor.model.groups.turns import RolloutRole
     from supervisor.model.lifecycle.order import DependencyState
@@ -134,6 +134,8 @@ class HostFirewall(Protocol):
 
     @property
     def problem(self) -> IsolationNotice | None: ...
+    def list_rejections(self, name: str) -> list[Rejection]: ...
+
     def get_exposure(self, name: str) -> Exposure | None: ...
     def list_notices(self, spec: ServiceSpec) -> list[IsolationNotice]: ...
     async def prepare_start(self) -> None: ...

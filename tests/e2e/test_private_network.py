@@ -280,3 +280,29 @@ def test_nothing_leaves_unencrypted_after_a_reboot_without_the_tunnel(ring: Ring
     front.ask("start", name=NETWORK_SERVICE)
     front.until("requests pass", lambda: ring.post(FRONT)[0] == TUNNEL_ADDRESSES[FRONT])
     assert ring.read_status(FRONT)["public_key"] == key
+
+
+@pytest.mark.parametrize("key", ["endpoint", "fallbacks"])
+def test_a_link_falls_back_while_its_preferred_path_is_broken(ring: Ring, key: str) -> None:
+    front, hosts = ring.hosts[FRONT], {}
+    ring.move_traffic(is_used=True)
+    for number, address in ((FRONT, "100.64.0.1"), (BACK, "100.64.0.2")):
+        ring.ip(number, f"address add {address}/24 dev {ring.net.mark}p{number}")
+        hosts[ring.get_id(number)] = {key: address if key == "endpoint" else [address]}
+    front.ask("config apply", group=NETWORK_GROUP, body=dumps({"hosts": hosts}).encode())
+    paths = ["100.64.0.2", ring.net.address(BACK)]
+    preferred, fallback = paths if key == "endpoint" else reversed(paths)
+
+    def await_path(endpoint: str, failed: str = "") -> None:
+        links = {ring.get_id(BACK): {"endpoint": endpoint, "state": "up", "preferred": failed}}
+        front.until(f"{endpoint} is used", lambda: ring.read_status(FRONT)["links"] == links)
+
+    await_path(preferred)
+    match = f"ip daddr {preferred} udp dport 9639"  # The other direction still works.
+    rules = f"table ip t {{ chain c {{ type filter hook input priority 0; {match} drop; }}; }}"
+    subprocess.run([*ring.net.within(BACK), "nft", rules], check=True)
+    await_path(fallback, preferred)
+    with ring.requests():
+        assert ring.count_visible_markers() == 0
+        subprocess.run([*ring.net.within(BACK), "nft", "delete table ip t"], check=True)
+        await_path(preferred)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stead.project.agent import (
+    addresses,
     claims,
     cleanup,
     commands,
@@ -22,6 +23,7 @@ from stead.project.agent.backup_and_restore import backups, cutover, staging
 from stead.project.agent.channel import Channel
 from stead.project.agent.dispatch import index_handlers, respond
 from stead.project.agent_protocol.protocol import (
+    ADDRESSES,
     ISOLATION,
     PROJECT_HEALTH,
     PROTOCOL_VERSION,
@@ -31,6 +33,7 @@ from stead.project.agent_protocol.protocol import (
 )
 
 MODULES = (
+    addresses,
     backups,
     claims,
     cleanup,
@@ -57,7 +60,7 @@ def serve(channel: Channel, host_id: str) -> None:
         Hello(
             protocol=PROTOCOL_VERSION,
             id=host_id,
-            abilities=[TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION],
+            abilities=[TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION, ADDRESSES],
         )
     )
     while True:

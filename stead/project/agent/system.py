@@ -38,6 +38,7 @@ from supervisor.cli.upgrade import switch_version
 
 COMMAND_SYMLINK: Final = Path("/usr/bin/stead")  # This directory is in sudo's PATH on all systems.
 RESTART_MARKER: Final = Path(PROJECTS_DIR, ".restart")
+RING_DIRECTORY: Final = Path("/hab/sup/default/ring")
 UPGRADE_TIMEOUT_S: Final = 60.0
 
 
@@ -115,7 +116,7 @@ def stop_supervisor(_: StopSupervisor) -> None:
     run_system_command("systemctl", "disable", "--now", "stead")
     for key in Path("/hab/cache/keys").glob("*.sym.key"):
         key.unlink()
-    shutil.rmtree("/hab/sup/default/ring", ignore_errors=True)
+    shutil.rmtree(RING_DIRECTORY, ignore_errors=True)
 
 
 def get_build_id(_: GetBuild) -> str:

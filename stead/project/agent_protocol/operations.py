@@ -63,6 +63,18 @@ class UpgradeSupervisor(Operation[None], tag="upgrade"):
     pass
 
 
+class ListAddresses(Operation[list[str]], tag="addresses"):
+    pass
+
+
+class ProbeRing(Operation[dict[str, str]], tag="probe_ring"):
+    ports: dict[str, int]  # The port to connect to at each address.
+
+
+class PreferAddress(Operation[None], tag="prefer_address"):
+    address: str
+
+
 class GetBuild(Operation[str], tag="build"):
     pass
 

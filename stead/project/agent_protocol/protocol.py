@@ -35,6 +35,7 @@ TYPED_COMMANDS: Final = "typed-commands"
 PROJECT_HEALTH: Final = "project-health"
 SIGNING: Final = "signing"  # An agent with this capability knows the operation OfferSigning.
 ISOLATION: Final = "isolation"  # A host with this capability can isolate services.
+ADDRESSES: Final = "addresses"  # A host with this capability can be given its ring address.
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0
 # The chunk size in bytes. A chunk arrives within `IDLE_TIMEOUT_S` even at 70 kbit/s.

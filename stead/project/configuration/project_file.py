@@ -1,8 +1,8 @@
 """Parse and edit `stead.toml`, which defines an application's hosts, domains and resources.
 
 The top-level keys configure the `production` environment. Every other environment has its own table
-and inherits all top-level settings except those that name hosts or domains. The file is committed
-to version control, so it must not contain secrets.
+and inherits all top-level settings except those that name hosts, domains or an AWS role. The file
+is committed to version control, so it must not contain secrets.
 
 This module performs no I/O.
 """
@@ -13,6 +13,7 @@ import ipaddress
 import json
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -30,13 +31,21 @@ from supervisor.model.groups.web_table import parse_domain
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.private_network import NETWORK_SERVICE
-from supervisor.model.spec.spec import JobMode
+from supervisor.model.spec.spec import JobMode, validate_aws_role
 from supervisor.model.spec.update_policy import TrafficCheck
+from supervisor.ring.addresses import is_usable
 
 PROJECT_FILE: Final = "stead.toml"
 PRODUCTION: Final = "production"
 # The keys that environments do not inherit.
-UNINHERITED_KEYS: Final = ("hosts", "domains", "canonical-domain", "run-on")
+UNINHERITED_KEYS: Final = (
+    "hosts",
+    "domains",
+    "canonical-domain",
+    "run-on",
+    "addresses",
+    "aws-role",
+)
 ENVIRONMENT_KEYS: Final = (
     *UNINHERITED_KEYS,
     "memory",
@@ -163,6 +172,9 @@ class Project:
     operators: OperatorList | None = None  # The ring's lock, or None to leave it as it is.
     isolate: bool | None = None  # None isolates a new project, and leaves others as they are.
     published_networks: tuple[str, ...] = ()  # These can reach an isolated application's ports.
+    # The IP address at which the other hosts reach a host, by the host's label.
+    addresses: Mapping[str, str] = field(default_factory=dict)
+    aws_role: str = ""
 
     @property
     def service(self) -> str:
@@ -195,6 +207,8 @@ class Project:
             "backup-at": self.backup_schedule,
             "isolate": self.isolate,
             "publish": sorted(self.published_networks),
+            "addresses": self.addresses,
+            "aws-role": self.aws_role,
         }
         return {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
 
@@ -327,7 +341,29 @@ def build_project(fields: Fields, environment: str) -> Project:
         operators=parse_operator_lines(fields.texts("operators", None)),
         isolate=fields.flag("isolate", None),
         published_networks=parse_networks(fields, "publish"),
+        addresses=parse_addresses(fields.subtable("addresses")),
+        aws_role=validate_aws_role(fields.text("aws-role", ""), isolate=True, subject=PROJECT_FILE),
     )
+
+
+def parse_addresses(table: Fields) -> dict[str, str]:
+    addresses: dict[str, str] = {}
+    for host, value in table.table.items():
+        subject, address = f"{PROJECT_FILE}: the address of {host[:80]}", ""
+        with suppress(ValueError):
+            address = str(ipaddress.ip_address(str(value)))
+        if not address or "%" in address or not is_usable(address):
+            raise FormatError(
+                subject,
+                "is not an IP address that other hosts can use",
+                next='quote both the host and its address, as in "web1.example.org" = "10.0.0.1"',
+            )
+        if address in addresses.values():
+            raise FormatError(
+                subject, "is also that of another host", next="give each host its own address"
+            )
+        addresses[Login.parse(host).label] = address
+    return addresses
 
 
 def parse_operator_lines(lines: Sequence[str] | None) -> OperatorList | None:

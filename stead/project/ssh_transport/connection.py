@@ -16,6 +16,7 @@ from typing import Any
 
 from stead.project.agent_protocol.operations import OfferSigning
 from stead.project.agent_protocol.protocol import (
+    ADDRESSES,
     CHUNK_SIZE,
     GREETING,
     HEARTBEAT_INTERVAL_S,
@@ -87,6 +88,7 @@ class Agent:
         self._lacks_typed_commands = TYPED_COMMANDS not in hello.abilities
         self.supports_project_health = PROJECT_HEALTH in hello.abilities
         self.supports_isolation = ISOLATION in hello.abilities
+        self.supports_addresses = ADDRESSES in hello.abilities
         self._accepts_signing = SIGNING in hello.abilities
         self._sign: SignForAgent = lambda *_: b""
 

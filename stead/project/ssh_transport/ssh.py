@@ -120,6 +120,13 @@ class Ssh:
             return ""
         return config.get("hostname", "")
 
+    def resolve_ipv4(self) -> str:
+        """Return the IPv4 address of the host's name on this machine, or "" if it has none."""
+        try:
+            return socket.gethostbyname(self._config.get("hostname", self.login.host))
+        except (OSError, UnicodeError):
+            return ""
+
     def become_root(self) -> None:
         """Connect to the host and determine how to run commands as root.
 

@@ -66,6 +66,12 @@ def get_load_options(hosts: Hosts) -> tuple[str, ...]:
 def require_supported_settings(hosts: Hosts) -> None:
     """Raise ConflictError if a host would ignore a setting that the user relies on."""
     project = hosts.project
+    if project.aws_role and not hosts.is_isolated:
+        raise ConflictError(
+            "the setting aws-role",
+            "requires isolation, because other services could read the role's credentials",
+            next="set isolate = true in stead.toml",
+        )
     newer_settings = {
         "password": project.requires_password,
         "allow-from": project.allowed_networks,
@@ -78,6 +84,8 @@ def require_supported_settings(hosts: Hosts) -> None:
         unsupported = [] if host.supports_project_health else list(used)
         if hosts.is_isolated and not host.supports_isolation:
             unsupported.append("isolate")
+        if project.addresses and not host.supports_addresses:
+            unsupported.append("addresses")
         if unsupported:
             raise ConflictError(
                 f"Stead on {host.label}",

@@ -261,6 +261,8 @@ def provide_database_url(hosts: Hosts, host: Host, taken_ports: set[int]) -> Non
                     f"run {project.format_command('up')}"
                 )
                 return
+        elif former_host_id == host.id:
+            restrict_postgresql_clients(hosts, host)  # The clients may have new addresses too.
     url = format_database_url(password, server_address)
     if store_database_url(hosts, host, url):
         hosts.update_record(database=database_id)

@@ -21,8 +21,15 @@ from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import application, backing_services, settings, web
-from steadlib.cli.console import say
-from steadlib.errors import ConflictError, FormatError, ServiceError, SteadError, UnavailableError
+from steadlib.cli.console import say, warn
+from steadlib.errors import (
+    ConflictError,
+    DeniedError,
+    FormatError,
+    ServiceError,
+    SteadError,
+    UnavailableError,
+)
 from supervisor.model.messages.service import LoadService, StartService, UnloadService
 from supervisor.model.private_network import (
     NETWORK_GROUP,
@@ -39,8 +46,8 @@ from supervisor.model.projects.services import list_project_groups
 PACKAGE: Final = f"stead/{NETWORK_SERVICE}"
 START_TIMEOUT_S: Final = 120
 # WireGuard repeats a lost handshake after five seconds.
-PRIVATE_ENDPOINT_TIMEOUT_S: Final = 12.0
-TEST_TIMEOUT_S: Final = 30.0
+HANDSHAKE_TIMEOUT_S: Final = 6.0
+TEST_TIMEOUT_S: Final = 40.0  # The tunnel tries each of up to five paths for seven seconds.
 POLL_S: Final = 0.3
 
 
@@ -198,7 +205,7 @@ def load_service(host: Host) -> None:
 
 
 def connect(hosts: Hosts, members: Sequence[Host]) -> None:
-    """Start the tunnels and test new links. After a failure, the configuration is as before."""
+    """Start the tunnels and test all links. After a failure, the configuration is as before."""
     source, name = hosts.data_host, hosts.project.service
     original = current = read_config(source)
     if original.range and not network_rules.is_valid_range(original.range):
@@ -209,31 +216,59 @@ def connect(hosts: Hosts, members: Sequence[Host]) -> None:
         )
     try:
         map_concurrently(members, load_service)
-        statuses = read_statuses(members)
-        is_tested = statuses.keys() <= set(original.networks.get(name, Network()).users)
-        if is_tested and network_rules.with_peers(original, name, statuses, {}) == original:
-            return
-        say("testing the private network between all hosts")
-        for endpoints in network_rules.list_endpoint_choices(original, statuses):
-            attempt = network_rules.with_peers(original, name, statuses, endpoints)
-            reject_collisions(members, statuses, attempt)
-            write_config(hosts, source, current, attempt)
-            current = attempt
-            timeout_s = PRIVATE_ENDPOINT_TIMEOUT_S if endpoints else TEST_TIMEOUT_S
-            if (error := await_links(members, attempt, timeout_s)) is None:
-                return
-        assert error is not None
-        error.cause += "; no traffic was moved"
-        error.next = (
-            f"{error.next}, then run the command again; or, on a network that you trust, set "
-            f"private-network = false in {PROJECT_FILE}"
+        users = original.networks.get(name, Network()).users
+        # A tunnel that has only just started must not be mistaken for a broken one.
+        await_links(
+            [host for host in members if host.member_id in users], original, HANDSHAKE_TIMEOUT_S
         )
-        raise error
+        statuses = read_statuses(members)
+        is_in_use = statuses.keys() <= set(users)
+        outdated = network_rules.list_failed_peers(statuses) | {
+            host.member_id
+            for host in members
+            if host.label in hosts.project.addresses
+            and host.member_id in original.hosts
+            and original.hosts[host.member_id].endpoint
+        }
+        attempt = network_rules.with_peers(original, name, statuses, outdated)
+        if attempt != original or outdated or not is_in_use:
+            say("testing the private network between all hosts")
+        if not is_in_use or network_rules.with_peers(original, name, statuses) != original:
+            reject_collisions(members, statuses, attempt)
+        try:
+            write_config(hosts, source, original, attempt)
+            current = attempt
+        except DeniedError as denial:
+            if not is_in_use:
+                raise
+            warn(f"the private network keeps its paths: {denial}")  # They may still work.
+        if error := await_links(members, current, TEST_TIMEOUT_S):
+            error.cause += "; nothing was deployed" if is_in_use else "; no traffic was moved"
+            error.next = (
+                f"{error.next}, then run the command again; or, in {PROJECT_FILE}, name other "
+                "[addresses], or set private-network = false on a network that you trust"
+            )
+            raise error
+        report_paths(members)
     except SteadError:
         with suppress(SteadError):  # Report the original error rather than a failure to clean up.
             write_config(hosts, source, current, original)
             unload_unused(members, original)
         raise
+
+
+def report_paths(members: Sequence[Host]) -> None:
+    """Print the addresses at which each host receives the encrypted packets of the others."""
+    statuses = read_statuses(members).values()
+    paths = {
+        f"{host.label} at {link.endpoint}"
+        + (f" (fallback, because {link.preferred} does not work)" if link.preferred else "")
+        for host in members
+        for status in statuses
+        if (link := status.links.get(host.member_id))
+    }
+    if paths:
+        say(f"private network: {', '.join(sorted(paths))}")
 
 
 def reject_collisions(

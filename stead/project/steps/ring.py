@@ -17,7 +17,9 @@ from stead.project.agent_protocol import operations
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps.operators import pin_on_new_hosts
+from stead.project.steps.ring_addresses import assign_addresses, get_ip
 from stead.project.steps.settings import wait_for_replication
+from steadlib.cli.console import say
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.model.messages.ring import JoinRing, ListMembers
 from supervisor.model.messages.supervisor import GetSupervisorStatus
@@ -87,7 +89,10 @@ def form_ring(hosts: Hosts, *, yes: bool) -> None:
     map_concurrently(hosts.connected, start_supervisor)
     new_hosts = [host for host in keyless_hosts if host is not key_source]
     pin_on_new_hosts(hosts, key_source, new_hosts)
+    assign_addresses(hosts)
     join_hosts(hosts.connected)
+    if len(hosts.configured) > 1:
+        say(f"ring: {', '.join(f'{host.label} at {get_ip(host)}' for host in hosts.configured)}")
     wait_for_replication(key_source, keyless_hosts)
 
 
@@ -133,8 +138,8 @@ def join_hosts(hosts: Sequence[Host]) -> None:
                 has_requested_join = True
             elif time.monotonic() > deadline:
                 next_step = (
-                    f"allow TCP and UDP traffic between the hosts on port {RING_PORT}, then run "
-                    "the command again"
+                    f"allow TCP and UDP traffic between the hosts on port {RING_PORT}, or name "
+                    "other [addresses] in stead.toml; then run the command again"
                 )
                 raise UnavailableError(
                     host.label,

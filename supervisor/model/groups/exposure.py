@@ -28,6 +28,14 @@ class Port(NamedTuple):
     address: str = ""
 
 
+class Rejection(NamedTuple):
+    """A rejected connection from `address` to a service, or from it to the metadata service."""
+
+    address: str
+    port: int
+    is_to_metadata: bool = False
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Exposure:
     """The closed ports of a service. `web_ports` are those that the reverse proxy may use."""

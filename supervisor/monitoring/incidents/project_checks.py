@@ -35,6 +35,7 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.verdict import is_serving
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom, is_broken
 from supervisor.monitoring.incidents.core.verdict import RETURNED_TOPIC
+from supervisor.monitoring.incidents.network_checks import check_network
 from supervisor.monitoring.incidents.protection_checks import check_protection
 from supervisor.service.status import build_service_row, list_problems
 
@@ -96,6 +97,7 @@ class ProjectCheck:
         yield from self._check_hosts()
         yield from self._check_database_url()
         yield from self._check_domains()
+        yield from check_network(self._host, self._service_name, self._record)
 
     def _check_backups(self, backup: BackupState) -> Iterator[Symptom]:
         """Report a backup job that is missing, or whose recorded state has a warning."""

@@ -29,7 +29,7 @@ from supervisor.base.part import HostPart
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.holder import sock_diag
 from supervisor.model.groups.census import REACHABLE
-from supervisor.model.groups.exposure import FACT_ENTRIES_MAX, TCP, UDP, Exposure, Port
+from supervisor.model.groups.exposure import FACT_ENTRIES_MAX, TCP, UDP, Exposure, Port, Rejection
 from supervisor.model.groups.facts import HOST_FACT_NAME
 from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.spec.spec import ServiceSpec
@@ -42,6 +42,7 @@ from supervisor.service.firewall.core.peers import (
     normalize_address,
 )
 from supervisor.service.firewall.core.ports import assign_ports
+from supervisor.service.firewall.core.rejections import list_sets, parse_key
 from supervisor.service.firewall.core.ruleset import (
     Inputs,
     Ruleset,
@@ -146,6 +147,18 @@ class Firewall(HostPart):
             return None
         service = next(service for service in inputs.services if service.name == name)
         return build_exposure(service, ports)
+
+    def list_rejections(self, name: str) -> list[Rejection]:
+        """Return the connections of an isolated service that the current rules have rejected."""
+        names = [service.name for service in self._inputs.services if service.is_isolated]
+        ruleset = self._ruleset
+        if name not in names or ruleset is None or not self._table.contains(ruleset.version):
+            return []
+        return sorted(
+            parse_key(key, kind)
+            for set_name, kind, _ in list_sets(names.index(name))
+            for key in self._table.list_keys(set_name)
+        )
 
     def list_notices(self, spec: ServiceSpec) -> list[IsolationNotice]:
         """Describe the ports of a service that are open, or closed, against the user's intent."""

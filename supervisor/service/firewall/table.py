@@ -9,6 +9,7 @@ import os
 import shutil
 import socket
 import struct
+from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
@@ -24,6 +25,11 @@ NETLINK_NETFILTER: Final = 12
 GET_RULE: Final = 10 << 8 | 7  # NFNL_SUBSYS_NFTABLES and NFT_MSG_GETRULE.
 INET_FAMILY: Final = struct.pack("BBH", 1, 0, 0)  # struct nfgenmsg with NFPROTO_INET.
 RULE_TABLE, RULE_CHAIN = 1, 2  # The attributes NFTA_RULE_TABLE and NFTA_RULE_CHAIN.
+GET_ELEMENTS: Final = 10 << 8 | 13  # NFT_MSG_GETSETELEM.
+SET_TABLE, SET_NAME = 1, 2  # NFTA_SET_ELEM_LIST_TABLE and NFTA_SET_ELEM_LIST_SET.
+# NFTA_SET_ELEM_LIST_ELEMENTS, NFTA_LIST_ELEM, NFTA_SET_ELEM_KEY and NFTA_DATA_VALUE.
+KEY_PATH: Final = (3, 1, 1, 1)
+ATTRIBUTE_TYPE_MASK: Final = 0x3FFF
 TIMEOUT_S: Final = 10.0  # A start waits for `nft`, which normally needs milliseconds.
 
 
@@ -42,17 +48,17 @@ class Table:
         return False
 
     def _query_rules(self, chain: str) -> bool:
-        body = INET_FAMILY + _pack(RULE_TABLE, self.name) + _pack(RULE_CHAIN, chain)
-        header = HEADER.pack(HEADER.size + len(body), GET_RULE, REQUEST | DUMP, 1, 0)
-        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as connection:
-            connection.settimeout(TIMEOUT_S)
-            connection.send(header + body)
-            reply = connection.recv(4096)
-        _, kind, *_ = HEADER.unpack_from(reply)
-        if kind == ERROR:
-            (status,) = STATUS.unpack_from(reply, HEADER.size)
-            raise OSError(-status, os.strerror(-status))
-        return bool(kind != DONE)
+        return bool(_query(GET_RULE, _pack(RULE_TABLE, self.name) + _pack(RULE_CHAIN, chain)))
+
+    def list_keys(self, set_name: str) -> list[bytes]:
+        """Return the keys of a small set, or none if the set cannot be read."""
+        try:
+            values = [_query(GET_ELEMENTS, _pack(SET_TABLE, self.name) + _pack(SET_NAME, set_name))]
+        except OSError:
+            return []
+        for kind in KEY_PATH:
+            values = [nested for value in values for nested in _unpack(value, kind)]
+        return values
 
     def find_obstacle(self) -> IsolationNotice | None:
         """Return why this process cannot change the table, if it cannot."""
@@ -103,6 +109,29 @@ NO_NFT: Final = report_open_ports("`nft` is not installed", "install the package
 
 def find_nft() -> str | None:
     return shutil.which("nft") or shutil.which("nft", path="/usr/sbin:/sbin")
+
+
+def _query(request: int, attributes: bytes) -> bytes:
+    """Return the attributes of the first message of a dump, which are empty if there is none."""
+    body = INET_FAMILY + attributes
+    header = HEADER.pack(HEADER.size + len(body), request, REQUEST | DUMP, 1, 0)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as connection:
+        connection.settimeout(TIMEOUT_S)
+        connection.send(header + body)
+        reply = connection.recv(32768)
+    length, kind, *_ = HEADER.unpack_from(reply)
+    if kind == ERROR:
+        (status,) = STATUS.unpack_from(reply, HEADER.size)
+        raise OSError(-status, os.strerror(-status))
+    return b"" if kind == DONE else reply[HEADER.size + len(INET_FAMILY) : length]
+
+
+def _unpack(attributes: bytes, wanted_kind: int) -> Iterator[bytes]:
+    while len(attributes) >= ATTRIBUTE.size:
+        length, kind = ATTRIBUTE.unpack_from(attributes)
+        if kind & ATTRIBUTE_TYPE_MASK == wanted_kind:
+            yield attributes[ATTRIBUTE.size : length]
+        attributes = attributes[max(length + -length % 4, ATTRIBUTE.size) :]
 
 
 def _pack(kind: int, text: str) -> bytes:

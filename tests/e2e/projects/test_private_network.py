@@ -40,6 +40,16 @@ def list_tunnel_addresses(lab: Lab, *hosts: str) -> set[str]:
     return {ip(lab, host, "-br -4 address show stead0").split()[2].split("/")[0] for host in hosts}
 
 
+def list_endpoints(lab: Lab, host: str) -> list[str]:
+    status = json.loads(lab.run(host, "cat /hab/svc/private-network/var/status.json").stdout)
+    return [link["endpoint"] for link in status["links"].values() if link["state"] == "up"]
+
+
+def list_live_addresses(lab: Lab, host: str) -> set[str]:
+    rows = json.loads(lab.run(host, "stead ring members --json").stdout)
+    return {row["address"].rpartition(":")[0] for row in rows if row["health"] == "alive"}
+
+
 def has_remains(lab: Lab, host: str) -> bool:
     return "stead0" in ip(lab, host, "link") or "unreachable" in ip(lab, host, "route")
 
@@ -67,8 +77,10 @@ def test_a_locked_and_isolated_project_uses_the_private_network_from_start_to_en
         ip(hosts, second, "rule del ipproto udp dport 9639 blackhole")
         ann.stead("up")
         assert list_clients(hosts, first) == list_tunnel_addresses(hosts, first, second)
-        status = json.loads(hosts.run(first, "cat /hab/svc/private-network/var/status.json").stdout)
-        assert [link["endpoint"] for link in status["links"].values()] == ["10.7.0.2"]
+        until(
+            "the named address is used",
+            lambda: list_endpoints(hosts, first) == [hosts.address(second)],
+        )
         assert (
             hosts.run(second, "stead config apply private-network.default mtu=900").returncode == 8
         )
@@ -108,3 +120,33 @@ def test_a_locked_and_isolated_project_uses_the_private_network_from_start_to_en
     assert list_clients(hosts, third) == {hosts.address(third), hosts.address(fourth)}
     assert not any(has_remains(hosts, host) for host in (third, fourth))
     assert ann.json("status")["problems"] == []
+
+
+def test_stated_addresses_are_tested_used_and_given_up_when_they_break(
+    ann: Laptop, hosts: Lab
+) -> None:
+    first, second = deployed(ann, 2)
+    named, stated = {hosts.address(first), hosts.address(second)}, {"10.7.0.1", "10.7.0.2"}
+    ip(hosts, first, "address add 10.7.0.1/24 dev eth0")
+    ann.commit("stead.toml", new=f'[addresses]\n{first} = "10.7.0.1"\n{second} = "10.7.0.2"\n')
+    ann.stead("up", "--yes", code=7)
+    assert list_live_addresses(hosts, first) == named
+
+    ip(hosts, second, "address add 10.7.0.2/24 dev eth0")
+    assert "10.7.0.2" in ann.stead("up", "--yes")
+    assert list_live_addresses(hosts, first) == stated
+    until("the tunnel has moved", lambda: list_endpoints(hosts, first) == ["10.7.0.2"])
+
+    ip(hosts, second, "route add blackhole 10.7.0.1")
+    until("the tunnel falls back", lambda: list_endpoints(hosts, first) == [hosts.address(second)])
+    until("the ring is split", lambda: len(list_live_addresses(hosts, first)) == 1)
+    ann.stead("up", "--yes")
+    assert list_live_addresses(hosts, first) == named
+    assert ann.json("status")["problems"] == []
+
+    ip(hosts, second, "rule add ipproto udp dport 9639 blackhole")
+    until("every path is broken", lambda: not list_endpoints(hosts, first))
+    ann.stead("up", code=7)
+    ann.stead("status", code=12)
+    ip(hosts, second, "rule del ipproto udp dport 9639 blackhole")
+    ann.stead("up")

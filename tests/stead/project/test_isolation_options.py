@@ -7,11 +7,13 @@ from stead.project.agent import projects
 from stead.project.agent_protocol.operations import SaveRecord
 from stead.project.configuration.project_file import PRODUCTION, parse
 from stead.project.hosts import Hosts
-from steadlib.errors import ConflictError
+from stead.project.steps.application import require_supported_settings
+from steadlib.errors import ConflictError, FormatError
 from steadlib.messages import to_plain
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.projects.record import Record
 
+ROLE = "arn:aws:iam::123456789012:role/team=shop"
 SHARED_ROW = ServiceRow(service="shop", state="ready", because="")
 ISOLATED_ROW = ServiceRow(service="shop", state="ready", because="", isolation=[])
 
@@ -104,3 +106,22 @@ def test_an_older_client_cannot_deploy_an_isolated_project(isolate, tmp_path, mo
     with pytest.raises(ConflictError) if isolate else nullcontext():
         projects.save_record(SaveRecord("shop", {"revision": 7, "options": record.options}))
     assert projects.load_record("shop").revision == (0 if isolate else 7)
+
+
+@pytest.mark.parametrize(("old", "new"), [("", ROLE), (ROLE, ""), (ROLE, ROLE.replace("=", "-"))])
+def test_a_role_can_be_added_changed_and_removed(old: str, new: str) -> None:
+    before, after = (
+        desired_state.build_load_options(read_project(f'aws-role = "{role}"'), isolate=True)
+        for role in (old, new)
+    )
+    options = desired_state.build_reload_options(before, after)
+    assert desired_state.read_load_options(options).aws_role == new
+
+
+def test_a_role_needs_an_arn_and_isolation_and_is_not_inherited(tmp_path) -> None:
+    with pytest.raises(FormatError):
+        read_project('aws-role = "shop"')
+    shared = read_project(f'aws-role = "{ROLE}"\nisolate = false')
+    with pytest.raises(ConflictError):
+        require_supported_settings(Hosts(shared, tmp_path))
+    assert not parse(f'name = "a"\naws-role = "{ROLE}"\n[environments.test]', "test").aws_role

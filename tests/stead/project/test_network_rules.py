@@ -2,8 +2,10 @@
 
 from ipaddress import IPv4Address, IPv4Network
 
+from msgspec.structs import replace
+
 from stead.project import network_rules
-from supervisor.model.private_network import NetworkConfig, TunnelStatus
+from supervisor.model.private_network import Link, NetworkConfig, TunnelStatus
 
 EMPTY = NetworkConfig()
 
@@ -23,9 +25,9 @@ def test_the_range_avoids_the_routes_of_all_hosts_but_not_their_default_routes()
 
 def test_addresses_are_unique_and_survive_new_hosts_and_new_keys() -> None:
     small = NetworkConfig(range="10.1.0.0/29")
-    first = network_rules.with_peers(small, "shop", build_statuses(*"def"), {})
+    first = network_rules.with_peers(small, "shop", build_statuses(*"def"))
     statuses = build_statuses(*"abcdef") | {"d": TunnelStatus("new key")}
-    second = network_rules.with_peers(first, "shop", statuses, {})
+    second = network_rules.with_peers(first, "shop", statuses)
     assert all(second.hosts[name].address == first.hosts[name].address for name in "def")
     assert second.hosts["d"].public_key == "new key"
     addresses = {IPv4Address(host.address) for host in second.hosts.values()}
@@ -33,45 +35,45 @@ def test_addresses_are_unique_and_survive_new_hosts_and_new_keys() -> None:
     assert network_rules.choose_address(second, "g") == ""
 
 
-def test_private_addresses_that_a_peer_can_route_to_are_tried_first() -> None:
-    """The hosts have a public address, Docker's bridge, and two networks of their provider."""
-    routes = ("0.0.0.0/0", "8.1.0.0/20", "172.17.0.0/16", "10.10.0.0/16", "10.114.0.0/20")
+def test_the_ring_address_is_preferred_and_a_vpn_is_the_last_fallback() -> None:
+    """The hosts have a VPN, a public address, Docker's bridge, and their provider's network."""
+    routes = ("0.0.0.0/0", "8.1.0.0/20", "172.17.0.0/16", "10.10.0.0/16", "100.64.0.0/10")
     statuses = {
         str(n): TunnelStatus(
             "key",
             routes=routes,
-            addresses=(f"8.1.0.{n}", "172.17.0.1", f"10.10.0.{n}", f"10.114.0.{n}"),
+            addresses=(f"100.64.0.{n}", f"8.1.0.{n}", "172.17.0.1", f"10.10.0.{n}"),
         )
         for n in (1, 2)
     } | {"elsewhere": TunnelStatus("key", addresses=("192.168.0.4",))}
-    assert network_rules.list_endpoint_choices(EMPTY, statuses) == [
-        {"1": "10.10.0.1", "2": "10.10.0.2"},
-        {"1": "10.114.0.1", "2": "10.114.0.2"},
-        {},
-    ]
-    connected = network_rules.with_peers(EMPTY, "shop", statuses, {})
-    in_use = network_rules.with_users(connected, "shop", statuses, ())
-    assert network_rules.list_endpoint_choices(in_use, statuses) == [{}]
+    hosts = network_rules.with_peers(EMPTY, "shop", statuses).hosts
+    assert not any(host.endpoint for host in hosts.values())
+    assert hosts["1"].fallbacks == ("10.10.0.1", "8.1.0.1", "100.64.0.1")
+    assert hosts["elsewhere"].fallbacks == ()
 
 
-def test_an_endpoint_from_an_interrupted_test_is_chosen_again() -> None:
+def test_an_endpoint_is_kept_only_while_it_is_in_use_and_works() -> None:
     statuses = build_statuses("a", "b")
-    interrupted = network_rules.with_peers(EMPTY, "shop", statuses, {"a": "10.0.0.1"})
-    assert network_rules.with_peers(interrupted, "shop", statuses, {}).hosts["a"].endpoint == ""
+    interrupted = network_rules.with_peers(EMPTY, "shop", statuses)
+    interrupted.hosts["a"] = replace(interrupted.hosts["a"], endpoint="10.0.0.1")
+    assert network_rules.with_peers(interrupted, "shop", statuses).hosts["a"].endpoint == ""
     in_use = network_rules.with_users(interrupted, "shop", statuses, ())
-    assert network_rules.with_peers(in_use, "shop", statuses, {}) == in_use
+    assert network_rules.with_peers(in_use, "shop", statuses) == in_use
+    statuses["b"].links["a"] = Link("192.0.2.1", "up", preferred="10.0.0.1")
+    failed = network_rules.list_failed_peers(statuses)
+    assert network_rules.with_peers(in_use, "shop", statuses, failed).hosts["a"].endpoint == ""
 
 
 def test_a_database_at_a_ring_address_bypasses_the_tunnel() -> None:
-    config = network_rules.with_peers(EMPTY, "shop", build_statuses("a", "b"), {})
+    config = network_rules.with_peers(EMPTY, "shop", build_statuses("a", "b"))
     assert network_rules.bypasses_tunnel(config, "id 192.0.2.1:5432")
     assert not network_rules.bypasses_tunnel(config, f"id {config.hosts['a'].address}:5432")
     assert not network_rules.bypasses_tunnel(config, "")
 
 
 def test_a_project_that_leaves_keeps_the_hosts_of_other_projects_connected() -> None:
-    blog = network_rules.with_peers(EMPTY, "blog", build_statuses("b", "c"), {})
-    both = network_rules.with_peers(blog, "shop", build_statuses("a", "b"), {})
+    blog = network_rules.with_peers(EMPTY, "blog", build_statuses("b", "c"))
+    both = network_rules.with_peers(blog, "shop", build_statuses("a", "b"))
     assert network_rules.without_peers(both, "shop", ["a", "b"]) == blog
     assert network_rules.diff_configs(both, blog) == ({}, ["hosts.a", "networks.shop"])
     assert network_rules.without_peers(blog, "blog", ["b", "c"]) == NetworkConfig(range=blog.range)

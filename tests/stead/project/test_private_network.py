@@ -14,7 +14,7 @@ from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
 from stead.project.steps import backing_services, operators, private_network
 from stead.project.steps.cutover import Cutover
-from steadlib.errors import DeniedError, InputError, ServiceError
+from steadlib.errors import DeniedError, InputError, ServiceError, UnavailableError
 from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import LockStatus, OperatorRow
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, Link
@@ -287,3 +287,39 @@ def test_a_rebooted_host_has_recovered_when_it_reaches_all_other_hosts(ring: Fak
     for links in ({}, {third.member_id: Link(state="unreachable")}):
         first.links = {second.member_id: Link(state="up"), **links}
         assert not private_network.are_links_up(hosts, first)
+
+
+def test_a_deployment_fails_while_a_tunnel_in_use_is_broken(
+    ring: FakeRing, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(private_network, "HANDSHAKE_TIMEOUT_S", 0)
+    monkeypatch.setattr(private_network, "TEST_TIMEOUT_S", 0)
+    first, second, _ = ring.hosts
+    up(ring, ON, [first, second])
+    config = ring.read_config(NETWORK_GROUP)
+    first.links = {second.member_id: Link(state="unreachable")}
+    with pytest.raises(UnavailableError):
+        up(ring, ON, [first, second])
+    assert ring.read_config(NETWORK_GROUP) == config
+    first.links = {second.member_id: Link("10.0.0.2", "up", preferred=second.ring_ip)}
+    up(ring, ON, [first, second])
+
+
+def test_an_earlier_endpoint_stays_until_the_user_states_an_address(ring: FakeRing) -> None:
+    first = ring.hosts[0]
+    up(ring, ON, ring.hosts)
+    config, key = ring.configs[NETWORK_GROUP], f"hosts.{first.member_id}.endpoint"
+    config[key] = "100.64.0.1"
+    up(ring, ON, ring.hosts)
+    assert config[key] == "100.64.0.1"
+    up(ring, replace(ON, addresses={first.label: first.ring_ip}), ring.hosts)
+    assert config[key] == ""
+
+
+def test_postgresql_admits_new_ring_addresses_before_the_url_is_rolled_out(ring: FakeRing) -> None:
+    up(ring, OFF, ring.hosts)
+    for number, host in enumerate(ring.hosts, start=1):
+        host.ring_ip, host.ring_address = f"10.0.0.{number}", f"10.0.0.{number}:9638"
+    hosts = begin(ring, OFF, ring.hosts)
+    backing_services.provide_database_url(hosts, hosts.data_host, set())
+    assert all(can_use_url(ring, host) for host in ring.hosts)

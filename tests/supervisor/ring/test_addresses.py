@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -176,3 +177,16 @@ def test_a_supervisor_that_starts_again_goes_on_with_the_address_that_it_had() -
         ).host
         == tunnel
     )
+
+
+def test_a_preferred_address_is_used_whenever_the_host_has_it() -> None:
+    public = "198.51.100.1"
+    tracker = AddressTracker((4,), network(public, LAN, out=(public,)))
+    present = replace(network(public, LAN, out=(public,)), preferred=LAN)
+    missing = replace(network(public, out=(public,)), preferred=LAN)
+    assert AddressTracker((4,), present, tracker.choice).host == LAN
+    assert AddressTracker((4,), replace(missing, is_behind_nat=True)).host == LAN
+    steps = [(present, LAN), (missing, LAN), (missing, public), (present, public), (present, LAN)]
+    for number, (state, expected) in enumerate(steps):
+        tracker.refresh(state, number * SETTLE_MAX_S)
+        assert tracker.host == expected

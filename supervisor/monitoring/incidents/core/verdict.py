@@ -20,6 +20,7 @@ from supervisor.model.projects.record import Record
 from supervisor.model.projects.services import WEB_SERVER, list_possible_services
 from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
+from supervisor.monitoring.incidents.core.network_problems import BROKEN_TUNNEL_TOPIC
 from supervisor.monitoring.incidents.core.service_problems import (
     CRASHES_TOPIC,
     RELEASE_TOPIC,
@@ -229,7 +230,7 @@ def _classify(symptom: Symptom, service: str, project: ProjectView) -> CheckKind
         return CheckKind.JOB
     if symptom.next_step == f"stead rollout rollback {project.service}.default":
         return CheckKind.RELEASE
-    if symptom.topic == "broken tunnel":
+    if symptom.topic == BROKEN_TUNNEL_TOPIC:
         return CheckKind.TUNNEL
     if symptom.topic == RESPONSES_TOPIC:
         return CheckKind.RESPONSES

@@ -26,6 +26,12 @@ from supervisor.model.groups.exposure import Exposure, Port
 from supervisor.model.spec.publication import ALL_PORTS, ANY_SOURCE, Publication
 from supervisor.service.firewall.core.peers import Peer
 from supervisor.service.firewall.core.ports import LocalService
+from supervisor.service.firewall.core.rejections import (
+    INBOUND,
+    METADATA,
+    build_recording_rules,
+    declare_sets,
+)
 
 METADATA_ADDRESSES: Final = ("169.254.169.254", "fd00:ec2::254")
 ALL_NETWORKS: Final = ("0.0.0.0/0", "::/0")
@@ -81,11 +87,12 @@ def build_ruleset(inputs: Inputs) -> Ruleset | None:
     if uids := {service.own_uid for service in isolated if service.own_uid is not None}:
         chains["outbound"].append(f"meta skuid {format_set(uids)} jump isolated")
         chains["isolated"] = list(_protect_host(inputs.supervisor_ports))
+        chains["metadata"] = [*_record_metadata_requests(isolated), "goto refuse"]
     for number, service in enumerate(isolated):
-        _close_local_ports(chains, f"local_{number}", service, inputs)
+        _close_local_ports(chains, number, service, inputs)
     for number, (group, exposure, addresses) in enumerate(_list_remote_servers(inputs)):
         name = f"remote_{number}"
-        chains[name] = list(_filter_users(group, exposure, inputs))
+        chains[name] = [*_accept_users(group, exposure, inputs), "goto refuse"]
         chains["outbound"] += [
             f"{destination} {match} jump {name}"
             for destination in match_networks("daddr", addresses)
@@ -106,7 +113,8 @@ def build_ruleset(inputs: Inputs) -> Ruleset | None:
         "meta l4proto udp jump outbound",
         f'{SYN_ACK} oif != "lo" jump handshakes',
     ]
-    text = "".join(format_chain(name, rules) for name, rules in chains.items())
+    text = "".join(map(declare_sets, range(len(isolated))))
+    text += "".join(format_chain(name, rules) for name, rules in chains.items())
     version = f"version_{blake2b(text.encode(), digest_size=8).hexdigest()}"
     return Ruleset(text + format_chain(version, ["return"]), version)
 
@@ -114,15 +122,23 @@ def build_ruleset(inputs: Inputs) -> Ruleset | None:
 def _protect_host(supervisor_ports: Iterable[Port]) -> Iterator[str]:
     for destination in match_networks("daddr", METADATA_ADDRESSES):
         # Some clouds also serve DNS and NTP at this address.
-        yield f"{destination} tcp dport != 53 goto refuse"
+        yield f"{destination} tcp dport != 53 goto metadata"
     for match in match_ports(supervisor_ports):
         yield f'oif "lo" {match} goto refuse'
 
 
+def _record_metadata_requests(isolated: Sequence[LocalService]) -> Iterator[str]:
+    for number, service in enumerate(isolated):
+        if service.own_uid is not None:
+            for rule in build_recording_rules(number, METADATA):
+                yield f"meta skuid {service.own_uid} {rule}"
+
+
 def _close_local_ports(
-    chains: dict[str, list[str]], name: str, service: LocalService, inputs: Inputs
+    chains: dict[str, list[str]], number: int, service: LocalService, inputs: Inputs
 ) -> None:
-    """Add the rules for one isolated service. The names of its chains start with `name`."""
+    """Add the rules for the isolated service with this index."""
+    name = f"local_{number}"
     exposure = build_exposure(service, inputs.ports.get(service.name, ()))
     published = _list_published_networks(exposure)
     clients: NetworkGrants = defaultdict(set)
@@ -132,17 +148,25 @@ def _close_local_ports(
     # A client's host filters its users only for the addresses that this host advertises.
     local_addresses = ALL_NETWORKS if inputs.is_behind_nat else inputs.own_addresses
 
-    def add_host_filter(chain: str, port_field: str, remote_field: str, local_field: str) -> None:
+    def add_host_filter(
+        chain: str, port_field: str, remote_field: str, local_field: str, *recording: str
+    ) -> None:
         chains[f"{chain}_clients"] = list(_accept_networks(clients, port_field, remote_field))
         local_matches = match_networks(local_field, local_addresses)
         chains[chain] = [
             *_accept_networks(published, port_field, remote_field),
             *(f"{match} jump {chain}_clients" for match in local_matches),
+            *recording,
             "drop",
         ]
 
-    add_host_filter(f"{name}_hosts", "dport", "saddr", "daddr")
-    chains[f"{name}_users"] = list(_filter_users(service.group, exposure, inputs))
+    recording = build_recording_rules(number, INBOUND, is_remote=True)
+    add_host_filter(f"{name}_hosts", "dport", "saddr", "daddr", *recording)
+    chains[f"{name}_users"] = [
+        *_accept_users(service.group, exposure, inputs),
+        *build_recording_rules(number, INBOUND),
+        "goto refuse",
+    ]
     for match in match_ports(exposure.ports):
         chains["inbound"].append(f"{match} jump {name}_hosts")
         chains["outbound"].append(f'oif "lo" {match} jump {name}_users')
@@ -193,8 +217,8 @@ def _list_published_networks(exposure: Exposure) -> NetworkGrants:
     return networks
 
 
-def _filter_users(group: str, exposure: Exposure, inputs: Inputs) -> Iterator[str]:
-    """Yield the rules that decide which local users may connect to a service."""
+def _accept_users(group: str, exposure: Exposure, inputs: Inputs) -> Iterator[str]:
+    """Yield the rules that accept the local users who may connect to a service."""
     users: UserGrants = defaultdict(set, {ALL_PORTS: set(inputs.trusted_uids)})
     for service in inputs.services:
         for port in _find_open_ports(group, exposure, service):
@@ -203,7 +227,6 @@ def _filter_users(group: str, exposure: Exposure, inputs: Inputs) -> Iterator[st
         if uids:  # A service that has never started has no user yet.
             yield f"{match_port_number('dport', port)}meta skuid {format_set(uids)} accept"
     yield from _accept_networks(_list_published_networks(exposure), "dport", "saddr")
-    yield "goto refuse"
 
 
 def _accept_networks(grants: NetworkGrants, port_field: str, address_field: str) -> Iterator[str]:

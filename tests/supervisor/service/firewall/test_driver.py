@@ -16,6 +16,8 @@ import pytest
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.linux.service_user import list_service_users
+from supervisor.model.groups.exposure import Rejection
+from supervisor.service.firewall.core.rejections import ENTRIES_MAX, list_sets, parse_key
 from supervisor.service.firewall.table import Table, find_nft
 from tests.e2e.namespaces import Network, ip, network, possible
 from tests.isolation import CLONE_NEWNET, LIBC
@@ -132,6 +134,16 @@ class Machine:
     def nft(self, *words: str) -> str:
         command = [*self.net.within(self.number), find_nft(), *words]
         return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+    def list_rejections(self) -> set[Rejection]:
+        """Return what the kernel has recorded for the first isolated service."""
+        with self.entered():
+            table = Table(self.root)
+            return {
+                parse_key(key, kind)
+                for name, kind, _ in list_sets(0)
+                for key in table.list_keys(name)
+            }
 
     def list_tables(self) -> dict[str, int]:
         """Return the handle of each table, which changes whenever the table is replaced."""
@@ -339,6 +351,11 @@ def test_an_isolated_service_reaches_neither_the_metadata_service_nor_the_gatewa
             assert server.reaches(STRANGER, *target)
             assert not server.reaches(db, *target)
         assert server.reaches(db, address, 53)
+        expected = {Rejection(address, 80, is_to_metadata=True)}
+        until(
+            "the request is recorded",
+            lambda: not server.reaches(db, address, 80) and server.list_rejections() == expected,
+        )
 
 
 @pytest.mark.parametrize(
@@ -421,3 +438,26 @@ def test_two_roots_keep_their_own_tables_and_a_leftover_table_can_be_removed(
     with first.entered():
         assert not Table(second.root).remove()
     assert [*first.list_tables()] == [Table(first.root).name]
+
+
+def test_rejected_clients_are_recorded_unless_they_are_public(machines: list[Machine]) -> None:
+    server, neighbor, visitor = machines
+    for machine in (server, visitor):
+        space, plug = machine.net.space(machine.number), f"{machine.net.mark}p{machine.number}"
+        ip("-n", space, "addr", "add", f"198.51.100.{machine.number + 1}/24", "dev", plug)
+    server.start()
+    db = server.load(DB, 7000)
+    until("the rules are complete", lambda: "7001" in server.nft("list", "ruleset"))
+    assert server.reaches(db, "127.0.0.1", 7000)
+    assert not visitor.reaches(ROOT, "198.51.100.1", 7000)
+    assert not neighbor.reaches(ROOT, server.address, 7000)
+    assert not server.reaches(STRANGER, "::1", 7000)
+    assert server.list_rejections() == {Rejection(neighbor.address, 7000), Rejection("::1", 7000)}
+
+    for number in range(1, 2 * ENTRIES_MAX):  # A full set must not open the port.
+        with server.open_socket(STRANGER) as sock:
+            sock.bind((f"127.0.0.{number}", 0))
+            assert sock.connect_ex(("127.0.0.1", 7000)) != 0
+    assert len(server.list_rejections()) == ENTRIES_MAX + 1
+    server.load(DB, 7000, force=True, publish=[neighbor.address])
+    until("the record is cleared", lambda: not server.list_rejections())

@@ -32,6 +32,7 @@ type host struct {
 	Address   netip.Addr
 	PublicKey string `json:"public-key"`
 	Endpoint  netip.Addr
+	Fallbacks []netip.Addr
 }
 
 // device holds the settings of the interface. It is the zero value if the host has no tunnel.
@@ -42,9 +43,10 @@ type device struct {
 }
 
 type peer struct {
-	key      wgtypes.Key
-	address  netip.Addr
-	endpoint netip.AddrPort
+	key         wgtypes.Key
+	address     netip.Addr
+	ringAddress netip.Addr
+	paths       []netip.AddrPort // The endpoints to try, starting with the preferred one.
 }
 
 func readSettings(path string) (result settings, err error) {
@@ -67,7 +69,7 @@ func (s settings) device() (device, error) {
 }
 
 // peers returns the hosts that share a network with this host, by member ID. A host that is not a
-// member just now, as during a restart of its service, keeps the endpoint that it has in `links`.
+// member just now, as during a restart of its service, keeps its ring address from `links`.
 func (s settings) peers(links map[string]*link) map[string]peer {
 	peers := map[string]peer{}
 	for _, network := range s.Cfg.Networks {
@@ -80,18 +82,29 @@ func (s settings) peers(links map[string]*link) map[string]peer {
 			if id == s.ID || err != nil || member.Departed || !s.Cfg.Range.Contains(other.Address) {
 				continue
 			}
-			endpoint := member.IP
-			if !endpoint.IsValid() {
+			ringAddress := member.IP
+			if !ringAddress.IsValid() {
 				if links[id] == nil {
 					continue
 				}
-				endpoint = links[id].endpoint.Addr()
+				ringAddress = links[id].ringAddress
 			}
-			if other.Endpoint.IsValid() && s.Cfg.Hosts[s.ID].Endpoint.IsValid() {
-				endpoint = other.Endpoint
-			}
-			peers[id] = peer{key, other.Address, netip.AddrPortFrom(endpoint, s.Cfg.Port)}
+			peers[id] = peer{key, other.Address, ringAddress, s.listPaths(other, ringAddress)}
 		}
 	}
 	return peers
+}
+
+func (s settings) listPaths(other host, ringAddress netip.Addr) (paths []netip.AddrPort) {
+	addresses := append([]netip.Addr{ringAddress}, other.Fallbacks...)
+	if s.Cfg.Hosts[s.ID].Endpoint.IsValid() {
+		addresses = slices.Insert(addresses, 0, other.Endpoint)
+	}
+	for _, address := range addresses {
+		path := netip.AddrPortFrom(address, s.Cfg.Port)
+		if path.IsValid() && !slices.Contains(paths, path) {
+			paths = append(paths, path)
+		}
+	}
+	return paths
 }

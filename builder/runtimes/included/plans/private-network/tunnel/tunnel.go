@@ -13,21 +13,27 @@ import (
 
 const (
 	responseLifetime = 3 * time.Second
-	sessionLifetime  = 3 * time.Minute // WireGuard renews a session in use after two minutes.
-	resetInterval    = 10 * time.Second
+	sessionLifetime  = 3 * time.Minute  // WireGuard renews a session in use after two minutes.
+	resetInterval    = 7 * time.Second  // WireGuard repeats a lost handshake after five seconds.
+	narrowInterval   = 15 * time.Second // A path that still carries small packets is kept for longer.
 )
 
 // link is a peer as it was given to WireGuard.
 type link struct {
 	peer
-	addedAt     time.Time
-	handshakeAt time.Time
-	state       string
+	attempt       int            // The number of paths that have failed since the link was last up.
+	endpoint      netip.AddrPort // The path in use. WireGuard follows the peer to another one.
+	returnTriedAt time.Time
+	returnDelay   time.Duration
+	addedAt       time.Time
+	handshakeAt   time.Time
+	state         string
 }
 
 type linkStatus struct {
-	Endpoint netip.Addr `json:"endpoint"`
-	State    string     `json:"state"`
+	Endpoint  netip.Addr `json:"endpoint"`
+	State     string     `json:"state"`
+	Preferred netip.Addr `json:"preferred"` // This is set only while a fallback is in use.
 }
 
 type tunnel struct {
@@ -52,12 +58,16 @@ func (t *tunnel) update(settingsPath string) status {
 		}
 	}
 	t.lastError, result.Implementation = result.Error, t.implementation
+	t.returnToPreferredPath()
 	for id, current := range t.links {
 		if state := t.judge(current); state != current.state {
 			log.Printf("%s at %s: %s", current.address, current.endpoint, state)
 			current.state = state
 		}
-		result.Links[id] = linkStatus{current.endpoint.Addr(), current.state}
+		if current.state == "up" {
+			current.attempt = 0
+		}
+		result.Links[id] = current.describe()
 		go t.prober.probe(current.address)
 	}
 	return result
@@ -168,19 +178,28 @@ func (t *tunnel) setPeers(peers map[string]peer) error {
 	for id, wanted := range peers {
 		existing, exists := unwanted[wanted.key]
 		current := t.links[id]
-		if !exists || current == nil || current.peer != wanted {
+		isSame := current != nil && current.key == wanted.key &&
+			current.address == wanted.address && current.paths[0] == wanted.paths[0]
+		if !exists || !isSame {
 			added := &link{peer: wanted, addedAt: time.Now()}
 			if current != nil {
 				added.state = current.state // This only keeps a repetition out of the log.
 			}
+			if isSame {
+				added.attempt, added.returnDelay = current.attempt+1, current.returnDelay
+			}
+			added.endpoint = wanted.paths[added.attempt%len(wanted.paths)]
 			current = added
 			changes = append(changes, wgtypes.PeerConfig{
 				PublicKey:         wanted.key,
-				Endpoint:          net.UDPAddrFromAddrPort(wanted.endpoint),
+				Endpoint:          net.UDPAddrFromAddrPort(added.endpoint),
 				ReplaceAllowedIPs: true,
 				AllowedIPs:        []net.IPNet{toIPNet(netip.PrefixFrom(wanted.address, 32))},
 			})
+		} else if existing.Endpoint != nil {
+			current.follow(existing.Endpoint.AddrPort())
 		}
+		current.peer = wanted
 		current.handshakeAt, links[id] = existing.LastHandshakeTime, current
 		if !t.needsReset(current) {
 			delete(unwanted, wanted.key)
@@ -196,10 +215,12 @@ func (t *tunnel) setPeers(peers map[string]peer) error {
 	return t.client.ConfigureDevice(interfaceName, wgtypes.Config{Peers: changes})
 }
 
-// needsReset reports whether to remove a peer, which the next round adds again. That restores the
-// configured endpoint if WireGuard has followed the peer elsewhere. It also forces a handshake,
-// which tells a blocked port from a firewall inside the tunnel.
+// needsReset reports whether to remove a peer, which the next round adds again with its next path.
+// That also forces a handshake, which tells a blocked port from a firewall inside the tunnel.
 func (t *tunnel) needsReset(current *link) bool {
-	return t.judge(current) == "unreachable" && time.Since(current.addedAt) > resetInterval &&
-		time.Since(t.prober.lastResponses(current.address).small) > resetInterval
+	state, last := t.judge(current), t.prober.lastResponses(current.address)
+	isSilent := state == "unreachable" && time.Since(last.small) > resetInterval
+	isNarrow := state == "mtu" && len(current.paths) > 1 && time.Since(last.large) > narrowInterval &&
+		time.Since(current.addedAt) > narrowInterval
+	return isNarrow || isSilent && time.Since(current.addedAt) > resetInterval
 }

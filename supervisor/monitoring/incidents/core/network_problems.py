@@ -1,0 +1,122 @@
+"""Turn a project's faulty tunnel links and rejected connections into symptoms.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.groups.exposure import Rejection
+from supervisor.model.private_network import LinkFault, describe_link
+from supervisor.model.projects.record import Record
+from supervisor.model.spec.spec import ServiceSpec
+from supervisor.model.verdict import Level
+from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
+
+BROKEN_TUNNEL_TOPIC: Final = "broken tunnel"
+TUNNEL_FALLBACK_TOPIC: Final = "tunnel fallback"
+REJECTED_CLIENT_TOPIC: Final = "rejected clients"  # The name of the service follows it.
+REJECTED_METADATA_TOPIC: Final = "rejected metadata requests"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NetworkCheck:
+    """One host's view of the network of the project whose application is `service`."""
+
+    service: str
+    record: Record
+    member_id: str
+    hostname: str
+    now: float
+
+    def check_links(self, faults: Iterable[LinkFault], port: int) -> Iterator[Symptom]:
+        """Report the first broken link, or else the first one that uses a fallback.
+
+        The symptom belongs to no host, so that both ends of a link report the same incident.
+        """
+        labels = {
+            host.member_id: host.login.rpartition("@")[2]
+            for host in self.record.hosts.values()
+            if not host.departed
+        }
+        own_faults = [fault for fault in faults if fault.member_id in labels]
+        if not own_faults:
+            return
+        fault = min(own_faults, key=lambda fault: (not fault.is_broken, labels[fault.member_id]))
+        own, peer = labels.get(self.member_id, self.hostname), labels[fault.member_id]
+        if fault.link is None or fault.is_broken:
+            cause, advice = describe_link(fault.link, peer, port)
+            next_step = f"{advice}, then run {self._up}"
+            yield self._build(BROKEN_TUNNEL_TOPIC, f"{own} {cause}", next_step, level=Level.FAILED)
+        else:
+            yield self._build(
+                TUNNEL_FALLBACK_TOPIC,
+                f"the tunnel from {own} to {peer} has fallen back from {fault.link.preferred} to "
+                f"{fault.link.endpoint}",
+                f"allow UDP port {port} at {fault.link.preferred}; or name each host under "
+                f'[addresses] in stead.toml, as in "{peer}" = "{fault.link.endpoint}", and run '
+                f"{self._up}",
+            )
+
+    def check_rejections(
+        self, spec: ServiceSpec, rejections: Sequence[Rejection]
+    ) -> Iterator[Symptom]:
+        """Report what the firewall has rejected for the application or for one of its servers."""
+        clients = [rejection for rejection in rejections if not rejection.is_to_metadata]
+        if spec.name == self.service and not spec.aws_role and len(clients) < len(rejections):
+            yield self._build(
+                REJECTED_METADATA_TOPIC,
+                f"isolation rejected connections from {spec.name} to the cloud metadata service",
+                'if it needs cloud credentials, set aws-role = "ARN" in stead.toml (on other '
+                f"clouds, isolate = false) and run {self._up}",
+                host=self.hostname,
+            )
+        if not clients:
+            return
+        first = clients[0]
+        others = " and other addresses" if len({client.address for client in clients}) > 1 else ""
+        if spec.name == self.service:
+            remedy = (
+                f'to let it bypass the reverse proxy and its access rules, add "{first.address}" '
+                f"to publish in stead.toml and run {self._up}"
+            )
+        else:
+            options = " ".join(f"--publish {source}" for source in (*spec.publish, first.address))
+            remedy = (
+                f"to allow it, on {self.hostname}: sudo stead svc load {spec.ident} "
+                f"--name {spec.name} --force {options}"
+            )
+        yield self._build(
+            f"{REJECTED_CLIENT_TOPIC} of {spec.name}",
+            f"isolation rejected connections to port {first.port} of {spec.name} from "
+            f"{first.address}{others}",
+            f"stop that client; or, {remedy}",
+            host=self.hostname,
+        )
+
+    @property
+    def _up(self) -> str:
+        return self.record.format_command(self.service, "up")
+
+    def _build(
+        self,
+        topic: str,
+        reason: str,
+        next_step: str,
+        *,
+        host: str = "",
+        level: Level = Level.AT_RISK,
+    ) -> Symptom:
+        return Symptom(
+            kind=IncidentKind.DEGRADED,
+            group=f"{self.service}.default",
+            host=host,
+            topic=topic,
+            failure=ServiceFailure(reason=reason, since=round(self.now)),
+            next_step=next_step,
+            level=level,
+        )
