@@ -10,7 +10,7 @@ from ipaddress import ip_address
 
 from msgspec import Struct
 
-from stead.project.network_rules import VPN_NETWORK
+from stead.project.network_rules import VPN_NETWORK, is_private
 from supervisor.ring.addresses import is_usable
 
 
@@ -24,6 +24,8 @@ class HostAddresses(Struct, frozen=True, kw_only=True):
     ssh_server: str = ""  # The address at which the host received the SSH connection.
     ssh_target: str = ""  # The address to which SSH connected, which differs behind NAT.
     has_services: bool = False
+    is_encrypted: bool = True  # Whether the project uses the private network.
+    has_other_peers: bool = False  # Whether it reaches members that cannot test a new address.
     is_settled: bool = False  # Whether the ring already works with the current address.
 
     @property
@@ -34,8 +36,12 @@ class HostAddresses(Struct, frozen=True, kw_only=True):
 
 def list_candidates(host: HostAddresses, hosts: Sequence[HostAddresses]) -> list[str]:
     """Return the addresses that a host may advertise, in order of preference."""
+    if host.has_other_peers:
+        return [host.current]
     detected = [host.ssh_server, *host.assigned[:1], host.ssh_target]
     detected = [] if host.is_settled else [text for text in detected if text and is_usable(text)]
+    if not host.is_encrypted and any(map(is_private, host.first_choices)):
+        detected = list(filter(is_private, detected))
     # An administrators' VPN can expire, and many applications listen only on IPv4.
     detected.sort(key=lambda text: ":" in text or ip_address(text) in VPN_NETWORK)
     others = [other for other in hosts if other is not host]

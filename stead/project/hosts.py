@@ -137,6 +137,7 @@ class Hosts(ExitStack):
         self.project_record = Record()
         self.forked_hosts: list[str] = []
         self.is_locked = False
+        self.has_broken_tunnel = False
         self.is_isolated_by_default = True  # A restore takes this from the backup.
 
     @property

@@ -7,7 +7,7 @@ Hosts are identified by their member IDs. This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv4Network, ip_address
 from typing import Final
 from zlib import crc32
 
@@ -87,6 +87,17 @@ def list_fallbacks(member_id: str, statuses: Statuses) -> tuple[str, ...]:
     return (*private, *public, *vpn)[:FALLBACKS_MAX]
 
 
+def is_private(address: str) -> bool:
+    return bool(address) and any(ip_address(address) in network for network in PRIVATE_NETWORKS)
+
+
+def choose_endpoint(member_id: str, current: str, statuses: Statuses) -> str:
+    """Return the private address to which a peer has fallen back, or else a private `current`."""
+    links = filter(None, (status.links.get(member_id) for status in statuses.values()))
+    working = [link.endpoint for link in links if link.preferred]
+    return next(filter(is_private, (*working, current)), "")
+
+
 def list_users(config: NetworkConfig) -> set[str]:
     """Return the hosts whose tunnel is in use. Any other endpoint may never have passed a test."""
     return {user for network in config.networks.values() for user in network.users}
@@ -131,17 +142,26 @@ def will_change(
 
 
 def with_peers(
-    config: NetworkConfig, name: str, statuses: Statuses, outdated: Collection[str] = ()
+    config: NetworkConfig,
+    name: str,
+    statuses: Statuses,
+    outdated: Collection[str] = (),
+    stated: Collection[str] = (),
 ) -> NetworkConfig:
     """Connect hosts to a network without moving traffic. Known hosts keep their addresses.
 
-    New hosts and those in `outdated` prefer their ring address, and get their current fallbacks.
+    The paths of the `outdated` hosts are chosen again. New hosts, and those whose address the user
+    has `stated`, prefer their ring address.
     """
     config = replace(config, range=choose_range(config, statuses))
     for member_id, status in sorted(statuses.items()):
         host = config.hosts.get(member_id) or TunnelHost(choose_address(config, member_id), "", "")
-        if member_id in outdated or member_id not in list_users(config):
-            host = replace(host, endpoint="", fallbacks=list_fallbacks(member_id, statuses))
+        is_new = member_id not in list_users(config)
+        if is_new or member_id in outdated:
+            endpoint = choose_endpoint(member_id, host.endpoint, statuses)
+            host = replace(host, endpoint=endpoint, fallbacks=list_fallbacks(member_id, statuses))
+        if is_new or member_id in stated:
+            host = replace(host, endpoint="")
         host = replace(host, public_key=status.public_key)
         config = replace(config, hosts={**config.hosts, member_id: host})
     network = config.networks.get(name, Network())

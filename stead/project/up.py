@@ -122,6 +122,7 @@ def up(checkout: ProjectDirectory, request: Request) -> Result:
         finish_deployment(hosts, checkout, request)
         mark_restore_finished(hosts)
         states.record_state(hosts, request.command_name, working_tree)
+        private_network.require_links(hosts)
         warn_about_unplaced_processes(hosts)
         isolation.recommend(hosts)
         for warning in capabilities.list_host_warnings(hosts):
@@ -319,7 +320,9 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     states.record_state(hosts, command="")
     # The user has accepted any half-finished restore with --force.
     hosts.update_record(restoring="")
-    private_network.set_up(hosts, backing_services.list_application_hosts(hosts))
+    private_network.set_up(
+        hosts, backing_services.list_application_hosts(hosts), force=request.force
+    )
     working_tree, deployment = deployment, choose_deployment(hosts, deployment, request)
     operators.apply_operators(hosts, working_tree, force=request.force)
     try:

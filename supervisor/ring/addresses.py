@@ -63,6 +63,7 @@ class Network:
     assigned: tuple[InterfaceAddress, ...] = ()
     sources: tuple[InterfaceAddress, ...] = ()
     preferred: str = ""
+    preferred_at: float = 0.0  # The time of the request, which may repeat an earlier address.
     is_behind_nat: bool = False  # Whether `preferred` is valid without being on an interface.
 
     def has(self, host: str) -> bool:
@@ -151,7 +152,7 @@ class AddressTracker:
         self, ip_versions: tuple[int, ...], network: Network, last: AddressChoice | None = None
     ) -> None:
         self._ip_versions = ip_versions
-        self._preferred = network.preferred
+        self._request = network.preferred, network.preferred_at
         self.choice = choose_address(network, ip_versions)
         if (
             last is not None
@@ -176,7 +177,8 @@ class AddressTracker:
         """Re-evaluate the address and return whether it has changed."""
         current = self.choice
         candidate = choose_address(network, self._ip_versions)
-        is_requested, self._preferred = network.preferred != self._preferred, network.preferred
+        request = network.preferred, network.preferred_at
+        is_requested, self._request = request != self._request, request
         if candidate is None or not self._should_replace(candidate, network):
             self._candidate = None
             return False

@@ -114,8 +114,15 @@ class HostAddress:
         return AddressChoice(host, is_on_default_route=flag == "routed") if host else None
 
     def _read_network(self) -> Network:
-        host, flag = read_address_file(self._path.with_name(PREFERENCE_FILE))
-        return replace(read_network(), preferred=host, is_behind_nat=flag == "nat")
+        path, network = self._path.with_name(PREFERENCE_FILE), read_network()
+        try:
+            written_at = path.stat().st_mtime
+        except OSError:
+            return network
+        host, flag = read_address_file(path)
+        return replace(
+            network, preferred=host, preferred_at=written_at, is_behind_nat=flag == "nat"
+        )
 
 
 def choose_listen_host(ring: RingSettings, network: Network) -> str:

@@ -119,8 +119,17 @@ def render_host_file(fleet: Fleet) -> str:
     for name, service in document.get("service", {}).items():
         if name in fleet.service_roles:
             service |= {"isolate": True, "aws_role": f"${{{get_logical_id(name)}.Arn}}"}
-        sources = service.get("publish", [])
-        is_closed = all(Publication.parse(source).is_group for source in sources)
-        if service.get("isolate") and service.get("load_balancers") and is_closed:
-            service["publish"] = [*sources, ANY_SOURCE]  # The security group limits the sources.
+        if service.get("isolate"):
+            for balancer in service.get("load_balancers", ()):
+                match = re.search(r",port=(\d+)", balancer)
+                port = int(match[1]) if match else fleet.port
+                service["publish"] = admit_balancer(service.get("publish", []), port)
     return escaped_text if document == original else dumps(document)
+
+
+def admit_balancer(sources: Sequence[str], port: int) -> list[str]:
+    """Open the port unless a network may already use it. The security group limits the sources."""
+    networks = [item for item in map(Publication.parse, sources) if not item.is_group]
+    if any(item.covers(port) for item in networks):
+        return list(sources)
+    return [*sources, f"{port}={ANY_SOURCE}" if networks and port else ANY_SOURCE]

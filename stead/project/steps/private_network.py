@@ -51,7 +51,7 @@ TEST_TIMEOUT_S: Final = 40.0  # The tunnel tries each of up to five paths for se
 POLL_S: Final = 0.3
 
 
-def set_up(hosts: Hosts, members: Sequence[Host]) -> None:
+def set_up(hosts: Hosts, members: Sequence[Host], *, force: bool = False) -> None:
     """Apply the `private-network` setting. `members` will run the application during the command.
 
     The tunnel of a leaving host is neither started nor tested, so a broken host can be removed.
@@ -63,7 +63,7 @@ def set_up(hosts: Hosts, members: Sequence[Host]) -> None:
         return
     users = set(config.networks.get(project.service, Network()).users)
     if hosts.uses_private_network:
-        connect(hosts, hosts.configured)
+        connect(hosts, hosts.configured, force=force)
         users |= {host.member_id for host in hosts.configured}
     elif users:
         change = f"stop encrypting the traffic of {project.service} between its hosts"
@@ -204,8 +204,12 @@ def load_service(host: Host) -> None:
     host.refresh_services()
 
 
-def connect(hosts: Hosts, members: Sequence[Host]) -> None:
-    """Start the tunnels and test all links. After a failure, the configuration is as before."""
+def connect(hosts: Hosts, members: Sequence[Host], *, force: bool) -> None:
+    """Start the tunnels and test all links. After a failure, the configuration is as before.
+
+    A broken link that is already in use does not hold up an urgent deployment if all hosts reach
+    the data host, or with `force`. `require_links` reports it afterward.
+    """
     source, name = hosts.data_host, hosts.project.service
     original = current = read_config(source)
     if original.range and not network_rules.is_valid_range(original.range):
@@ -223,14 +227,9 @@ def connect(hosts: Hosts, members: Sequence[Host]) -> None:
         )
         statuses = read_statuses(members)
         is_in_use = statuses.keys() <= set(users)
-        outdated = network_rules.list_failed_peers(statuses) | {
-            host.member_id
-            for host in members
-            if host.label in hosts.project.addresses
-            and host.member_id in original.hosts
-            and original.hosts[host.member_id].endpoint
-        }
-        attempt = network_rules.with_peers(original, name, statuses, outdated)
+        outdated = network_rules.list_failed_peers(statuses)
+        stated = [host.member_id for host in members if host.label in hosts.project.addresses]
+        attempt = network_rules.with_peers(original, name, statuses, outdated, stated)
         if attempt != original or outdated or not is_in_use:
             say("testing the private network between all hosts")
         if not is_in_use or network_rules.with_peers(original, name, statuses) != original:
@@ -243,7 +242,14 @@ def connect(hosts: Hosts, members: Sequence[Host]) -> None:
                 raise
             warn(f"the private network keeps its paths: {denial}")  # They may still work.
         if error := await_links(members, current, TEST_TIMEOUT_S):
-            error.cause += "; nothing was deployed" if is_in_use else "; no traffic was moved"
+            pairs = [(source, host) for host in members if host is not source]
+            if is_in_use and (force or not any(find_broken_link(pair, current) for pair in pairs)):
+                warn(str(error))
+                hosts.has_broken_tunnel = True
+                return
+            error.cause += (
+                "; only `up --force` deploys now" if is_in_use else "; no traffic was moved"
+            )
             error.next = (
                 f"{error.next}, then run the command again; or, in {PROJECT_FILE}, name other "
                 "[addresses], or set private-network = false on a network that you trust"
@@ -255,6 +261,15 @@ def connect(hosts: Hosts, members: Sequence[Host]) -> None:
             write_config(hosts, source, current, original)
             unload_unused(members, original)
         raise
+
+
+def require_links(hosts: Hosts) -> None:
+    """Raise UnavailableError if the deployment has proceeded despite a link that is still down."""
+    if not hosts.has_broken_tunnel:
+        return
+    if error := find_broken_link(hosts.configured, read_config(hosts.data_host)):
+        error.cause += "; the release was deployed"
+        raise error
 
 
 def report_paths(members: Sequence[Host]) -> None:

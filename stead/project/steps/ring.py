@@ -89,8 +89,8 @@ def form_ring(hosts: Hosts, *, yes: bool) -> None:
     map_concurrently(hosts.connected, start_supervisor)
     new_hosts = [host for host in keyless_hosts if host is not key_source]
     pin_on_new_hosts(hosts, key_source, new_hosts)
-    assign_addresses(hosts)
-    join_hosts(hosts.connected)
+    with assign_addresses(hosts):
+        join_hosts(hosts.connected)
     if len(hosts.configured) > 1:
         say(f"ring: {', '.join(f'{host.label} at {get_ip(host)}' for host in hosts.configured)}")
     wait_for_replication(key_source, keyless_hosts)

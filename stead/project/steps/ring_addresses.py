@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,28 +15,45 @@ from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.cli.console import warn
-from steadlib.errors import ConflictError, UnavailableError
+from steadlib.errors import ConflictError, SteadError, UnavailableError
 from supervisor.model.messages.ring import ListMembers
 
 MOVE_TIMEOUT_S: Final = 15.0  # A supervisor checks its address every two seconds.
 POLL_S: Final = 0.2
 
 
-def assign_addresses(hosts: Hosts) -> None:
-    """Apply [addresses], choose addresses for new hosts, and replace those that no longer work."""
+@contextmanager
+def assign_addresses(hosts: Hosts) -> Iterator[None]:
+    """Move the hosts to their best addresses, and move them back if the block fails."""
+    moves, stated = plan_moves(hosts), hosts.project.addresses
+    previous = {host: get_ip(host) for host in moves}
+    try:
+        map_concurrently(moves, lambda host: move(host, moves[host], stated.get(host.label, "")))
+        yield
+    except SteadError:
+        with suppress(SteadError):  # Report the original error.
+            map_concurrently(moves, lambda host: move(host, previous[host], ""))
+        raise
+    for host in hosts.configured:
+        if host not in moves and stated.get(host.label) == get_ip(host):
+            host.call(PreferAddress(get_ip(host)))  # This replaces any earlier preference.
+
+
+def plan_moves(hosts: Hosts) -> dict[Host, str]:
+    """Return the addresses that are newly stated, belong to new hosts, or replace broken ones."""
     members = hosts.configured
     for label in sorted(hosts.project.addresses.keys() - {host.label for host in hosts.connected}):
         warn(f"[addresses] lists {label}, which is not in hosts; next: correct {PROJECT_FILE}")
     if not all(host.supports_addresses for host in members):
-        return
+        return {}
     map_concurrently(members, Host.refresh_ring_status)
     known = {host: describe_host(hosts, host) for host in members}
     if all(entry.is_settled and entry.stated in ("", entry.current) for entry in known.values()):
-        return
+        return {}
     entries = map_concurrently(members, lambda host: detect_addresses(host, known[host]))
     chosen = choose_addresses(entries, probe_candidates(members, entries))
-    for host in members if len(members) > 1 else ():
-        check_stated_address(hosts, host, chosen[host.label])
+    for host in members:
+        check_stated_address(hosts, host, known[host], chosen[host.label])
     moving = [host for host in members if chosen[host.label] != get_ip(host)]
     plan = [
         f"{host.label}: change its ring address from {get_ip(host)} to {chosen[host.label]}, which "
@@ -45,7 +62,7 @@ def assign_addresses(hosts: Hosts) -> None:
         if host.services
     ]
     confirm_plan(plan, yes=hosts.assume_yes)
-    map_concurrently(moving, lambda host: move(host, chosen[host.label], known[host].stated))
+    return {host: chosen[host.label] for host in moving}
 
 
 def get_ip(host: Host) -> str:
@@ -61,12 +78,15 @@ def describe_host(hosts: Hosts, host: Host) -> HostAddresses:
     has_lost_peer = any(
         peers.get(other.member_id) in ("suspect", "dead") for other in hosts.configured
     )
+    other_peers = peers.keys() - {other.member_id for other in hosts.configured}
     runs_alone = len(hosts.configured) == 1 and bool(host.services)
     return HostAddresses(
         label=host.label,
         current=get_ip(host),
         stated=hosts.project.addresses.get(host.label, ""),
         has_services=bool(host.services),
+        is_encrypted=hosts.uses_private_network,
+        has_other_peers=any(peers[member_id] == "alive" for member_id in other_peers),
         is_settled=runs_alone or ("alive" in peers.values() and not has_lost_peer),
     )
 
@@ -94,7 +114,7 @@ def probe_candidates(
     return dict(map_concurrently(members, probe))
 
 
-def check_stated_address(hosts: Hosts, host: Host, chosen: str) -> None:
+def check_stated_address(hosts: Hosts, host: Host, entry: HostAddresses, chosen: str) -> None:
     """Refuse a new entry in [addresses] that does not work, and warn about an older one."""
     stated = hosts.project.addresses.get(host.label, chosen)
     if stated == chosen:
@@ -104,11 +124,17 @@ def check_stated_address(hosts: Hosts, host: Host, chosen: str) -> None:
         f"allow TCP and UDP port {get_port(host)} at that address, or correct [addresses] in "
         f"{PROJECT_FILE}; then run the command again"
     )
-    states = hosts.project_record.states
-    deployed = json.loads(states[-1].settings.get("addresses", "{}")) if states else {}
-    if deployed.get(host.label) != stated:
+    if entry.has_other_peers:
+        cause = (
+            f"cannot move to {stated}, because hosts outside {PROJECT_FILE} depend on its address"
+        )
+        next_step = "remove the entry, and set it in a project that lists all hosts of the ring"
+    elif len(hosts.configured) == 1:
+        cause = f"has no interface with the address {stated}"
+        next_step = "correct [addresses]; behind NAT, add the entry together with the second host"
+    if hosts.project_record.get_stated_address(host.label) != stated:
         raise UnavailableError(host.label, cause, next=next_step)
-    warn(f"{host.label} {cause}, so it falls back to {chosen}; next: {next_step}")
+    warn(f"{host.label} {cause}, so it uses {chosen}; next: {next_step}")
 
 
 def move(host: Host, address: str, stated: str) -> None:

@@ -13,6 +13,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Mapping
 from typing import Any, Final, Literal
 
@@ -199,6 +200,11 @@ class Record(Struct, frozen=True, kw_only=True):
         return next(
             (deployment for deployment in self.deployments if deployment.release == release), None
         )
+
+    def get_stated_address(self, label: str) -> str:
+        """Return a host's entry in the deployed [addresses], or "" if it has none."""
+        settings = self.states[-1].settings if self.states else {}
+        return str(json.loads(settings.get("addresses", "{}")).get(label, ""))
 
     def format_command(self, service: str, arguments: str) -> str:
         """Format a `stead` command line for the environment that runs as `service`.

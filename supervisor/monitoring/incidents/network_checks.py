@@ -23,6 +23,7 @@ def check_network(host: ServicesHost, service: str, record: Record) -> Iterator[
         hostname=host.sys.hostname,
         now=clock.wall(),
     )
+    yield from check.check_address(host.sys.ip)
     network = host.census.network
     users = network.users.get(f"{service}.default", frozenset())
     faults = [fault for fault in host.link_faults if fault.member_id in users]

@@ -5,6 +5,11 @@ import subprocess
 
 import pytest
 
+from supervisor.model.verdict import Level
+from supervisor.monitoring.incidents.core.network_problems import (
+    ADDRESS_FALLBACK_TOPIC,
+    REJECTED_CLIENT_TOPIC,
+)
 from tests.e2e.projects.test_up import DOMAIN, deployed, pages
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop
@@ -142,7 +147,11 @@ def test_stated_addresses_are_tested_used_and_given_up_when_they_break(
     until("the ring is split", lambda: len(list_live_addresses(hosts, first)) == 1)
     ann.stead("up", "--yes")
     assert list_live_addresses(hosts, first) == named
-    assert ann.json("status")["problems"] == []
+    connect = "setpriv --reuid=54321 bash -c ': </dev/tcp/127.0.0.1/8000'"
+    assert hosts.run(first, connect).returncode != 0
+    checks = ann.json("status")["checks"]
+    risks = {check["subject"] for check in checks if check["result"] == Level.AT_RISK}
+    assert {ADDRESS_FALLBACK_TOPIC, f"{REJECTED_CLIENT_TOPIC} of greeter"} <= risks
 
     ip(hosts, second, "rule add ipproto udp dport 9639 blackhole")
     until("every path is broken", lambda: not list_endpoints(hosts, first))

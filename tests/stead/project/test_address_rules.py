@@ -1,6 +1,7 @@
 """The choice of ring addresses, and the table [addresses]."""
 
 import pytest
+from msgspec.structs import replace
 
 from stead.project.address_rules import HostAddresses, choose_addresses
 from stead.project.configuration.project_file import PRODUCTION, parse
@@ -46,6 +47,7 @@ def choose_networks(hosts: list[HostAddresses], working=ALL) -> set[str]:
         ({"stated": VPN}, [PRIVATE], PRIVATE),
         ({"has_services": True}, ALL, PUBLIC),
         ({"has_services": True}, [PRIVATE], PRIVATE),
+        ({"stated": VPN, "has_other_peers": True}, ALL, PUBLIC),
         ({"is_settled": True}, [PRIVATE], PUBLIC),
     ],
 )
@@ -89,3 +91,10 @@ def test_addresses_belong_to_one_environment_and_ignore_the_user() -> None:
     text = 'name = "shop"\n[addresses]\n"deploy@a.example" = "10.0.0.1"\n[environments.staging]'
     assert parse(text, PRODUCTION).addresses == {"a.example": "10.0.0.1"}
     assert parse(text, "staging").addresses == {}
+
+
+@pytest.mark.parametrize(("is_encrypted", "expected"), [(True, PUBLIC), (False, PRIVATE)])
+def test_only_encrypted_traffic_leaves_a_private_network(is_encrypted, expected) -> None:
+    hosts = [build_host(n, has_services=True, is_encrypted=is_encrypted) for n in (1, 2)]
+    hosts = [replace(host, current=host.ssh_server) for host in hosts]
+    assert choose_networks(hosts, [PUBLIC]) == {expected}

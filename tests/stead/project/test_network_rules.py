@@ -52,16 +52,31 @@ def test_the_ring_address_is_preferred_and_a_vpn_is_the_last_fallback() -> None:
     assert hosts["elsewhere"].fallbacks == ()
 
 
-def test_an_endpoint_is_kept_only_while_it_is_in_use_and_works() -> None:
+def test_an_endpoint_from_an_interrupted_test_is_chosen_again() -> None:
     statuses = build_statuses("a", "b")
     interrupted = network_rules.with_peers(EMPTY, "shop", statuses)
     interrupted.hosts["a"] = replace(interrupted.hosts["a"], endpoint="10.0.0.1")
     assert network_rules.with_peers(interrupted, "shop", statuses).hosts["a"].endpoint == ""
     in_use = network_rules.with_users(interrupted, "shop", statuses, ())
     assert network_rules.with_peers(in_use, "shop", statuses) == in_use
-    statuses["b"].links["a"] = Link("192.0.2.1", "up", preferred="10.0.0.1")
-    failed = network_rules.list_failed_peers(statuses)
-    assert network_rules.with_peers(in_use, "shop", statuses, failed).hosts["a"].endpoint == ""
+
+
+def test_a_failed_endpoint_is_private_or_none() -> None:
+    statuses = build_statuses("a", "b")
+    config = network_rules.with_peers(EMPTY, "shop", statuses)
+    config = network_rules.with_users(config, "shop", statuses, ())
+    for current, link, expected in (
+        ("100.64.0.1", Link("192.0.2.1", "up", preferred="100.64.0.1"), ""),
+        ("10.0.0.1", Link("10.0.0.1", "unreachable"), "10.0.0.1"),
+        ("", Link("10.0.0.1", "up", preferred="192.0.2.1"), "10.0.0.1"),
+    ):
+        config.hosts["a"] = replace(config.hosts["a"], endpoint=current)
+        statuses["b"].links["a"] = link
+        failed = network_rules.list_failed_peers(statuses)
+        assert (
+            network_rules.with_peers(config, "shop", statuses, failed).hosts["a"].endpoint
+            == expected
+        )
 
 
 def test_a_database_at_a_ring_address_bypasses_the_tunnel() -> None:

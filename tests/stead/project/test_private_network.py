@@ -323,3 +323,16 @@ def test_postgresql_admits_new_ring_addresses_before_the_url_is_rolled_out(ring:
     hosts = begin(ring, OFF, ring.hosts)
     backing_services.provide_database_url(hosts, hosts.data_host, set())
     assert all(can_use_url(ring, host) for host in ring.hosts)
+
+
+@pytest.mark.parametrize(("peer", "force"), [(0, True), (1, False)])
+def test_a_deployment_that_passes_a_broken_link_fails_at_its_end(
+    ring: FakeRing, monkeypatch: pytest.MonkeyPatch, peer: int, force: bool
+) -> None:
+    monkeypatch.setattr(private_network, "HANDSHAKE_TIMEOUT_S", 0)
+    monkeypatch.setattr(private_network, "TEST_TIMEOUT_S", 0)
+    hosts, third = up(ring, ON, ring.hosts), ring.hosts[2]
+    third.links = third.probe() | {ring.hosts[peer].member_id: Link(state="unreachable")}
+    private_network.set_up(hosts, hosts.configured, force=force)
+    with pytest.raises(UnavailableError):
+        private_network.require_links(hosts)

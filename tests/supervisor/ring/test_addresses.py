@@ -190,3 +190,5 @@ def test_a_preferred_address_is_used_whenever_the_host_has_it() -> None:
     for number, (state, expected) in enumerate(steps):
         tracker.refresh(state, number * SETTLE_MAX_S)
         assert tracker.host == expected
+    tracker = AddressTracker((4,), missing)
+    assert tracker.refresh(replace(present, preferred_at=1), 0)  # A repeated request has no delay.

@@ -19,6 +19,7 @@ from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 
 BROKEN_TUNNEL_TOPIC: Final = "broken tunnel"
 TUNNEL_FALLBACK_TOPIC: Final = "tunnel fallback"
+ADDRESS_FALLBACK_TOPIC: Final = "ring address"
 REJECTED_CLIENT_TOPIC: Final = "rejected clients"  # The name of the service follows it.
 REJECTED_METADATA_TOPIC: Final = "rejected metadata requests"
 
@@ -32,6 +33,18 @@ class NetworkCheck:
     member_id: str
     hostname: str
     now: float
+
+    def check_address(self, address: str) -> Iterator[Symptom]:
+        """Report a ring address that differs from the host's entry in [addresses]."""
+        for host in self.record.hosts.values():
+            stated = self.record.get_stated_address(host.login.rpartition("@")[2])
+            if host.member_id == self.member_id and stated not in ("", address):
+                yield self._build(
+                    ADDRESS_FALLBACK_TOPIC,
+                    f"the ring uses {address} instead of {stated}",
+                    f"repair that network or correct [addresses] in stead.toml, and run {self._up}",
+                    host=self.hostname,
+                )
 
     def check_links(self, faults: Iterable[LinkFault], port: int) -> Iterator[Symptom]:
         """Report the first broken link, or else the first one that uses a fallback.
@@ -77,24 +90,25 @@ class NetworkCheck:
             )
         if not clients:
             return
-        first = clients[0]
+        first, run = clients[0], self.record.format_command(self.service, "run")
         others = " and other addresses" if len({client.address for client in clients}) > 1 else ""
         if spec.name == self.service:
             remedy = (
-                f'to let it bypass the reverse proxy and its access rules, add "{first.address}" '
+                f'past the reverse proxy and its access rules, add "{first.address}" '
                 f"to publish in stead.toml and run {self._up}"
             )
         else:
             options = " ".join(f"--publish {source}" for source in (*spec.publish, first.address))
             remedy = (
-                f"to allow it, on {self.hostname}: sudo stead svc load {spec.ident} "
+                f"to the database, run on {self.hostname}: sudo stead svc load {spec.ident} "
                 f"--name {spec.name} --force {options}"
             )
         yield self._build(
             f"{REJECTED_CLIENT_TOPIC} of {spec.name}",
             f"isolation rejected connections to port {first.port} of {spec.name} from "
             f"{first.address}{others}",
-            f"stop that client; or, {remedy}",
+            f"stop that client, or start it with {run}; "
+            f"or, to admit every user and service at that address {remedy}",
             host=self.hostname,
         )
 

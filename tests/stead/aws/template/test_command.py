@@ -136,11 +136,12 @@ def test_a_template_above_the_inline_limit_comes_with_the_option_that_deploys_it
 
 
 def test_every_isolated_service_admits_its_load_balancer(tmp_path):
-    balancer = 'load_balancers = ["aws-target-group:web"]\n'
+    balancer = 'load_balancers = ["aws-target-group:web,port=81"]\n'
     cases = {
         "plain": (f"{balancer}isolate = true", ["any"]),
         "group": (f'{balancer}isolate = true\npublish = ["a.default"]', ["a.default", "any"]),
         "subnet": (f'{balancer}isolate = true\npublish = ["10.0.8.0/24"]', ["10.0.8.0/24"]),
+        "metrics": (f'{balancer}isolate = true\npublish = ["9100=any"]', ["9100=any", "81=any"]),
         "shared": (balancer, None),
         "worker": ("isolate = true", None),
     }
