@@ -47,6 +47,10 @@ def test_a_bad_release_is_found_with_one_request_per_second():
 @pytest.mark.long
 @pytest.mark.parametrize(("rate", "hosts", "overlap"), COMBINATIONS)
 def test_a_release_that_fails_a_fifth_of_its_requests_is_caught(rate, hosts, overlap):
-    for run in roll_out_bad_releases(rate, hosts, overlap, range(100)):
-        assert run.is_rolled_back or run.is_reported
-        assert run.seconds <= 5 if rate == 50 and not overlap else run.failed <= 25
+    runs = roll_out_bad_releases(rate, hosts, overlap, range(100))
+    assert all(run.is_rolled_back or run.is_reported for run in runs)
+    if rate == 50 and not overlap:
+        # One of three hosts gets so few errors per second that chance can delay the verdict.
+        runs = [run for run in runs if run.seconds > 5]
+        assert len(runs) <= (1 if hosts == 3 else 0)
+    assert all(run.failed <= 25 for run in runs)

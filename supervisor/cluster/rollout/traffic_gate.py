@@ -22,12 +22,12 @@ from supervisor.base import clock
 from supervisor.cluster.rollout.traffic_probes import find_page_error, measure_increase
 from supervisor.model.groups.web_routes import LOCALHOST, format_member_address
 from supervisor.model.groups.web_table import TrafficSplit, WebTable
+from supervisor.model.spec.error_counter import ErrorCounter
 from supervisor.model.spec.update_policy import Policy, TrafficCheck
 from supervisor.model.template_rendering.release import build_web_table
 from supervisor.model.traffic.comparison import BaselineComparison, SplitComparison
 from supervisor.model.traffic.dependencies import Dependencies
 from supervisor.model.traffic.error_counter import (
-    ErrorCounter,
     Increase,
     describe_counter_regression,
 )

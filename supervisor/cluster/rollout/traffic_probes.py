@@ -14,7 +14,8 @@ from steadlib.http.session import new_direct_session
 from steadlib.limits import MIB
 from supervisor.base import clock
 from supervisor.model.groups.web_table import WebTable
-from supervisor.model.traffic.error_counter import ErrorCounter, Increase, is_exposition
+from supervisor.model.spec.error_counter import ErrorCounter
+from supervisor.model.traffic.error_counter import Increase, is_exposition
 from supervisor.service.run.reuseport_filter import CANDIDATE_TTL
 
 TIMEOUT_S: Final = 10.0

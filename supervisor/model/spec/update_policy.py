@@ -17,8 +17,8 @@ from steadlib.errors import FormatError, InputError
 from steadlib.limits import ROLLOUT_ALARM_TEXT_MAX, ROLLOUT_ALARMS_MAX, ROLLOUT_LEGACY_MEMBERS_MAX
 from steadlib.schedules.schedule import read_duration
 from steadlib.schedules.time_zone import find_time_zone
+from supervisor.model.spec.error_counter import ErrorCounter
 from supervisor.model.spec.windows import Window
-from supervisor.model.traffic.error_counter import ErrorCounter
 
 ROLLOUT_CANARY_MAX: Final = 64  # The maximum for both `canary` and `failure_budget`.
 # The longest time for which a member can be observed before the next is updated. It covers a full

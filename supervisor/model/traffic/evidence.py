@@ -86,22 +86,25 @@ def describe_slowdown(candidate: Responses, control: Responses, control_name: st
 
 
 def discount_single_client(responses: Responses, earlier: Responses) -> Responses:
-    """Return the responses without those of a single client that may be provoking errors.
+    """Return the responses without the errors that a single client may be provoking.
 
-    The client with the most errors is omitted, unless it had a large part of the successes in the
-    `earlier` period, as a load balancer does, or has been almost the only client.
+    The client with the most errors keeps only as many as the next one has. It keeps all if it had a
+    large part of the `earlier` successes, as a load balancer does, or is almost the only client.
     """
     if not responses.errors:
         return responses
     worst = responses.client_errors.index(max(responses.client_errors))
     requests = earlier.client_requests[worst]
     successes = requests - earlier.client_errors[worst]
-    others = responses.without_client(worst)
+    other_requests = responses.requests - responses.client_requests[worst]
     is_main = successes >= max(
         MIN_REQUESTS, MAIN_CLIENT_SHARE * (earlier.requests - earlier.errors)
     )
-    is_alone = max(others.requests, earlier.requests - requests) < MIN_REQUESTS <= requests
-    return responses if is_main or is_alone else others
+    is_alone = max(other_requests, earlier.requests - requests) < MIN_REQUESTS <= requests
+    if is_main or is_alone:
+        return responses
+    *_, second_most, most = sorted(responses.client_errors)
+    return responses.without_errors(worst, most - second_most)
 
 
 def measure_regression(after: Responses, before: Responses) -> float:

@@ -34,6 +34,7 @@ HIGH_RATIO: Final = 3
 # The log-likelihood ratios that end the second step. A report needs less than a rollback.
 CONFIRMING_SCORE: Final = math.log(1000)
 REPORTING_SCORE: Final = math.log(300)
+DISMISSING_SCORE: Final = -math.log(100_000)
 PAUSE_S: Final = 2.5
 PAUSE_WITH_CONTROL_S: Final = 1.2  # The control reveals a longer disturbance.
 CONTROL_REQUESTS: Final = 15  # An outage that fails 20% of the requests shows in 96% of such sets.
@@ -147,7 +148,7 @@ class UpdateJudge:
                 reference if control.errors else reference + control
             )
             is_confirmed = suspicion.measure_score(counted, highest_rate) >= CONFIRMING_SCORE
-        if score <= -CONFIRMING_SCORE:
+        if score <= DISMISSING_SCORE:
             self.excuse(self._latest)
         elif not is_confirmed or self.needs_control:
             return

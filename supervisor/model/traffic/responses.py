@@ -70,13 +70,10 @@ class Responses:
             tuple(map(operation, self.latencies, other.latencies)),
         )
 
-    def without_client(self, bucket: int) -> Responses:
-        """Return the counts without one client bucket. The latencies still cover all clients."""
-
-        def omit(counts: tuple[int, ...]) -> tuple[int, ...]:
-            return (*counts[:bucket], 0, *counts[bucket + 1 :])
-
-        return Responses(omit(self.client_requests), omit(self.client_errors), self.latencies)
+    def without_errors(self, bucket: int, count: int) -> Responses:
+        """Return the counts without some failed requests of one client bucket."""
+        removed = (*ZEROS[:bucket], count, *ZEROS[bucket + 1 :])
+        return self - Responses(removed, removed)
 
 
 NO_RESPONSES: Final = Responses()

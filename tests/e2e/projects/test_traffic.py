@@ -28,7 +28,7 @@ def test_three_hosts_without_overlap_roll_back_at_four_requests_per_second(ann, 
     with load(hosts, servers, 4 / 3) as codes:
         log = hosts.folder / f"{servers[0]}.codes"
         until("there is a baseline", lambda: len(log.read_text().split()) >= 40, within_s=90)
-        print(ann.stead("up", code=11))
+        ann.stead("up", code=11)
     print(f"{codes.count('500')} of {len(codes)} requests failed")
     assert 0 < len(codes) - codes.count("200") <= 25
     ann.stead("status")
@@ -37,7 +37,7 @@ def test_three_hosts_without_overlap_roll_back_at_four_requests_per_second(ann, 
 def test_a_quiet_host_with_overlap_reports_the_release_after_its_rollout(ann, hosts):
     servers = deploy(ann, 1, overlap=True)
     with load(hosts, servers, 0.5) as codes:
-        print(ann.stead("up"))
+        ann.stead("up")
         assert "unverified" in {check["result"] for check in ann.json("status")["checks"]}
         command = "stead incident list --json"
         until(

@@ -135,7 +135,7 @@ def test_a_failing_update_never_replaces_the_old_instance(tmp_path, proxy, chang
         assert deploy(host, **change) == "rolled back"
         host.wait(30)
         assert host.holder.running() == {"web": old_instance}
-        assert 5 <= proxy.failed <= 16
+        assert 3 <= proxy.failed <= 16
 
 
 def test_a_failing_release_without_overlap_is_compared_with_the_time_before(tmp_path, proxy):

@@ -7,7 +7,7 @@ import pytest
 
 from supervisor.cluster.rollout import traffic_probes
 from supervisor.model.groups.web_table import WebTable
-from supervisor.model.traffic.error_counter import ErrorCounter
+from supervisor.model.spec.error_counter import ErrorCounter
 
 pytestmark = pytest.mark.asyncio
 OK = "HTTP/1.1 200 OK\r\nConnection: close\r\n"

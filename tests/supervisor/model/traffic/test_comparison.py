@@ -3,10 +3,10 @@
 import pytest
 
 from steadlib.errors import FormatError
+from supervisor.model.spec.error_counter import ErrorCounter
 from supervisor.model.traffic import evidence
 from supervisor.model.traffic.comparison import BaselineComparison, SplitComparison
 from supervisor.model.traffic.error_counter import (
-    ErrorCounter,
     Increase,
     describe_counter_regression,
     is_exposition,

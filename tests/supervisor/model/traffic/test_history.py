@@ -1,0 +1,36 @@
+"""The baseline is sized by requests, and tallies survive their way through the ring."""
+
+import pytest
+
+from steadlib.wire import decode_map, encode
+from supervisor.model.traffic.history import HISTORY_REQUESTS, ResponseHistory
+from supervisor.model.traffic.tally import Tally
+from supervisor.model.verdict import Level
+from tests.supervisor.model.traffic.test_comparison import from_one_client
+
+
+def choose_baseline(errors_by_hour):
+    history = ResponseHistory()
+    for hour, errors in enumerate(errors_by_hour):
+        history.add(from_one_client(20, errors), hour * 3600)
+    return history.choose_baseline(len(errors_by_hour) * 3600)
+
+
+def test_a_quiet_site_keeps_a_limited_number_of_requests_however_old():
+    assert choose_baseline([0] * 80).requests == HISTORY_REQUESTS
+
+
+@pytest.mark.parametrize(
+    ("errors", "rate"), [([0] * 9 + [20], 1), ([20] + [0] * 9, 0), ([2, 0] * 5, 0.05)]
+)
+def test_the_baseline_describes_the_service_just_before_its_update(errors, rate):
+    assert choose_baseline(errors).error_rate == rate
+
+
+def test_a_tally_is_decoded_unless_it_is_invalid():
+    tally = Tally(candidate=from_one_client(9, 2), level=Level.FAILED)
+    wire = decode_map(encode(tally.to_wire()), subject="tally", limit=1000)
+    decoded = Tally.from_wire(wire)
+    assert (decoded.candidate.errors, decoded.level) == (2, Level.FAILED)
+    for invalid in (None, [], {**wire, "level": []}, {**wire, "control": {"requests": -1}}):
+        assert Tally.from_wire(invalid) is None
