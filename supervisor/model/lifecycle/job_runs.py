@@ -67,6 +67,7 @@ class JobOutcome(StrEnum):
     UNKNOWN = "unknown"  # The run ended while neither the supervisor nor the holder was running.
 
 
+INTERRUPTED: Final = "interrupted"  # The displayed result of a run that a stop has cut short.
 UNFINISHED = frozenset({JobOutcome.REQUESTED, JobOutcome.BEGUN})
 
 
@@ -101,7 +102,7 @@ class Run:
     @property
     def result(self) -> str:
         """The outcome as it is displayed."""
-        return "interrupted" if self.interrupted else str(self.outcome)
+        return INTERRUPTED if self.interrupted else str(self.outcome)
 
     @property
     def is_unfinished(self) -> bool:
@@ -444,8 +445,8 @@ def classify_exit(
 def describe_exit(run: Run) -> str:
     """Describe how a run has ended, without any text that could contain a secret."""
     if run.signal:
-        return f"{run.result} (signal {run.signal})"
-    return f"{run.result} (exit code {run.code})" if run.code >= 0 else run.result
+        return f"{run.result}, signal {run.signal}"
+    return f"{run.result}, exit code {run.code}" if run.code >= 0 else run.result
 
 
 def exit_code(run: Run) -> int:

@@ -77,8 +77,9 @@ EFFECTS: Final[Mapping[str, frozenset[CheckKind]]] = {
 }
 # The suggested fleet commands that also work in a project's directory, where they accept `--env`.
 FORWARDED_COMMAND: Final = re.compile(
-    r"stead (?P<arguments>(?:--on \S+ )?(?:why|doctor|svc (?:logs|status|restart)|ring members"
-    r"|rollout status|config history|certificate list)(?: [\w.-]+)?)$"
+    r"stead (?P<arguments>(?:--on \S+ )?(?:why|doctor|svc (?:logs|status|restart|run-once)"
+    r"|ring members|rollout status|config history|certificate list)"
+    r"(?: [\w.-]+)?(?: --process \S+)?)$"
 )
 VERDICTS: Final = {
     Level.FAILED: "needs attention",

@@ -47,7 +47,12 @@ def test_a_stop_waits_for_a_job_or_reports_it(ann: Laptop, hosts: Lab) -> None:
     assert "invoices" in ann.stead("down", "--yes", "--wait=0")
     ann.stead("up")
     assert list_runs() == [("ok", False), ("stopped", True)]
-    assert "invoices" in ann.stead("status", code=12)
+    (check,) = (
+        item for item in ann.json("status", code=12)["checks"] if item["result"] == "failed"
+    )
+    hosts.feed(host, "touch /hab/svc/greeter/var/done", b"")
+    ann.stead(*check["command"].split()[1:])
+    ann.stead("status")
 
     ann.commit("server.pl", "$| = 1;", "die;")
     ann.stead("up", code=11)

@@ -65,6 +65,9 @@ rm -f /etc/apt/sources.list.d/*
 echo 'deb [trusted=yes] file:/srv/mirror ./' > /etc/apt/sources.list
 systemctl --quiet mask getty.target console-getty.service systemd-binfmt.service timers.target
 """
+INSTALL_ON_DEMAND = """
+command -v nft || { apt-get -qq update; apt-get -qqy install nftables; } </dev/null
+"""
 # All systems on one kernel would otherwise share its boot ID.
 NEW_BOOT_ID = """
 cat /proc/sys/kernel/random/uuid > /dev/boot_id
@@ -270,7 +273,8 @@ class Lab:
         return f"http://{ROUTER}:{server.server_port}/hooks/T0K3N", messages
 
     def feed(self, host: str, script: str, given: bytes) -> None:
-        """As root, a script that has to succeed."""
+        """As root, a script that has to succeed. If it calls `nft`, that is installed first."""
+        script = INSTALL_ON_DEMAND + script if "nft " in script else script
         argv = [self.folder / "bin/ssh", host, f"sudo sh -ec {shlex.quote(script)}"]
         done = subprocess.run(argv, input=given, capture_output=True, check=False, timeout=300)
         assert done.returncode == 0, done.stderr

@@ -25,6 +25,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.lifecycle.job_runs import INTERRUPTED
 from supervisor.model.verdict import (
     PROCESS_FAILURES,
     Level,
@@ -287,7 +288,8 @@ def build_member_symptom(
 
 def build_job_symptom(host: str, job: JobReport) -> Symptom:
     assert job.failure is not None
-    command = f"stead --on {host} svc logs {job.group.service}"
+    action = "run-once" if job.last_result == INTERRUPTED else "logs"
+    command = f"stead --on {host} svc {action} {job.group.service}"
     if job.process:
         command += f" --process {job.process}"
     return Symptom(
