@@ -1,4 +1,5 @@
 # Run every test suite each night, with a new seed. Each suite gets its own machine.
+# Also check the pinned dependencies for known vulnerabilities.
 name: Nightly
 
 on:
@@ -53,3 +54,45 @@ jobs:
       # Ubuntu's kernel otherwise denies the build sandbox to unprivileged users.
       - run: sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make test-${{ matrix.suite }} SEED=${{ github.run_number }}
+
+  go-vulnerabilities:
+    runs-on: ubuntu-24.04
+    container: golang:bookworm
+    timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { module: web-server/server, arguments: . }
+          - { module: private-network/tunnel, arguments: . }
+          - module: backup/restic
+            arguments: -tags disable_grpc_modules github.com/restic/restic/cmd/restic
+    env:
+      CGO_ENABLED: "0"
+      GOFLAGS: -buildvcs=false
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # The standard library is checked in the version that compiles the host bundle.
+      - run: |
+          GOTOOLCHAIN=$(grep -m 1 -oE 'go1\.[0-9]+\.[0-9]+' stead/bundle/tools.toml)
+          export GOTOOLCHAIN
+          cd builder/runtimes/included/plans/${{ matrix.module }}
+          go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ${{ matrix.arguments }}
+
+  python-vulnerabilities:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # Lock files can pin different versions of a package, so each is checked separately.
+      - run: |
+          status=0
+          for lock in requirements/*.lock; do
+            echo "$lock"
+            pipx run pip-audit==2.10.1 --strict --disable-pip --require-hashes -r "$lock" || status=1
+          done
+          exit "$status"

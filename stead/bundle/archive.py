@@ -31,7 +31,7 @@ from hart.keys.cache import KeyCache
 from hart.keys.format import generate_signing_pair, revision_at
 from hart.root import Root
 from hart.target import Target, host_target
-from stead.bundle import tools
+from stead.bundle import go_toolchain, tools
 from stead.bundle.cache import prune
 from stead.bundle.release_number import SOURCE_DIR
 from steadlib.about import PACKAGE_DIRS
@@ -153,11 +153,7 @@ def build_archive(request: BundleRequest, destination: Path, cache_dir: Path, lo
     plan_dir = stage_sources(work_dir / "source")
     step_count = len(request.packages) + 3
     with report_step(1, step_count, "fetching Python and Go"):
-        tool_dirs = [
-            tools.provide_tool(tool, host_target(), build_cache / "tools", build_cache / "src")
-            for tool in ("python", "go")
-            if tools.read_pins(tool, host_target())
-        ]
+        environ = provide_build_tools(build_cache)
         # The interpreter that hosts get is unpacked from the verified packages each time.
         target_python = tools.provide_tool("python", request.target, work_dir, build_cache / "src")
         tools.copy_runtime(target_python, plan_dir / "python")
@@ -165,15 +161,7 @@ def build_archive(request: BundleRequest, destination: Path, cache_dir: Path, lo
     if request.keys is None:
         now_s = time.time()  # noqa: TID251  The time only names the key.
         keys.store_pair(generate_signing_pair("stead", revision_at(now_s)))
-    environ = {
-        name: value for name, value in os.environ.items() if not IGNORED_VARIABLES.fullmatch(name)
-    }
-    environ |= {
-        "PATH": ":".join([*(f"{path}/bin" for path in tool_dirs), os.environ.get("PATH", "")]),
-        "GOTOOLCHAIN": "local",
-        "STEAD_ROOT": str(root.path),
-        "STEAD_KEYS": str(keys.path),
-    }
+    environ |= {"STEAD_ROOT": str(root.path), "STEAD_KEYS": str(keys.path)}
     for number, name in enumerate(("stead", *request.packages), 2):
         plan = str(plan_dir) if name == "stead" else name
         with report_step(number, step_count, DESCRIPTIONS.get(name, f"building {name}")):
@@ -183,6 +171,25 @@ def build_archive(request: BundleRequest, destination: Path, cache_dir: Path, lo
     (build_cache / COMPLETE_MARKER).touch()
     remove(work_dir)
     return checksum
+
+
+def provide_build_tools(build_cache: Path) -> dict[str, str]:
+    """Return an environment whose PATH begins with the pinned Go and Python."""
+    environ = {
+        name: value for name, value in os.environ.items() if not IGNORED_VARIABLES.fullmatch(name)
+    }
+    environ["GOTOOLCHAIN"] = "local"
+
+    def add_to_path(directory: Path) -> None:
+        environ["PATH"] = f"{directory}/bin:{environ.get('PATH', '')}"
+
+    tools_dir = build_cache / "tools"
+    for tool in ("go", "python"):
+        if tools.read_pins(tool, host_target()):
+            add_to_path(tools.provide_tool(tool, host_target(), tools_dir, build_cache / "src"))
+    for version, checksum in tools.read_pins("go-toolchain", host_target()).items():
+        add_to_path(go_toolchain.provide_toolchain(version, checksum, tools_dir, environ))
+    return environ
 
 
 @contextmanager

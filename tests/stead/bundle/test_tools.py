@@ -1,13 +1,18 @@
 """The pinned tools, and the interpreter that hosts get."""
 
+import base64
+import hashlib
+import os
 import shutil
 import subprocess
+import zipfile
 from pathlib import Path
 
 import pytest
 
 from hart.target import Target
-from stead.bundle import tools
+from stead.bundle import go_toolchain, tools
+from steadlib.errors import UnavailableError
 from steadlib.linux.elf import read_version_needs
 
 
@@ -32,3 +37,25 @@ def test_a_stripped_program_runs_and_still_names_its_glibc_version(tmp_path: Pat
     assert len(stripped) < len(original)
     assert subprocess.run([program], check=False).returncode == 7
     assert list(read_version_needs(stripped)) == list(read_version_needs(original)) != []
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("go") is None, reason="needs Go")
+def test_a_mirror_must_serve_the_pinned_go_toolchain(tmp_path: Path) -> None:
+    module, version = go_toolchain.MODULE, "v0.0.1-go1.27.0.linux-amd64"
+    name, program = f"{module}@{version}/bin/go", b"#!/bin/sh\nexit 7\n"
+    (mirror := tmp_path / module / "@v").mkdir(parents=True)
+    (mirror / f"{version}.info").write_text(f'{{"Version": "{version}"}}')
+    (mirror / f"{version}.mod").write_text(f"module {module}\n")
+    with zipfile.ZipFile(mirror / f"{version}.zip", "w") as archive:
+        archive.writestr(name, program)
+    environ = {**os.environ, "GOPROXY": tmp_path.as_uri()}
+
+    def provide(content: bytes) -> Path:
+        listing = f"{hashlib.sha256(content).hexdigest()}  {name}\n".encode()
+        checksum = "h1:" + base64.b64encode(hashlib.sha256(listing).digest()).decode()
+        return go_toolchain.provide_toolchain(version, checksum, tmp_path / "tools", environ)
+
+    with pytest.raises(UnavailableError):
+        provide(b"another program")
+    assert subprocess.run([provide(program) / "bin/go"], check=False).returncode == 7
