@@ -68,12 +68,7 @@ def lacks_changes(directory: Path, new: str, running: str) -> bool:
 
 
 def read_versions(directory: Path, name: str, since: float) -> list[str]:
-    """Return the committed versions that a file has had on this branch since a Unix time.
-
-    The result is empty if the history is incomplete, or if the file has never been committed.
-    """
-    if run_git(directory, "rev-parse", "--is-shallow-repository").text.strip() != "false":
-        return []
+    """Return the committed versions that a file has had on this branch since a Unix time."""
     log = run_git(directory, "rev-list", "--timestamp", f"-{VERSIONS_MAX}", "HEAD", "--", name)
     commits = []
     for line in log.text.splitlines():

@@ -54,8 +54,7 @@ def append_state(states: Sequence[State], new: State) -> tuple[State, ...]:
         getattr(head, name) == getattr(new, name) for name in ("settings", "hosts", "generation")
     ):
         return tuple(states)
-    has_same_file = (head.settings, head.hosts) == (new.settings, new.hosts)
-    source = head.settings_source if has_same_file else new.settings_source
+    source = head.settings_source if head.settings == new.settings else new.settings_source
     new = replace(new, number=head.number + 1, parent=hash_state(head), settings_source=source)
     return (*states[1 - STATES_KEPT :], new)
 
@@ -177,14 +176,14 @@ def is_outdated_clone(checkout: Deployment, source: Deployment, relation: Relati
     return lacks_uncommitted_edit or replaces_newer_commit(checkout, source, relation)
 
 
-def list_removed_hosts(states: Sequence[State]) -> set[str]:
-    """Return the labels of the hosts that have been removed since the data was last restored."""
-    labels = [
-        {Login.parse(login).label for login in state.hosts}
-        for state in states
-        if state.generation == states[-1].generation
-    ]
-    return set[str]().union(*labels).difference(*labels[-1:])
+def find_removals(states: Sequence[State]) -> dict[str, State]:
+    """Return the state that last removed each host since the data was restored, by label."""
+    return {
+        Login.parse(login).label: state
+        for previous, state in pairwise(states)
+        if previous.generation == states[-1].generation
+        for login in set(previous.hosts) - set(state.hosts)
+    }
 
 
 def describe_change(state: State, previous: State | None) -> str:

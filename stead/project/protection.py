@@ -12,7 +12,7 @@ from typing import Final
 
 from stead.project.configuration.project_file import PROJECT_FILE, Project
 from stead.project.hosts import Host, Hosts, map_concurrently
-from steadlib.cli.console import warn
+from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, SteadError
 from steadlib.http.loopback import is_loopback
 from supervisor.model.projects.services import PUBLIC_SOURCES
@@ -28,16 +28,23 @@ if command -v apt-get; then
   apt="apt-get -qqy -o DPkg::Lock::Timeout=120 -o Acquire::http::Timeout=15 -o Acquire::Retries=0"
   add() { $apt install --reinstall --no-install-recommends --no-remove nftables; }
   add 2>/dev/null && exit
-  for pause in 0 5 15; do sleep $pause; $apt update && break; done
-  add
+  for attempt in $(seq 24); do
+    errors=$(LC_ALL=C $apt update 2>&1)
+    case $errors in *lists/lock*) sleep 5 ;; *) break ;; esac
+  done
+  add || { echo "$errors" | head -n 1 >&2; exit 1; }
 elif command -v dnf; then
-  dnf -qy --setopt=install_weak_deps=False --setopt=timeout=15 install nftables
+  dnf -qy --setopt=install_weak_deps=False --setopt=timeout=15 --setopt=retries=2 install nftables
 else
   echo "the host has neither apt-get nor dnf" >&2
   exit 1
 fi
 """
 ISOLATE_ADVICE: Final = f"set isolate = true in {PROJECT_FILE}, and run the command again"
+
+
+class UnenforceableError(ConflictError):
+    """The refusal of an access restriction that visitors could bypass."""
 
 
 def _try_script(host: Host, script: str) -> str:
@@ -83,6 +90,8 @@ def prepare_hosts(hosts: Hosts, unprepared: Sequence[Host]) -> None:
             cause = f"nftables does not work on {host.label} ({error})"
             _reject_restriction(project, cause, "use a host whose kernel provides nf_tables")
 
+    for host in unprepared:
+        say(f"{host.label}: installing nftables")
     map_concurrently(hosts.configured, prepare)
 
 
@@ -100,7 +109,7 @@ def list_restrictions(project: Project) -> list[str]:
 
 def _reject_restriction(project: Project, cause: str, advice: str) -> None:
     if keys := list_restrictions(project):
-        raise ConflictError(
+        raise UnenforceableError(
             f"{' and '.join(keys)} in {PROJECT_FILE}",
             f"cannot be enforced, because {cause}; visitors could bypass the reverse proxy",
             next=advice,

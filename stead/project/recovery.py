@@ -6,6 +6,7 @@ rolls back, and then cleans up. It is recorded as unfinished until the cleanup h
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
@@ -50,7 +51,7 @@ from stead.project.up import (
     read_config_changes,
     run_deployment,
 )
-from steadlib.cli.console import say
+from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.base.text import summarize_names
@@ -75,7 +76,8 @@ def restore_project(
             "completing the remaining steps without restoring any data"
         )
         context.checkout.save()
-        run_deployment(context, deployment)
+        request = dataclasses.replace(context.request, checks_protection=False)
+        run_deployment(dataclasses.replace(context, request=request), deployment)
     else:
         run_restore(context, deployment, options)
         removal.mark_lost_hosts_departed(hosts)
@@ -106,7 +108,7 @@ def run_restore(
             plan.append(f"stop {project.service} and replace its data and settings with {backup}")
         check_can_deploy(hosts, deployment, context.request)
         if not context.request.force and "hosts" not in context.checkout.changed_keys:
-            states.reject_outdated_hosts(hosts, context.checkout, deployment, "restore")
+            states.reject_outdated_hosts(hosts, context.checkout)
         # The restore discards what a job writes, so it does not wait for one.
         jobs = running_jobs.select_project(hosts)
         confirm_plan(
@@ -120,15 +122,15 @@ def run_restore(
         )
         package = install_on_hosts(context, deployment.release)
         data_rules.reject_split_data(project, package)
+        if is_isolation_known := hosts.chosen_isolation is not None:
+            prepare_protection(context, package, options)
         staged = restore.stage_backup(hosts, options, backup, deployment.release, package)
-        check_listen_address(context, package)  # The backup may have decided the isolation.
-        unprepared = protection.find_unprepared_hosts(hosts)
+        if not is_isolation_known:  # The backup has decided it.
+            prepare_protection(context, package, options)
         confirm_plan(
             [*staged.version_changes, *describe_other_changes(hosts, staged, package, deployment)],
             yes=hosts.assume_yes,
-            notes=protection.plan_installs(unprepared),
         )
-        protection.prepare_hosts(hosts, unprepared)
         abandoned_hosts.reset_listed(hosts)
         ring.read_ring_keys(hosts)  # This raises an error if the hosts are in different rings.
         cutover = Cutover(hosts, options.retry_command)
@@ -140,6 +142,22 @@ def run_restore(
             backups.distribute_backup_key(hosts, backup.key)
             running_jobs.finish(jobs, wait_s=0)
             run_cutover(context, cutover, deployment, package, backup, staged)
+
+
+def prepare_protection(
+    context: RunContext, package: Package, options: restore.RestoreOptions
+) -> None:
+    """Install `nft` and check the access restriction, which the user can waive to end an outage."""
+    unprepared = protection.find_unprepared_hosts(context.hosts)
+    confirm_plan([], yes=True, notes=protection.plan_installs(unprepared))
+    try:
+        protection.prepare_hosts(context.hosts, unprepared)
+        check_listen_address(context, package)
+    except protection.UnenforceableError as error:
+        if not context.request.force:
+            error.next += f"; or, to accept that risk for now: {options.retry_command} --force"
+            raise
+        warn(str(error))
 
 
 def run_cutover(

@@ -31,6 +31,7 @@ class RunningJob(NamedTuple):
     host: str
     service: str
     process: str
+    run_id: str
 
     def __str__(self) -> str:
         name = f"{self.process} of {self.service}" if self.process else self.service
@@ -62,10 +63,11 @@ def read_running(scope: Scope) -> list[RunningJob]:
     hosts_with_jobs = [host for host, names in scope.items() if any(_iter_jobs(host, names))]
     map_concurrently(hosts_with_jobs, Host.refresh_services)
     return [
-        RunningJob(host.label, name, row.process if isinstance(row, ProcessRow) else "")
+        RunningJob(host.label, name, row.process if isinstance(row, ProcessRow) else "", run.id)
         for host in hosts_with_jobs
         for name, row in _iter_jobs(host, scope[host])
-        if any(run.outcome == JobOutcome.BEGUN for run in row.runs or ())
+        for run in row.runs or ()
+        if run.outcome == JobOutcome.BEGUN
     ]
 
 
@@ -74,26 +76,34 @@ def plan(scope: Scope, wait_s: float = WAIT_S) -> list[str]:
     if not wait_s:
         return [f"interrupt {job}" for job in read_running(scope)]
     limit = describe_duration(wait_s)
-    return [f"wait up to {limit} for {job}, then interrupt it" for job in read_running(scope)]
+    return [f"wait up to {limit} for {job} to finish" for job in read_running(scope)]
 
 
 def wait(scope: Scope, wait_s: float) -> list[RunningJob]:
-    """Wait until no job is running. Return the jobs that are still running at the deadline."""
+    """Wait until no job is running. Return the jobs that are still running at the deadline.
+
+    A run that has outlasted one wait does not delay the later steps of the command.
+    """
+    overdue = {run_id for host in scope for run_id in host.overdue_runs}
     deadline = time.monotonic() + wait_s
     announced: set[RunningJob] = set()
     while (jobs := read_running(scope)) and time.monotonic() < deadline:
+        if all(job.run_id in overdue for job in jobs):
+            break
         for job in sorted(set(jobs) - announced):
             say(f"waiting up to {describe_duration(wait_s)} for {job} to finish")
         announced.update(jobs)
         time.sleep(POLL_S)
+    for host in scope:
+        host.overdue_runs |= {job.run_id for job in jobs if job.host == host.label}
     return jobs
 
 
 def finish(scope: Scope, wait_s: float = WAIT_S) -> None:
-    """Wait for the running jobs, and warn about each one that the caller is about to interrupt."""
+    """Wait for the running jobs, and warn about each one that the caller may interrupt."""
     for job in wait(scope, wait_s):
-        option = f" --process {job.process}" if job.process else ""
+        # A job that only loses its database connection may still finish, and must not run twice.
         warn(
-            f"interrupting {job}; next: to repeat it later, run this on a host that has the job: "
-            f"sudo stead svc run-once {job.service}{option}"
+            f"{job} is still running, and the next step may interrupt it; next: check its result "
+            "afterwards with stead status, because an interrupted run is not repeated"
         )

@@ -81,6 +81,7 @@ class Request:
     restore_options: restore.RestoreOptions | None = None
     hosts_to_forget: Sequence[str] = ()
     unlisted_hosts: Sequence[str] = ()
+    hosts_to_add: Sequence[str] = ()
     checks_protection: bool = True  # Removing a host exposes nothing, and may be urgent.
 
 
@@ -116,8 +117,7 @@ def up(checkout: ProjectDirectory, request: Request) -> Result:
     """Set up the hosts, build and deploy, and then remove the hosts that are leaving."""
     with build_and_lock(checkout, request) as (context, deployment):
         hosts = context.hosts
-        # The commit does not contain the changes that this command makes to the project file.
-        working_tree = replace(deployment, dirty=deployment.dirty or checkout.is_changed)
+        working_tree = deployment
         deployment = run_deployment(context, deployment)
         finish_deployment(hosts, checkout, request)
         mark_restore_finished(hosts)
@@ -311,7 +311,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     if not request.force:
         states.reject_outdated_settings(hosts, deployment, request.command_name)
     start_generation_if_outdated(context)
-    confirm_and_save_changes(context, deployment)
+    confirm_and_save_changes(context)
     abandoned_hosts.reset_listed(hosts)
     join_ring(context, deployment)
     removal.save_last_hosts(hosts)
@@ -340,8 +340,9 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
             refresh.restart_servers(hosts, context.builder, context.updates)
         isolation.convert_servers(hosts, context.builder)
         start_release(context, deployment, package)
-    except ServiceError:
-        states.record_failure(hosts, request.command_name, deployment)
+    except (ServiceError, protection.UnenforceableError) as error:
+        if isinstance(error, ServiceError):
+            states.record_failure(hosts, request.command_name, deployment)
         if not any(
             host.services[project.service].release == deployment.release for host in hosts.running
         ):
@@ -389,7 +390,7 @@ def record_data_host(hosts: Hosts) -> None:
         hosts.update_record(data_host=host_id, generation=generation, restore=None)
 
 
-def confirm_and_save_changes(context: RunContext, working_tree: Deployment) -> None:
+def confirm_and_save_changes(context: RunContext) -> None:
     """Ask the user to confirm risky changes, install `nft`, and save stead.toml if that is safe."""
     hosts, request = context.hosts, context.request
     project = hosts.project
@@ -397,9 +398,8 @@ def confirm_and_save_changes(context: RunContext, working_tree: Deployment) -> N
         hosts, may_abandon_data=request.may_abandon_data, labels_to_purge=request.hosts_to_purge
     )
     if not request.force:
-        states.reject_outdated_hosts(
-            hosts, context.checkout, working_tree, request.command_name, request.unlisted_hosts
-        )
+        named_labels = (*request.unlisted_hosts, *request.hosts_to_add)
+        states.reject_outdated_hosts(hosts, context.checkout, named_labels)
     # Only older versions of Stead set this field. Their restores could stop halfway.
     if interrupted_restore_command := hosts.project_record.restoring:
         if not request.force:
@@ -411,7 +411,7 @@ def confirm_and_save_changes(context: RunContext, working_tree: Deployment) -> N
         plan.append("start with data that may be only partially restored")
     restarts = refresh.plan_restarts(hosts, context.updates) + isolation.plan_restarts(hosts)
     plan += restarts
-    notes = backing_services.plan_restarts(hosts)
+    notes = plan_growth(hosts)
     stopping_hosts = hosts.connected if restarts or notes else hosts.leaving
     notes += running_jobs.plan(running_jobs.select_project(hosts, stopping_hosts))
     unprepared = protection.find_unprepared_hosts(hosts) if request.checks_protection else []
@@ -423,6 +423,22 @@ def confirm_and_save_changes(context: RunContext, working_tree: Deployment) -> N
         # Save now so that the command can be rerun after a failure without repeating its options.
         # A risky change to a deployed project is saved only after it has succeeded.
         context.checkout.save()
+
+
+def plan_growth(hosts: Hosts) -> list[str]:
+    """Describe the restarts of the services that must begin to listen on all addresses."""
+    project, host = hosts.project, hosts.data_host
+    if host not in hosts.running or len(hosts.configured) == 1:
+        return []
+    lines = [
+        f"restart {name} on {host.label}, so that the other hosts can connect to it"
+        for name in backing_services.find_unshared_servers(hosts)
+    ]
+    address = settings.read_applied_config(host, project.group).get("host")
+    if lines or address == desired_state.LOOPBACK:
+        effect = "requests wait" if project.domains else "it is unavailable"
+        lines.append(f"restart {project.service}; {effect} in the meantime")
+    return lines
 
 
 def choose_deployment(hosts: Hosts, deployment: Deployment, request: Request) -> Deployment:

@@ -134,7 +134,13 @@ def add_host(
     show_result(
         bring_up(
             checkout,
-            Request(command_name="host add", should_build=False, force=force, assume_yes=yes),
+            Request(
+                command_name="host add",
+                hosts_to_add=[Login.parse(host).label for host in hosts],
+                should_build=False,
+                force=force,
+                assume_yes=yes,
+            ),
         ),
         as_json=as_json,
     )

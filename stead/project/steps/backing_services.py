@@ -104,19 +104,6 @@ def find_unshared_servers(hosts: Hosts) -> dict[str, BackingService]:
     return servers
 
 
-def plan_restarts(hosts: Hosts) -> list[str]:
-    if not (servers := find_unshared_servers(hosts)):
-        return []
-    effect = "requests wait" if hosts.project.domains else "it is unavailable"
-    return [
-        *(
-            f"restart {name} on {hosts.data_host.label}, so that the other hosts can connect to it"
-            for name in servers
-        ),
-        f"stop {hosts.project.service} during that restart; {effect} in the meantime",
-    ]
-
-
 def share_servers(hosts: Hosts, servers: Mapping[str, BackingService]) -> None:
     """Restart servers so that they listen on all addresses, and wait until they are ready."""
     host = hosts.data_host

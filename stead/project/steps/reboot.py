@@ -80,11 +80,12 @@ def reboot_hosts(hosts: Hosts, order: Sequence[str], timeout_s: float) -> None:
             jobs = running_jobs.select_host(hosts, host)
             running_jobs.wait(jobs, timeout_s)  # Reserved turns would block other restarts.
             reserve_turns(hosts, host, timeout_s)
+            running_jobs.finish(jobs, timeout_s)  # Another run may have begun in the meantime.
+            reserve_turns(hosts, host, timeout_s)  # The reservation expires during a long wait.
             require_no_inhibitor(host.ssh)
             # Another host may have failed during the wait.
             map_concurrently(hosts.configured, Host.refresh_services)
             require_others_serving(hosts, label)
-            running_jobs.finish(jobs, wait_s=0)
             deadline = time.monotonic() + timeout_s
             reboot(host, deadline)
             untouched = order[index + 1 :]

@@ -64,6 +64,7 @@ def form_ring(hosts: Hosts, *, yes: bool) -> None:
     for host in keyless_hosts:
         with suppress(UnavailableError):  # The host may not be running a supervisor yet.
             host.refresh_services()
+    jobs = {host: list(host.services) for host in keyless_hosts}
     confirm_plan(
         [
             f"{host.label}: restart {', '.join(host.services)} to join the ring"
@@ -71,9 +72,10 @@ def form_ring(hosts: Hosts, *, yes: bool) -> None:
             if host.services
         ],
         yes=yes,
+        notes=running_jobs.plan(jobs),
     )
     if keyless_hosts:
-        running_jobs.finish({host: list(host.services) for host in keyless_hosts})
+        running_jobs.finish(jobs)
         # A supervisor reads the ring key only at startup, so it must be restarted to use the key.
         map_concurrently(keyless_hosts, lambda host: host.call(operations.MarkRestart()))
         if not key_names_by_host[key_source]:

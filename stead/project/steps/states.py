@@ -6,6 +6,7 @@ history.py makes the decisions. The functions that write require the hosts to be
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import NoReturn
 
 from stead.project import commit, history
 from stead.project.configuration.project_directory import ProjectDirectory, read_hosts
@@ -73,54 +74,63 @@ def record_failure(hosts: Hosts, command: str, deployment: Deployment) -> None:
 def reject_outdated_hosts(
     hosts: Hosts,
     directory: ProjectDirectory,
-    checkout: Deployment,
-    command: str,
-    labels_to_remove: Collection[str] = (),
+    named_labels: Collection[str] = (),
 ) -> None:
-    """Raise ConflictError if the project file would undo a newer addition or removal of a host."""
+    """Raise ConflictError if the project file would undo a newer addition or removal of a host.
+
+    `stead host add` and `remove` run before their change is committed, so even a later commit can
+    lack it. The file's own history must show the change, unless the command names the host.
+    """
     record = hosts.project_record
     configured_ids = {host.id for host in hosts.configured}
     if record.unfinished_restore or record.data_host not in ("", *configured_ids):
         return  # The user has asked to move the data or to abandon it, which replaces the hosts.
-    advice = f"git pull; or, to apply your file anyway, add --force to stead {command}"
+
+    def refuse(effect: str, host_command: str) -> NoReturn:
+        raise ConflictError(
+            PROJECT_FILE,
+            f"may be outdated: it would {effect}",
+            next=f"git pull; or, if you intend that: {hosts.project.format_command(host_command)}",
+        )
+
     labels = {login.label for login in hosts.project.hosts}
     labels_on_disk = {login.label for login in directory.previous_hosts}
+    removals = history.find_removals(record.states)
     for host_id, member in record.hosts.items():
+        if member.departed:
+            continue
         label = Login.parse(member.login).label
-        is_named = label in (*labels, *labels_on_disk, *labels_to_remove)
-        is_omitted = not (is_named or member.departed or host_id in configured_ids)
-        if is_omitted and _predates_host(hosts, checkout, member):
+        removals.pop(label, None)
+        is_named = label in (*labels, *labels_on_disk, *named_labels) or host_id in configured_ids
+        if not is_named and not _has_listed(hosts, member):
             author = member.source.by if member.source else "another checkout"
-            cause = f"is outdated: it would remove {label}, which {author} has added"
-            raise ConflictError(PROJECT_FILE, cause, next=advice)
-    returning = history.list_removed_hosts(record.states) & labels & labels_on_disk
-    if returning and _is_outdated(hosts, checkout, record.states[-1].settings_source):
-        cause = f"is outdated: it would add {min(returning)} again, which has been removed"
-        raise ConflictError(PROJECT_FILE, cause, next=advice)
+            refuse(f"remove {label}, which {author} has added", f"host remove {label}")
+    for login in hosts.project.hosts:
+        state = removals.get(login.label)
+        if state is None or login.label in named_labels or login.label not in labels_on_disk:
+            continue
+        if all(login.label in listed for listed in _read_host_lists(hosts, state.at)):
+            author = state.by or "another checkout"
+            refuse(f"add {login.label} again, which {author} has removed", f"host add {login}")
 
 
-def _is_outdated(hosts: Hosts, checkout: Deployment, source: Deployment) -> bool:
-    relation = commit.compare_commits(hosts.project_dir, source.commit, checkout.commit)
-    return history.is_outdated_clone(checkout, source, relation)
+def _read_host_lists(hosts: Hosts, since: float) -> list[set[str]]:
+    """Return the host labels in each committed version of the project file since a Unix time."""
+    return [
+        {login.label for login in read_hosts(text, hosts.project.environment)}
+        for text in commit.read_versions(hosts.project_dir, PROJECT_FILE, since)
+    ]
 
 
-def _predates_host(hosts: Hosts, checkout: Deployment, member: Member) -> bool:
-    """Return whether a checkout omits a host because it has never listed that host.
-
-    `stead host add` runs before its change is committed, so a later commit can still lack it.
-    """
-    source, environment = member.source, hosts.project.environment
-    since = source.committed_at if source else 0.0
-    versions = commit.read_versions(hosts.project_dir, PROJECT_FILE, since)
-    listed = {login.label for text in versions for login in read_hosts(text, environment)}
-    if Login.parse(member.login).label in listed:
-        return False
-    if source and _is_outdated(hosts, checkout, source):
+def _has_listed(hosts: Hosts, member: Member) -> bool:
+    """Return whether this checkout is known to have listed a host since that host was added."""
+    host_lists = _read_host_lists(hosts, member.source.committed_at if member.source else 0.0)
+    if any(Login.parse(member.login).label in listed for listed in host_lists):
         return True
-    is_own_addition = source is None or source.by == checkout.by
-    if is_own_addition and member.login in removal.read_last_deployment(hosts).logins:
-        return False  # This directory has listed the host, even if no commit does.
-    return bool(versions)
+    # No commit lists a host whose setup has failed, or any host if the file is not in Git.
+    was_set_up = any(member.login in state.hosts for state in hosts.project_record.states)
+    was_listed_here = member.login in removal.read_last_deployment(hosts).logins
+    return was_listed_here and not (host_lists and was_set_up)
 
 
 def reject_outdated_settings(hosts: Hosts, checkout: Deployment, command: str) -> None:
@@ -130,7 +140,10 @@ def reject_outdated_settings(hosts: Hosts, checkout: Deployment, command: str) -
     project, head = hosts.project, hosts.project_record.states[-1]
     changed = history.list_changed_settings(head.settings, project.describe_settings())
     source = head.settings_source
-    if changed and _is_outdated(hosts, checkout, source):
+    if not changed:
+        return
+    relation = commit.compare_commits(hosts.project_dir, source.commit, checkout.commit)
+    if history.is_outdated_clone(checkout, source, relation):
         raise ConflictError(
             PROJECT_FILE,
             f"would revert {', '.join(changed)}, because your checkout does not include the "

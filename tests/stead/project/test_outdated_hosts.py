@@ -41,9 +41,8 @@ class Clone:
         hosts = SimpleNamespace(
             project=directory.project, project_dir=self.path, project_record=record, configured=[]
         )
-        checkout = describe_working_tree(self.path)
         try:
-            states.reject_outdated_hosts(hosts, directory, checkout, "up", named)
+            states.reject_outdated_hosts(hosts, directory, named)
         except ConflictError:
             return True
         return False
@@ -71,9 +70,18 @@ def test_a_host_can_be_dropped_once_the_clone_has_listed_it(tmp_path, monkeypatc
 def test_an_outdated_clone_does_not_bring_a_removed_host_back(tmp_path, monkeypatch):
     clone = Clone(tmp_path, monkeypatch)
     source = clone.commit("web1", "web2")
-    state = State(deployment=source, settings_source=source, hosts=("web1", "web2"))
+    state = State(deployment=source, at=clone.time + 1, hosts=("web1", "web2"))
     record = Record(states=(state, replace(state, hosts=("web1",))))
+    clone.commit("web1", "web2")
+    assert not clone.is_refused(record, "web2")
     assert clone.is_refused(record)
     clone.commit("web1")
     clone.commit("web1", "web2")
     assert not clone.is_refused(record)
+
+
+def test_a_shallow_clone_must_name_the_host(tmp_path, monkeypatch):
+    clone = Clone(tmp_path, monkeypatch)
+    record = Record(hosts={"2": Member(login="web2", source=clone.commit("web1"))})
+    (tmp_path / ".git/shallow").write_text(clone.commit("web1").commit + "\n")
+    assert (clone.is_refused(record), clone.is_refused(record, "web2")) == (True, False)

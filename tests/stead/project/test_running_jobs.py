@@ -34,9 +34,9 @@ def test_a_stop_waits_until_the_job_has_finished(monkeypatch):
 
 def test_a_job_that_outlasts_the_wait_is_named(capsys):
     scope = {JobHost("web1", "shop", "forum"): ["shop"]}
-    assert running_jobs.wait(scope, 0) == [RunningJob("web1", "shop", "invoices")]
+    assert running_jobs.wait(scope, 0) == [RunningJob("web1", "shop", "invoices", "1")]
     assert len(running_jobs.plan(scope)) == 1
-    running_jobs.finish(scope, 0)
+    running_jobs.finish(scope, 3600)  # The same run gets no second wait.
     assert "invoices" in capsys.readouterr().err
 
 
