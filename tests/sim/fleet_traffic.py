@@ -7,7 +7,7 @@ from random import Random
 from unittest.mock import AsyncMock, patch
 
 from supervisor.api import parts
-from supervisor.cluster.rollout import traffic_gate, traffic_watch
+from supervisor.cluster.rollout import other_causes, traffic_gate
 from supervisor.model.traffic.responses import BUCKETS, GroupCounters, SplitResponses
 from supervisor.service import request_counters
 from supervisor.service.host import HostResources
@@ -45,6 +45,7 @@ class VisitedSite:
         self.fleet, self.rate, self.clients, self.overlap = fleet, rate, clients, overlap
         self.proxies, self.error_rates, self.events = {}, {}, []
         self.failed = 0
+        self.has_route = True  # Whether the hosts can connect to each other's services.
         self.new_since = None  # When the new release got its first request.
         self._rng = Random(fleet.world.chance.random())
         self.old, self.new = self.publish(1, "stable"), self.publish(2)
@@ -108,7 +109,9 @@ class VisitedSite:
         return proxies[directory.name].files if directory.name in proxies else {}
 
     async def accepts_connections(self, member):
-        return any(host.is_powered and host.address == member.sys.ip for host in self.fleet.hosts)
+        return self.has_route and any(
+            host.is_powered and host.address == member.sys.ip for host in self.fleet.hosts
+        )
 
 
 @contextmanager
@@ -122,7 +125,7 @@ def visited_site(directory, *, rate, hosts=1, overlap=False, clients=BUCKETS, se
             patch.object(request_counters, "read_counter_files", site.read_files),
             patch.object(HostResources, "refresh_request_counters", refresh),
             patch.object(traffic_gate, "find_page_error", AsyncMock(return_value="")),
-            patch.object(traffic_watch, "accepts_connections", site.accepts_connections),
+            patch.object(other_causes, "accepts_connections", site.accepts_connections),
             patch.object(parts, "create_sender", return_value=site.notify),
         ):
             site.proxies = {host: Proxy() for host in fleet.add_hosts(hosts)}

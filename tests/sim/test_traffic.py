@@ -54,3 +54,9 @@ def test_a_release_that_fails_a_fifth_of_its_requests_is_caught(rate, hosts, ove
         runs = [run for run in runs if run.seconds > 5]
         assert len(runs) <= (1 if hosts == 3 else 0)
     assert all(run.failed <= 25 for run in runs)
+
+
+def test_a_bad_release_is_found_after_an_outage_of_both_releases():
+    site = Site(rate=17, hosts=1, new_error_rate=0.2, outages=((0, 6),))
+    run = roll_out(site, seed=1, watch_s=60)
+    assert run.is_rolled_back or run.is_reported

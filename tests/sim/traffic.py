@@ -110,7 +110,7 @@ class Host:
             has_traffic = self.site.rate * traffic_gate.RECENT_TRAFFIC_S >= MIN_REQUESTS
             patience_s = traffic_gate.PATIENCE_MAX_S if has_traffic else traffic_gate.PATIENCE_MIN_S
             self.comparison = SplitComparison(
-                started_at=now, min_duration_s=3, patience_s=patience_s
+                started_at=now, min_duration_s=3, patience_s=patience_s, judge=self.judge
             )
         else:
             self.comparison = BaselineComparison(

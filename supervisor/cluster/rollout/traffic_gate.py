@@ -157,7 +157,7 @@ class TrafficGate:
         member = self._service.published.last_member
         if member is None or not member.serving:
             return  # Any new instance is an improvement.
-        self._dependencies.update(self._service.host.census, self._service.spec)
+        self._update_dependencies()
         if member.web is not None and self._policy.traffic_check is not TrafficCheck.OFF:
             address = format_member_address(LOCALHOST, member)
             self._working_pages = [
@@ -217,6 +217,7 @@ class TrafficGate:
                 started_at=clock.now(),
                 min_duration_s=self._get_remaining_period_s(),
                 patience_s=self._choose_patience_s(),
+                judge=self._watch.judge,
                 checks_latency=checks_latency,
             )
         else:
@@ -298,8 +299,12 @@ class TrafficGate:
         ]
         return tuple(peers[:CONTROL_MAX])
 
+    def _update_dependencies(self) -> None:
+        service, history = self._service, self._host.request_counters.get_history(self._group)
+        self._dependencies.update(service.host.census, service.spec, history, clock.now())
+
     def _is_dependency_down(self) -> bool:
-        self._dependencies.update(self._service.host.census, self._service.spec)
+        self._update_dependencies()
         return self._dependencies.is_down
 
     async def _measure_counter(self) -> Increase | None:

@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING, Final
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Result, Rollout
 from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS, MemberReport, RunningState
-from supervisor.model.groups.census import GroupMember
-from supervisor.model.groups.web_table import choose_web_port
+from supervisor.cluster.rollout.other_causes import OtherCauses
+from supervisor.model.groups.census import REACHABLE
 from supervisor.model.traffic import evidence
-from supervisor.model.traffic.dependencies import Dependencies
 from supervisor.model.traffic.judge import UpdateJudge
 from supervisor.model.traffic.responses import Responses
 from supervisor.model.traffic.tally import Tally, pool
@@ -36,22 +35,11 @@ IDLE_POLL_S: Final = 5.0  # This applies after WATCH_S.
 WATCH_S: Final = 600.0
 WATCH_REQUESTS: Final = 100
 REPORTS_PER_S: Final = 6.0  # The limit for a whole group, because every host reads every report.
-PASSED_SLOWDOWN: Final = 20  # The counts of an update that has passed are published less often.
+# Counts that decide nothing are published after this part of the watch's age, so ever more rarely.
+REPORT_BACKOFF: Final = 0.1
+FAILED_SLOWDOWN: Final = 30  # The other hosts still need the counts to notice a recovery.
 LAG_S: Final = 1.0  # The time in which a published error reaches another host's judge.
-CONNECT_TIMEOUT_S: Final = 1.0
-HOST_LOSS_S: Final = 20.0  # The ring detects a lost host within this time.
 RECONNECT_S: Final = 15.0  # How long a service may keep failing after its database has returned.
-
-
-async def accepts_connections(member: GroupMember) -> bool:
-    try:
-        async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            port = choose_web_port(member.exports)
-            _, writer = await asyncio.open_connection(member.sys.ip, port)
-    except OSError:
-        return False
-    writer.close()
-    return True
 
 
 class TrafficWatch:
@@ -76,15 +64,22 @@ class TrafficWatch:
         self.tally = self.published or Tally()
         self.judge = UpdateJudge()
         self.failure = ""
-        self._dependencies = Dependencies()
+        self._other_causes = OtherCauses(host, service)
+        self._started_at = clock.now()
         self._has_passed_gate = False
-        self._next_report_at = self._excused_until = 0.0
-        self._blamed_at: float | None = None  # When the judge's failure takes effect.
+        self._published_at = self._excused_until = 0.0
         self._lock = asyncio.Lock()
         self._task = service.error_boundary.spawn(self._run, "traffic watch")
 
     def close(self) -> None:
         self._task.cancel()
+        if not self.tally.is_final:
+            self._discard_rolled_back_responses()
+
+    def _discard_rolled_back_responses(self) -> None:
+        rollout = self._observed.get_rollout(self._group)
+        if rollout and (rollout.result is Result.ROLLED_BACK or rollout.mode in ROLLBACK_MODES):
+            self._history.discard_since(self._started_at)
 
     async def add_split(self, candidate: Responses, control: Responses) -> None:
         """Count and judge further responses from the member's turn."""
@@ -108,7 +103,6 @@ class TrafficWatch:
                 return
             self.tally = replace(self.tally, baseline=self._history.choose_baseline(clock.now()))
             self._publish()
-        started_at = clock.now()
         while (rollout := self._get_rollout()) is not None and not self._is_over(rollout):
             total, state = self._history.total, self._find_serving_state()
             await asyncio.sleep(IDLE_POLL_S if _has_watch_time_passed(rollout) else POLL_S)
@@ -119,8 +113,7 @@ class TrafficWatch:
             elif state is self._find_serving_state() is RunningState.BASE:
                 self.tally = replace(self.tally, control=self.tally.control + added)
             await self._evaluate()
-        if rollout is not None and rollout.result is Result.ROLLED_BACK:
-            self._history.discard_since(started_at)
+        self._discard_rolled_back_responses()
         self.tally = replace(self.tally, is_final=True)
         self._publish()
 
@@ -160,31 +153,54 @@ class TrafficWatch:
             if (rollout := self._get_rollout()) is None:
                 return
             interval_s = max(POLL_S, len(rollout.roster) / REPORTS_PER_S)
-            pooled = self._update_judge(rollout, interval_s)
-            level = await self._rule_out_lost_hosts(self.judge.level)
+            peers = self._list_peers(rollout)
+            pooled, judge = self._pool(peers), self.judge
+            if self.tally.level is Level.FAILED and judge.level is not Level.FAILED:
+                judge.restore_failure(pooled)
+            was_confirming = judge.is_confirming
+            if self._is_any_host_excused(rollout):
+                self._excused_until = clock.now() + RECONNECT_S
+            if clock.now() < self._excused_until:
+                judge.excuse(pooled)
+            else:
+                self._update_judge(rollout, peers, pooled, interval_s)
+            is_new_suspicion = judge.is_confirming and not was_confirming
+            is_excused = await self._other_causes.check(has_new_errors=is_new_suspicion)
             self.failure = ""
-            if level is Level.FAILED:
+            if judge.level is Level.FAILED:
                 self.failure = evidence.describe_errors(
                     pooled.candidate, pooled.baseline + pooled.control, "before the update"
                 )
-            has_new_level, self.tally = level != self.tally.level, replace(self.tally, level=level)
-            if has_new_level or clock.now() >= self._next_report_at:
-                is_settled = not rollout.open and level is not Level.UNVERIFIED
-                slowdown = PASSED_SLOWDOWN if is_settled else 1
-                self._next_report_at = clock.now() + interval_s * slowdown
+            previous = self.tally
+            self.tally = replace(previous, level=judge.level, is_excused=is_excused)
+            if self.tally != previous or self._is_report_due(pooled, interval_s):
                 self._publish()
 
-    def _update_judge(self, rollout: Rollout, interval_s: float) -> Tally:
-        """Pass the responses of all hosts to the judge, and return them."""
+    def _is_any_host_excused(self, rollout: Rollout) -> bool:
+        view = self._observed.view(self._group)
+        return self.tally.is_excused or any(
+            report.traffic is not None and report.traffic.is_excused and not report.traffic.is_final
+            for member, report in view.reports.items()
+            if view.health.get(member) in REACHABLE and rollout.is_same_attempt(report)
+        )
+
+    def _is_report_due(self, pooled: Tally, interval_s: float) -> bool:
+        has_new_requests = (
+            self.published is None or self.published.candidate != self.tally.candidate
+        )
+        is_needed = self.judge.is_suspicious or (
+            has_new_requests and pooled.candidate.requests < WATCH_REQUESTS
+        )
+        if self.failure:
+            interval_s *= FAILED_SLOWDOWN
+        elif not is_needed:
+            interval_s = max(interval_s, REPORT_BACKOFF * (clock.now() - self._started_at))
+        return clock.now() >= self._published_at + interval_s
+
+    def _update_judge(
+        self, rollout: Rollout, peers: list[MemberReport], pooled: Tally, interval_s: float
+    ) -> None:
         service, now = self.service, clock.now()
-        peers = self._list_peers(rollout)
-        pooled = self._pool(peers)
-        self._dependencies.update(service.host.census, service.spec)
-        if self._dependencies.is_down:
-            self._excused_until = now + RECONNECT_S
-        if now < self._excused_until:
-            self.judge.excuse(pooled)
-            return pooled
         has_control = service.overlap.serving_old_run is not None or any(
             report.running_state is RunningState.BASE and report.serving
             for report in (self._get_report(), *peers)
@@ -197,26 +213,10 @@ class TrafficWatch:
             has_control=rollout.open and has_control,
             lag_s=0.0 if is_local else LAG_S + interval_s,
         )
-        return pooled
-
-    async def _rule_out_lost_hosts(self, level: Level) -> Level:
-        """Delay a failure while the ring may have yet to notice that a dependency is lost."""
-        if level is not Level.FAILED:
-            self._blamed_at = None
-            return level
-        if self._blamed_at is None:
-            remote = [
-                member
-                for member in self._dependencies.serving
-                if member.sys.member_id != self._host.sys.member_id
-            ]
-            are_reachable = all(await asyncio.gather(*map(accepts_connections, remote)))
-            self._blamed_at = clock.now() + (0.0 if are_reachable else HOST_LOSS_S)
-        return level if clock.now() >= self._blamed_at else Level.UNVERIFIED
 
     def _publish(self) -> None:
         if self.published != self.tally:
-            self.published = self.tally
+            self.published, self._published_at = self.tally, clock.now()
             self._host.rollout_wakeup.set()
 
 

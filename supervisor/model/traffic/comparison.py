@@ -75,6 +75,7 @@ class SplitComparison:
     started_at: float
     min_duration_s: float
     patience_s: float
+    judge: UpdateJudge = field(default_factory=UpdateJudge)
     checks_latency: bool = False
     round: int = 0
     _rounds: list[SplitResponses] = field(default_factory=list)  # Those that have ended.
@@ -105,7 +106,9 @@ class SplitComparison:
             return fail(evidence.describe_errors(total.candidate, total.control, CONTROL_NAME))
         pending = ErrorCounts(self.share, responses.candidate_pending, responses.control_pending)
         is_hanging = evidence.measure_evidence([pending]) >= SUSPICIOUS_EVIDENCE
-        is_suspicious = may_extend and (weight >= SUSPICIOUS_EVIDENCE or is_hanging)
+        is_suspicious = may_extend and (
+            weight >= SUSPICIOUS_EVIDENCE or is_hanging or self.judge.is_confirming
+        )
         if is_suspicious or not self._is_round_over(responses, elapsed_s):
             return UNDECIDED
         if self.round < len(STEPS) - 1:

@@ -5,27 +5,43 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+from typing import Final
+
 from supervisor.model.groups.census import Census, GroupMember
 from supervisor.model.projects.services import list_project_groups
 from supervisor.model.spec.spec import ServiceSpec
+from supervisor.model.traffic.history import LATEST_REQUESTS, ResponseHistory
+
+# A service does not need a group if its requests succeed for this long while the group is down.
+UNUSED_AFTER_S: Final = 60.0
 
 
 class Dependencies:
     """A service's own databases, and the bound groups that have been seen serving."""
 
     def __init__(self) -> None:
-        self._groups: set[str] = set()
+        self._served_at: dict[str, float] = {}  # By group.
+        self._unused: set[str] = set()
         self.serving: list[GroupMember] = []  # One member of each group that has any.
+        self.is_down = False
 
-    @property
-    def is_down(self) -> bool:
-        return len(self.serving) < len(self._groups)
-
-    def update(self, census: Census, spec: ServiceSpec) -> None:
-        self._groups.update(bind.group for bind in spec.binds if census.serving_members(bind.group))
+    def update(
+        self, census: Census, spec: ServiceSpec, history: ResponseHistory, now: float
+    ) -> None:
         _application, *databases = list_project_groups(spec.name)
-        self._groups.update(filter(census.members, databases))
-        self._groups.discard(str(spec.service_group))
-        self.serving = [
-            member for group in sorted(self._groups) for member in census.serving_members(group)[:1]
-        ]
+        groups = {*databases, *(bind.group for bind in spec.binds)} - {str(spec.service_group)}
+        self.serving, self.is_down = [], False
+        for group in sorted(groups):
+            if members := census.serving_members(group):
+                self.serving.append(members[0])
+                self._served_at[group] = now
+                self._unused.discard(group)
+                continue
+            exists = any(not member.is_removed for member in census.members(group))
+            if group in self._served_at or (exists and group in databases):
+                since = now - UNUSED_AFTER_S
+                recent = history.get_recent(since)
+                is_working = recent.requests >= LATEST_REQUESTS and not recent.errors
+                if is_working and self._served_at.get(group, since) <= since:
+                    self._unused.add(group)
+                self.is_down |= group not in self._unused

@@ -73,7 +73,7 @@ class UpdateJudge:
         self._has_passed = False
         self._latest = Tally()
         self._excused = Tally()  # The responses that no longer count.
-        self._shared_outage: Responses | None = None  # The control's responses, if it fails too.
+        self._shared_outage: Recovery | None = None  # This is set while the control fails too.
         self._suspicion: Suspicion | None = None
         self._recovery: Recovery | None = None
 
@@ -87,12 +87,19 @@ class UpdateJudge:
     def is_confirming(self) -> bool:
         return self._suspicion is not None
 
+    def restore_failure(self, tally: Tally) -> None:
+        """Resume with a failure that was confirmed before the supervisor restarted."""
+        self._latest = tally
+        normal_rate = estimate_normal_rate(tally.baseline + tally.control, ASSUMED_REQUESTS)
+        self._recovery = Recovery(tally.candidate, normal_rate)
+
     def excuse(self, tally: Tally) -> None:
-        """Disregard the responses so far, because the update has not caused their errors."""
+        """Disregard the responses so far. A failure that is already confirmed remains."""
+        self._latest = tally
         if tally.control.errors == self._excused.control.errors:
             tally = replace(tally, control=self._excused.control)  # It remains a valid reference.
         self._excused = tally
-        self._suspicion = self._recovery = None
+        self._suspicion = None
         self.is_suspicious = self.needs_control = False
 
     def update(
@@ -102,7 +109,14 @@ class UpdateJudge:
         previous, self._latest = self._latest, tally
         if self._recovery is not None:
             if self._recovery.update(tally.candidate - previous.candidate):
+                self._recovery = None
                 self.excuse(tally)
+            return
+        if self._shared_outage is not None:
+            added = (tally.control + tally.candidate) - (previous.control + previous.candidate)
+            if self._shared_outage.update(added):
+                self._shared_outage = None
+            self.excuse(tally)
             return
         if self._suspicion is None and tally != previous:
             self._look_for_errors(tally, now)
@@ -122,7 +136,7 @@ class UpdateJudge:
 
     def _look_for_errors(self, tally: Tally, now: float) -> None:
         candidate = tally.candidate - self._excused.candidate
-        reference = self._shared_outage or tally.baseline + (tally.control - self._excused.control)
+        reference = tally.baseline + (tally.control - self._excused.control)
         weight = evidence.measure_regression(candidate, reference)
         counted = evidence.discount_single_client(candidate, reference + candidate)
         is_high = counted.error_rate >= max(HIGH_RATE, HIGH_RATIO * reference.error_rate)
@@ -138,7 +152,7 @@ class UpdateJudge:
     ) -> None:
         reference = suspicion.reference
         # A client that only ever gets errors cannot cause a rollback.
-        known = reference if can_roll_back else reference + self._latest.candidate
+        known = reference + (control if can_roll_back else self._latest.candidate)
         counted = evidence.discount_single_client(candidate, known)
         normal_rate = estimate_normal_rate(reference, ASSUMED_REQUESTS)
         score = suspicion.measure_score(counted, normal_rate)
@@ -153,7 +167,9 @@ class UpdateJudge:
         elif not is_confirmed or self.needs_control:
             return
         elif evidence.measure_regression(control, reference) >= PROBABLE_EVIDENCE:
-            self._shared_outage = control
+            self._shared_outage = Recovery(
+                control, max(normal_rate, control.error_rate / HIGH_RATIO)
+            )
             self.excuse(self._latest)
         elif not has_control_errors(control, candidate, reference):
             self._recovery = Recovery(candidate, normal_rate)

@@ -20,7 +20,7 @@ class Tally:
     """The responses before a rollout, and those of its old and new instances since it began.
 
     `level` is the host's verdict on the tallies of all hosts. `is_final` means that the host has
-    stopped counting.
+    stopped counting, and `is_excused` that it has a problem which explains errors.
     """
 
     baseline: Responses = NO_RESPONSES
@@ -28,10 +28,16 @@ class Tally:
     candidate: Responses = NO_RESPONSES
     level: Level = Level.UNVERIFIED
     is_final: bool = False
+    is_excused: bool = False
 
     def to_wire(self) -> dict[str, object]:
         sides = {side: getattr(self, side).to_wire() for side in SIDES}
-        return {**sides, "level": str(self.level), "final": self.is_final}
+        return {
+            **sides,
+            "level": str(self.level),
+            "final": self.is_final,
+            "excused": self.is_excused,
+        }
 
     @classmethod
     def from_wire(cls, value: object) -> Tally | None:
@@ -47,6 +53,7 @@ class Tally:
             candidate=candidate,
             level=Level(value["level"]),
             is_final=value.get("final") is True,
+            is_excused=value.get("excused") is True,
         )
 
 

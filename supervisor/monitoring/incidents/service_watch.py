@@ -101,7 +101,9 @@ class ServiceWatch:
         history = host.request_counters.get_history(str(member.group))
         added, observation.total = history.total - observation.total, history.total
         was_down = dependencies.is_down
-        dependencies.update(host.census, host.services[member.group.service].spec)
+        dependencies.update(
+            host.census, host.services[member.group.service].spec, history, clock.now()
+        )
         # Errors from before a repair say nothing about the service as it is now.
         change = (member.instance_id, member.state_changed_at)
         has_changed, observation.last_change = change != observation.last_change, change

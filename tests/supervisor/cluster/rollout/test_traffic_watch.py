@@ -54,6 +54,8 @@ def test_the_watch_outlasts_a_silence_and_a_restart_and_its_incident_ends(tmp_pa
         site.rate = 0.5
         site.until(lambda: site.alerts)
         site.wait(60)
+        site.fleet.hosts[0].kill_supervisor()
+        site.fleet.wait(20)
         assert read_symptoms(site) == {"release": Level.FAILED}
         if repair == "rollback":
             site.rate = 0
@@ -134,3 +136,36 @@ def test_hosts_that_publish_no_counts_take_part(tmp_path, monkeypatch):
         site.error_rates = {site.new: 0.5}
         site.deploy()
         assert site.finish()["result"] == "rolled back"
+
+
+def test_a_broken_route_to_the_database_is_not_blamed_on_the_release(tmp_path):
+    with visited_site(tmp_path, rate=20, hosts=2, age_s=30) as site:
+        site.fleet.publish("t/web-postgresql/1")
+        site.fleet.hosts[0].load("t/web-postgresql")
+        site.wait(3)
+        site.deploy()
+        site.finish()
+        site.has_route, site.error_rates = False, {site.new: 0.5}
+        site.wait(40)
+        assert "release" not in read_symptoms(site)
+
+
+def test_a_lost_database_that_is_not_used_excuses_nothing(tmp_path):
+    with visited_site(tmp_path, rate=20, age_s=1) as site:
+        site.fleet.publish("t/web-redis/1")
+        database = site.fleet.add_host(load=False)
+        database.load("t/web-redis")
+        site.wait(3)
+        database.power_off()
+        site.wait(60)
+        site.error_rates = {site.new: 0.3}
+        site.deploy()
+        assert site.finish()["result"] == "rolled back"
+
+
+def test_without_a_baseline_the_other_hosts_expose_a_bad_release(tmp_path):
+    with visited_site(tmp_path, rate=0, hosts=2, clients=1, age_s=1) as site:
+        site.deploy()
+        site.rate, site.error_rates = 2, {site.new: 1.0}
+        assert site.finish()["result"] == "rolled back"
+        assert not site.alerts
