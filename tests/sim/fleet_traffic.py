@@ -110,7 +110,7 @@ class VisitedSite:
 
     async def accepts_connections(self, member):
         return self.has_route and any(
-            host.is_powered and host.address == member.sys.ip for host in self.fleet.hosts
+            host.is_powered and host.name == member.sys.hostname for host in self.fleet.hosts
         )
 
 

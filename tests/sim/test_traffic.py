@@ -14,7 +14,11 @@ from tests.sim.traffic import (
 
 
 @pytest.mark.parametrize(
-    "count", [20, pytest.param(1000, marks=[pytest.mark.slow, pytest.mark.long])]
+    "count",
+    [
+        pytest.param(20, marks=pytest.mark.slow),
+        pytest.param(1000, marks=[pytest.mark.slow, pytest.mark.long]),
+    ],
 )
 @pytest.mark.parametrize("draw_site", [disturb, draw_good_site])
 def test_at_most_one_good_release_in_a_thousand_is_rolled_back(count, draw_site):
