@@ -235,7 +235,9 @@ def test_http_requests_have_one_rule_for_proxies_and_certificates() -> None:
     own = {str(file.relative_to(PROJECT)) for file in files if own_connections(file.read_text())}
     # runs without the project's code, and without a network
     in_sandbox = "builder/detect/trial_run/visitor.py"
-    assert own == {"steadlib/http/session.py", "steadlib/http/connection.py", in_sandbox}
+    # It tests one host's own port, which a proxy would hide, and sends no credentials.
+    direct = "stead/project/visitor.py"
+    assert own == {"steadlib/http/session.py", "steadlib/http/connection.py", in_sandbox, direct}
 
 
 # one state of a ring; the process table; what composes the host

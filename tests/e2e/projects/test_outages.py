@@ -40,7 +40,10 @@ class Shop:
         ann.commit("habitat/default.toml", "[env]", '[redis]\npassword = ""\n[env]')
         ann.commit("habitat/config.schema.json", '"host":', '"redis": {"type": "object"}, "host":')
         ann.commit("habitat/plan.toml", "[exports]", '[binds]\nredis = ["port"]\n[exports]')
-        address = "{{bind.redis.first.sys.ip}}:{{bind.redis.first.cfg.port}}"
+        address = (
+            "{{#if (eq bind.redis.first.sys.ip sys.ip)}}127.0.0.1"
+            "{{else}}{{sh bind.redis.first.sys.ip}}{{/if}}:{{sh bind.redis.first.cfg.port}}"
+        )
         variables = f"export REDIS={address} PASSWORD={{{{sh cfg.redis.password}}}}"
         ann.commit("habitat/plan.toml", "exec perl", f"{variables}\nexec perl")
         faults = f'$word eq "bad" || {REDIS_IS_DOWN} || $ENV{{MOOD}} eq "busy" && {DISK_IS_FULL}'
