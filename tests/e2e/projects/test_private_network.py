@@ -133,7 +133,7 @@ def test_stated_addresses_are_tested_used_and_given_up_when_they_break(
     first, second = deployed(ann, 2)
     named, stated = {hosts.address(first), hosts.address(second)}, {"10.7.0.1", "10.7.0.2"}
     ip(hosts, first, "address add 10.7.0.1/24 dev eth0")
-    ann.commit("stead.toml", new=f'[addresses]\n{first} = "10.7.0.1"\n{second} = "10.7.0.2"\n')
+    ann.commit("stead.toml", new=f'[addresses]\n"{first}" = "10.7.0.1"\n"{second}" = "10.7.0.2"\n')
     ann.stead("up", "--yes", code=7)
     assert list_live_addresses(hosts, first) == named
 
