@@ -119,12 +119,8 @@ def explains(cause: Check, effect: Check, data_host: str) -> bool:
     """Return whether a failure is to be expected, given another. `data_host` is a login."""
     if cause.kind in HOST_KINDS and effect.kind == CheckKind.TUNNEL and effect.host:
         return True  # The tunnel's service on each host misses that peer.
-    if (
-        cause.kind in TOLERABLE_KINDS
-        and effect.kind == CheckKind.RELEASE
-        and effect.since - cause.since > COINCIDENCE_S
-    ):
-        return False
+    if cause.kind in TOLERABLE_KINDS and effect.kind == CheckKind.RELEASE:
+        return abs(effect.since - cause.since) <= COINCIDENCE_S
     if effect.kind not in EFFECTS.get(cause.kind, ()):
         return False
     if cause.host in ("", effect.host) or cause.kind in (CheckKind.TUNNEL, CheckKind.RELEASE):

@@ -140,6 +140,8 @@ def test_a_failure_that_outlasts_its_cause_or_long_follows_a_shortage_is_announc
 def test_an_old_shortage_does_not_excuse_a_bad_release():
     release = replace(BLAMED_RELEASE, failure=ServiceFailure(reason="crash", since=86_400))
     assert [check.kind for check in list_causes([FULL_DISK, release])] == ["disk", "release"]
+    coinciding = [replace(FULL_DISK, host="web2"), BLAMED_RELEASE]
+    assert [check.kind for check in list_causes(coinciding)] == ["disk"]
 
 
 def test_a_host_that_may_be_cut_off_recommends_no_restore():
