@@ -171,7 +171,7 @@ def describe_removals(hosts: Hosts, labels_to_purge: Collection[str]) -> list[st
     lines += [
         f"{member.login} was reinstalled: set it up as a new host"
         if is_reinstalled(hosts, member.login)
-        else f"{member.login} is unreachable: continue without it"
+        else f"{member.login} is unreachable: continue without it; remove the host from DNS"
         for member in find_lost_hosts(hosts).values()
         if not member.departed
     ]

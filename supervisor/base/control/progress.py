@@ -38,6 +38,8 @@ class TrafficSummary(Struct, kw_only=True, frozen=True):
     def describe(self, update: str = "the update") -> str:
         if not self.is_unverified:
             return self.describe_counts(update)
+        if self.errors:
+            return f"{self.describe_counts(update)}; too few requests to be sure of the cause"
         return (
             f"too few requests to verify {update} ({self.errors} of {self.requests} failed, "
             f"compared with {self.old_errors} of {self.old_requests} before)"

@@ -120,7 +120,8 @@ class BackupState(Struct, frozen=True, kw_only=True):
             if self.tested
             else "no restore test yet"
         )
-        return f"{describe_age(self.saved, now_s)} to {self.place}; {tested}"
+        place = f"{self.place} on the data host" if self.is_on_data_host else self.place
+        return f"{describe_age(self.saved, now_s)} to {place}; {tested}"
 
 
 def describe_age(timestamp: float, now_s: float) -> str:

@@ -144,9 +144,9 @@ def group_by_cause(checks: Iterable[Check], data_host: str) -> list[Check]:
     groups: dict[Check, list[Check]] = {}
     for check in sorted(unique.values(), key=lambda item: (levels.index(item.result), item.rank)):
         for cause, symptoms in groups.items():
-            if cause.result is check.result is Level.FAILED and (
-                is_same_problem(cause, check) or explains(cause, check, data_host)
-            ):
+            is_repeated = is_same_problem(cause, check) and check.result is not Level.PASSED
+            is_effect = check.result is Level.FAILED and explains(cause, check, data_host)
+            if cause.result is Level.FAILED and (is_repeated or is_effect):
                 symptoms.append(check)
                 break
         else:
@@ -171,14 +171,14 @@ def build_lost_host_check(
     service: str, record: Record, login: str, survivors: Sequence[str], backup: BackupState
 ) -> Check:
     """Describe a host that is off or cut off. `survivors` are the logins of the running hosts."""
-    advice = "start or reconnect the host; or, if it is permanently lost"
+    advice = "start or reconnect the host; or, if it is permanently lost, remove it from DNS"
     if login != record.data_login:
         return Check(
             kind=CheckKind.HOST,
             subject=login,
             host=login,
             saw=f"{login} is unreachable",
-            advice=f"{advice}, remove it from DNS and from the project",
+            advice=f"{advice} and from the project",
             command=record.format_command(service, f"host remove {shlex.quote(login)}"),
         )
     options = "".join(f" --host {shlex.quote(survivor)}" for survivor in survivors)
@@ -194,7 +194,7 @@ def build_lost_host_check(
         subject=login,
         host=login,
         saw=f"the host with the data, {login}, is missing",
-        advice=f"{advice}, restore {source}",
+        advice=f"{advice} and restore {source}",
         command=record.format_command(service, f"restore{options}"),
     )
 
@@ -205,7 +205,7 @@ def build_returned_host_check(service: str, record: Record, login: str) -> Check
         subject=login,
         host=login,
         saw=f"{login} was removed from the project, but is back online with outdated data",
-        advice="stop the project on that host",
+        advice="remove it from DNS, because it cannot serve visitors, and stop it",
         command=record.format_command(service, "up"),
     )
 
@@ -223,8 +223,9 @@ def build_closed_port_check(login: str, port: int, firewall: str, saw: str) -> C
         host=login,
         saw=saw,
         advice=(
-            "if that is intended, set check-from-outside = false in stead.toml; otherwise allow "
-            f"TCP port {port} in the provider's firewall and in {firewall or 'that of the host'}"
+            f"allow TCP port {port} in the provider's firewall and in "
+            f"{firewall or 'that of the host'} "
+            "(or, if it is closed on purpose, set check-from-outside = false in stead.toml)"
         ),
         command=format_ssh_command(login, script) if script else "",
     )

@@ -37,6 +37,7 @@ from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.incidents.core.verdict import RETURNED_TOPIC
 from supervisor.monitoring.incidents.network_checks import check_network
 from supervisor.monitoring.incidents.protection_checks import check_protection
+from supervisor.monitoring.incidents.waits import describe_service_wait, redact_reason
 from supervisor.service.status import build_service_row, list_problems
 
 if TYPE_CHECKING:
@@ -162,7 +163,11 @@ class ProjectCheck:
                     is_degraded = is_serving(row)
                     state = "degraded" if is_degraded else row.state
                     detail = list_problems(service)[0] if is_degraded else row.because
-                    cause = service.secrets.redact(detail)
+                    # A wait quotes no output, so it can be shown although secrets are unread.
+                    wait = (
+                        describe_service_wait(service) if row.state == ServiceState.WAITING else ""
+                    )
+                    cause = redact_reason(service, wait) if wait else service.secrets.redact(detail)
                     next_step = self._format_command(f"--on {self._host.sys.hostname} why {name}")
                 else:
                     state, cause = row.state, "it was stopped"

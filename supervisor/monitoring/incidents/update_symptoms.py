@@ -42,6 +42,11 @@ def _build_symptom(rollout: Rollout, observed: ObservedRollouts) -> Symptom | No
     if traffic is None or traffic.level == Level.PASSED:
         return None
     has_failed = traffic.level == Level.FAILED
+    next_step = "use the site, or wait for visitors; Stead keeps watching the responses"
+    if has_failed:
+        next_step = f"stead rollout rollback {rollout.group}"
+    elif traffic.errors:
+        next_step = f"look for the errors in the log: stead svc logs {rollout.group.service}"
     return Symptom(
         kind=IncidentKind.DEGRADED,
         group=str(rollout.group),
@@ -51,9 +56,5 @@ def _build_symptom(rollout: Rollout, observed: ObservedRollouts) -> Symptom | No
             reason=traffic.describe(f"the update to {rollout.target}"),
             since=round(rollout.ended_at or rollout.proposed_at),
         ),
-        next_step=(
-            f"stead rollout rollback {rollout.group}"
-            if has_failed
-            else "use the site, or wait for visitors; Stead keeps watching the responses"
-        ),
+        next_step=next_step,
     )

@@ -56,7 +56,7 @@ def describe_service_wait(service: Service) -> str:
     return service.registration.wait_reason or service.configuration.degraded_reason
 
 
-def _redact(service: Service, reason: str) -> str:
+def redact_reason(service: Service, reason: str) -> str:
     """Redact a reason. Before the first rendering, it cannot quote any output of the service."""
     if service.run.cfg is None:
         return str(redact_secrets(reason, list_secret_texts(service.run)))
@@ -95,7 +95,7 @@ class WaitWatch:
                 yield Wait(
                     group=str(service.spec.service_group),
                     topic=name,
-                    reason=_redact(service, reason),
+                    reason=redact_reason(service, reason),
                     next_step=f"{command} why {name}",
                 )
         if reason := self._lifecycle.wait_reason:

@@ -123,7 +123,7 @@ def test_a_bad_release_a_lost_database_host_and_its_return(ann, hosts):
     assert hosts.run(first, "systemctl is-active stead").stdout == "inactive\n"
 
 
-def test_a_closed_port_a_broken_tunnel_and_a_full_disk(ann, hosts):
+def test_a_closed_port_and_a_broken_tunnel(ann, hosts):
     shop = Shop(ann, 'backup-at = "never"\n')
     _, second = shop.hosts
 
@@ -139,9 +139,14 @@ def test_a_closed_port_a_broken_tunnel_and_a_full_disk(ann, hosts):
         hosts.feed(second, f"iptables -I INPUT -p udp --dport {port} -j ACCEPT", b"")
         shop.await_recovery(shop.hosts)
 
-    mount = f"mount -t tmpfs -o size=128m tmpfs {DATA}"
+
+def test_a_full_disk(ann, hosts):
+    shop = Shop(ann, 'backup-at = "never"\n')
+    _, second = shop.hosts
+    mount = f"mount -t tmpfs -o size=128m,$(stat -c uid=%u,gid=%g {DATA}) tmpfs {DATA}"
     hosts.feed(second, mount, b"")
     ann.stead("set", "MOOD=busy")
+    shop.await_recovery(shop.hosts)
     hosts.run(second, f"cat /dev/zero > {DATA}/filler")
     with load(hosts, [second], 1):
         paths = shop.follow(shop.await_alert("disk")["command"]).split()

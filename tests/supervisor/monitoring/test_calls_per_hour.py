@@ -128,6 +128,7 @@ class Watched:
         async def complete(_: float) -> None: ...
 
         host: Any = SimpleNamespace(
+            root=Root(Path("/nonexistent")),  # The host has no projects.
             sync=SimpleNamespace(wait_for_initial_sync=complete, publish=lambda: None),
             sys=SimpleNamespace(
                 member_id=(b"1" * 16).hex(), hostname="h1", http_gateway_ip="", http_gateway_port=0

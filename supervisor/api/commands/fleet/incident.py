@@ -52,7 +52,11 @@ from supervisor.monitoring.incidents.ring_symptoms import (
     read_published_symptoms,
 )
 from supervisor.monitoring.notifications.core import incident_rules
-from supervisor.monitoring.notifications.core.alerts import build_alert_detail, find_earliest
+from supervisor.monitoring.notifications.core.alerts import (
+    build_alert_detail,
+    build_alert_key,
+    find_earliest,
+)
 from supervisor.monitoring.notifications.core.incident_rules import (
     RECORD_KEY,
     GroupBy,
@@ -95,7 +99,7 @@ async def update_rules(host: Host, transform: Callable[[IncidentRules], Incident
 
 @handler()
 async def show_incidents(host: Host, request: ListIncidents, _: ProgressCallback) -> IncidentList:
-    return list_incidents(host)
+    return await list_incidents(host)
 
 
 @handler()
@@ -134,18 +138,19 @@ def list_symptoms(host: Host) -> list[Symptom]:
     return symptoms
 
 
-def list_incidents(host: Host) -> IncidentList:
+async def list_incidents(host: Host) -> IncidentList:
     rules = read_current_rules(host)
     symptoms = [symptom for symptom in list_symptoms(host) if symptom.level is Level.FAILED]
-    # Symptoms form one incident if they share their kind, service group and silence.
-    grouped: dict[tuple[str, str, str], list[Symptom]] = {}
+    symptoms = verdict.link_causes(symptoms, (await view_projects(host)).values())
+    # Symptoms form one incident if they share their alert and their silence.
+    grouped: dict[tuple[str, str], list[Symptom]] = {}
     for symptom in symptoms:
         silence = rules.find_silence(symptom.kind, symptom.group, symptom.host, clock.wall())
         silence_id = silence.id if silence is not None else ""
-        grouped.setdefault((str(symptom.kind), symptom.group, silence_id), []).append(symptom)
-    rows = [
-        describe_incident(related, silence_id) for (_, _, silence_id), related in grouped.items()
-    ]
+        grouped.setdefault((build_alert_key(symptom, GroupBy.GROUP), silence_id), []).append(
+            symptom
+        )
+    rows = [describe_incident(related, silence_id) for (_, silence_id), related in grouped.items()]
     return IncidentList(
         sorted(rows, key=lambda row: row.since), [*map(describe_silence, rules.silences)]
     )
@@ -157,7 +162,7 @@ def describe_incident(symptoms: list[Symptom], silence_id: str) -> IncidentRow:
     detail = {
         name: value
         for name, value in build_alert_detail(symptoms).items()
-        if name not in ("group", "hosts")
+        if name not in ("group", "hosts", "command")
     }
     return IncidentRow(
         **detail,
@@ -206,7 +211,7 @@ async def add_silence(host: Host, request: AddSilence, say: ProgressCallback) ->
         id=silence_id, matchers=matchers, until=clock.wall() + duration_s, by=author, why=reason
     )
     await update_rules(host, lambda rules: replace(rules, silences=(*rules.silences, new_silence)))
-    if not any(row.silence for row in list_incidents(host).incidents):
+    if not any(row.silence for row in (await list_incidents(host)).incidents):
         say("no current incident matches; the silence will apply to future incidents")
     return describe_silence(new_silence)
 

@@ -108,6 +108,7 @@ class Symptom:
     level: Level = Level.FAILED  # Only a failure becomes an incident.
     # In a project, `link_causes` in verdict.py sets the remaining fields.
     command: str = ""  # The command in `next_step`, without the advice.
+    alert_topic: str = ""  # This gives a cause an alert apart from the group's other problems.
     cause_key: str = ""  # The key of the symptom that explains this one.
     cause_wait_s: float = 0.0  # How long an alert waits for such a symptom to appear.
 

@@ -39,6 +39,14 @@ PROCESS_KINDS: Final = (IncidentKind.GROUP_DOWN, IncidentKind.CRASH_LOOP, Incide
 # to be noticed. The alerts of the following kinds wait for such a cause.
 CAUSE_WAIT_S: Final = 45.0
 WAITING_KINDS: Final = checks.DATA_EFFECTS | {CheckKind.PROXY}
+# These share the incident kind `degraded`, but each has its own remedy and resolution.
+SEPARATE_KINDS: Final = (
+    *checks.HOST_KINDS,
+    CheckKind.TUNNEL,
+    CheckKind.PORT,
+    CheckKind.RELEASE,
+    CheckKind.ACCESS,
+)
 TRANSIENT_KINDS: Final = (CheckKind.PORT, CheckKind.OTHER)
 COMMAND: Final = re.compile(r"stead [^;,]*")  # A next step that consists of one command.
 
@@ -115,6 +123,7 @@ def link_causes(symptoms: Sequence[Symptom], projects: Iterable[ProjectView]) ->
                 linked[symptom],
                 next_step="; and ".join(remedies[symptom]),
                 command=check.command if len(remedies[symptom]) == 1 else "",
+                alert_topic=symptom.topic if check.kind in SEPARATE_KINDS else "",
                 cause_wait_s=CAUSE_WAIT_S if should_wait else 0.0,
             )
             cause = _find_cause(symptom, check, causes, project.record.data_login)
@@ -122,6 +131,9 @@ def link_causes(symptoms: Sequence[Symptom], projects: Iterable[ProjectView]) ->
                 causes[symptom] = check
                 continue
             linked[symptom] = replace(linked[symptom], cause_key=cause.key)
+            if causes[cause].kind in checks.HOST_KINDS:  # Its own remedy could revive old data.
+                remedy, command = causes[cause].remedy, causes[cause].command
+                linked[symptom] = replace(linked[symptom], next_step=remedy, command=command)
             # The grace period of a cause must not delay the news of an outage.
             delay_s = min(linked[cause].report_after_s, max(symptom.report_after_s, CAUSE_WAIT_S))
             linked[cause] = replace(linked[cause], report_after_s=delay_s)
@@ -189,7 +201,7 @@ def _build_shortage_check(symptom: Symptom, login: str) -> Check:
     script = "ps -eo rss,user,args --sort=-rss | head"
     if symptom.kind is IncidentKind.DISK_FULL:
         advice = "delete large files or enlarge the disk; to list them"
-        script = 'sudo sh -c "du -ahx -t 100M /hab/svc/*/data /hab /" | sort -h | tail -n 30'
+        script = 'sudo sh -c "du -ahx -t 50M /hab/svc/*/data /hab /" | sort -h | tail -n 30'
     return Check(
         kind=SHORTAGES[symptom.kind],
         subject=login,

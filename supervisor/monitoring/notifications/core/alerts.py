@@ -188,11 +188,12 @@ def build_alert_event(key: str, alert: Alert, symptoms: Sequence[Symptom], now: 
 
 
 def build_alert_key(symptom: Symptom, group_by: GroupBy) -> str:
-    return build_incident_key(
+    key = build_incident_key(
         symptom.kind,
         symptom.group if group_by is not GroupBy.EVENT else "",
         symptom.host_label if group_by is GroupBy.HOST else "",
     )
+    return f"{key}/{symptom.alert_topic}" if symptom.alert_topic else key
 
 
 def find_shortage_consequences(

@@ -137,6 +137,19 @@ def test_a_failure_that_outlasts_its_cause_or_long_follows_a_shortage_is_announc
     assert len(list_alerts({FULL_DISK: (0, 900), ERRORS: (600, 900)})) == 2
 
 
+def test_a_second_cause_does_not_wait_for_the_alert_of_the_first():
+    port = build(Kind.DEGRADED, "shop", "web2", topic="closed port")
+    returned = build(Kind.DEGRADED, "shop", "web4", topic="returned host")
+    _, second = list_alerts({port: (0, 900), returned: (50, 900)})
+    assert (second.detail["command"], second.at - 1e6) == ("stead up", 60)
+
+
+def test_no_symptom_on_a_returned_host_keeps_its_own_remedy():
+    returned = build(Kind.DEGRADED, "shop", "web4", topic="returned host")
+    database = build(Kind.UNHEALTHY, "shop-postgresql", "web4", "stead config secret-readers")
+    assert {item.command for item in link_causes([database, returned], [PROJECT])} == {"stead up"}
+
+
 def test_an_old_shortage_does_not_excuse_a_bad_release():
     release = replace(BLAMED_RELEASE, failure=ServiceFailure(reason="crash", since=86_400))
     assert [check.kind for check in list_causes([FULL_DISK, release])] == ["disk", "release"]
