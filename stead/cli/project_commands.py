@@ -23,7 +23,7 @@ FORWARDED: Final = (
     "why",
 )
 # These could be meant for this machine, so they are forwarded only to a host that `--on` names.
-FORWARDED_TO_NAMED_HOST: Final = ("svc logs", "svc restart", "svc status")
+FORWARDED_TO_NAMED_HOST: Final = ("svc logs", "svc restart", "svc run-once", "svc status")
 TARGET_VARIABLES: Final = ("STEAD_ROOT", "STEAD_SUP_TOKEN", "STEAD_SUP_URL")
 
 

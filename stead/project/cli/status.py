@@ -36,6 +36,7 @@ from supervisor.base import clock
 from supervisor.model.messages.deploy import GetRollout, RolloutState
 from supervisor.model.projects.checks import (
     VERDICTS,
+    VISITOR_EFFECTS,
     Check,
     CheckKind,
     judge_project,
@@ -116,9 +117,10 @@ def show_checks(checks: Sequence[Check]) -> None:
         if check.result is Level.PASSED:
             continue
         say(f"{check.result}: {check.saw}")
-        for symptom in check.symptoms[:SYMPTOMS_SHOWN]:
+        symptoms = sorted(check.symptoms, key=lambda item: item.kind not in VISITOR_EFFECTS)
+        for symptom in symptoms[:SYMPTOMS_SHOWN]:
             say(f"  symptom: {symptom.saw}")
-        if hidden := check.symptoms[SYMPTOMS_SHOWN:]:
+        if hidden := symptoms[SYMPTOMS_SHOWN:]:
             say(f"  and {len(hidden)} more, which --json lists")
         if check.remedy:
             say(f"  next: {check.remedy}")

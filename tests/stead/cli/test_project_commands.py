@@ -18,6 +18,7 @@ from stead.cli.project_commands import (
         ("--on web1 why shop --env=staging -n 5", ("why shop -n 5", "web1", "staging")),
         ("--on web1 svc restart shop", ("svc restart shop", "web1", "")),
         ("deploy skip shop.default web2", ("deploy skip shop.default web2", "", "")),
+        ("--on web1 svc run-once shop", ("svc run-once shop", "web1", "")),
         ("svc restart shop", None),
         ("--on web1 config apply shop.default local.toml", None),
         ("--on all why", None),
