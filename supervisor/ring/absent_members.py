@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from steadlib.errors import SteadError
 from steadlib.messages import from_plain
+from supervisor.gossip.engine.core.record_exchange import is_terminated
 from supervisor.gossip.keys import key_rotation
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.keys.key_rotation import RingKeys
@@ -54,7 +55,8 @@ class AbsentMembers:
         """Take note of the members' health, and return whether there is something to save."""
         rows = dict(self.by_id)
         for member in members:
-            if member.health in (MemberHealth.ALIVE, MemberHealth.SUSPECT):
+            is_live = member.health in (MemberHealth.ALIVE, MemberHealth.SUSPECT)
+            if is_live or is_terminated(records, member):
                 rows.pop(member.id, None)
             elif (fact := records.get(key_rotation.fact_key(member.id))) is not None:
                 for uses in key_rotation.collect_key_usage([(member.id, fact.body)]).values():

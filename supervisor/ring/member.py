@@ -92,6 +92,7 @@ from supervisor.ring.own_address import HostAddress, bind_gossip_sockets
 from supervisor.ring.revocations import build_confirmation
 from supervisor.ring.sources import NO_RING, create_sources
 from supervisor.ring.status import NO_ADDRESS, explain_no_response
+from supervisor.ring.terminated_readers import TerminatedReaders
 from supervisor.ring.write_retry import retry_on_stale_write
 
 # The number of gossip rounds that an update, such as the news that a service is stopping, needs to
@@ -203,6 +204,7 @@ class Ring:
         self.absent_members = AbsentMembers(settings.ring_state_dir / "absent")
         if not is_being_replaced_manually(keyring, records):
             self.absent_members.add_saved_peers(saved.announcements, keyring.primary_id)
+        self.terminated_readers = TerminatedReaders(settings.ring_state_dir / "terminated")
         # The reason for each member's latest health change.
         self.health_change_reasons: dict[MemberId, str] = {}
         # Set when a member first responds after startup, or when the wait times out.
@@ -632,37 +634,46 @@ class Ring:
         await self._start_gossip(sockets)
         self._log("ring", "this host has rejoined the ring")
 
-    async def depart(self, because: str = "stead ring depart", *, permanent: bool = True) -> None:
+    async def depart(
+        self, because: str = "stead ring depart", *, permanent: bool = True, is_final: bool = False
+    ) -> None:
         """Leave the ring until `rejoin()` is called. Services keep running.
 
         A departure document tells the other members not to expect a restart. If `permanent` is
-        false, the host also rejoins the next time that the supervisor starts.
+        false, the host also rejoins the next time that the supervisor starts. `is_final` means
+        that the machine is being terminated.
         """
-        await self._membership_lock.run(partial(self._depart, because, permanent=permanent))
+        await self._membership_lock.run(
+            partial(self._depart, because, permanent=permanent, is_final=is_final)
+        )
 
-    async def _depart(self, reason: str, *, permanent: bool) -> None:
+    async def _depart(self, reason: str, *, permanent: bool, is_final: bool) -> None:
         if permanent:
             self._mark_departed(reason)
         self.departure_reason = reason
         if self.list_peers():
             with suppress(SteadError):
-                await self.remove_member(self.identity.key.id, reason)
+                await self.remove_member(self.identity.key.id, reason, is_final=is_final)
             await asyncio.sleep(self.propagation_s)
         await self.close()
         self._notify_soon()
 
-    async def remove_member(self, member: MemberId, reason: str) -> Record:
+    async def remove_member(
+        self, member: MemberId, reason: str, *, is_final: bool = False
+    ) -> Record:
         """Publish that a member has been removed from the ring."""
         record, _ = await self._commit(
             departed_key(member),
-            lambda: self.prover.prove([self.node.draft_removal(member, reason, clock.now())]),
+            lambda: self.prover.prove(
+                [self.node.draft_removal(member, reason, clock.now(), is_final=is_final)]
+            ),
         )
         return record
 
     async def remove_terminated(self, member: MemberId, reason: str) -> None:
         """Remove a member whose machine no longer exists, as this host has learned first-hand."""
         self.lock.confirm_termination(member)
-        await self.remove_member(member, reason)
+        await self.remove_member(member, reason, is_final=True)
 
     # --- Node effects
 
@@ -811,9 +822,10 @@ class Ring:
             if not has_first_peer and clock.now() - self._saved_at < save_interval_s:
                 continue
             self._saved_at = clock.now()
-            if self.absent_members.update(self.members, self.records):
-                save = self.absent_members.save
-                self._record_disk_result(await asyncio.to_thread(capture_storage_error, save))
+            for hosts in (self.absent_members, self.terminated_readers):
+                if hosts.update(self.members, self.records):
+                    disk_error = await asyncio.to_thread(capture_storage_error, hosts.save)
+                    self._record_disk_result(disk_error)
             if (announcements := self._members_to_contact()) is not None:
                 self._has_unsaved_changes = False
                 self._has_saved_members = bool(announcements)

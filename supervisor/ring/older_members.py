@@ -31,7 +31,7 @@ def is_older_member(records: Records, member: MemberId) -> bool:
 
 
 def remove_verifier(secret: bytes) -> bytes:
-    return replace(sealed.parse(secret).without_history(), verifier=b"").encode_body()
+    return replace(sealed.parse(secret).without_history(), verifier=b"", admitted=b"").encode_body()
 
 
 def has_older_reader(records: Records, key: str, body: bytes | None) -> bool:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -72,6 +73,7 @@ from supervisor.model.secrets.certificate_hosts import get_allowed_readers, may_
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.admission.secret_permits import (
     encode_rules,
+    find_terminated_readers,
     keeps_readers_in_rollback,
     read_rules_text,
     rules_key,
@@ -148,6 +150,7 @@ async def get_recipients(
         if (allowed := get_allowed_readers(host.records, group, name)) is not None:
             readers = readers & allowed or allowed
         readers -= removed_readers.get_removed_readers(host.records, group)
+        readers -= find_terminated_readers(host.ring, group)
     if not readers and len(list(host.ring.members)) == 1:
         readers = frozenset([host.ring.identity.key.public_key])
     if not readers:
@@ -188,8 +191,14 @@ async def store_value(
     secret = sealed.parse(request.body).without_history()
     if isinstance(request, ApplySecret):
         secret = dataclasses.replace(secret, at=clock.wall())  # The client's clock may be wrong.
+    gone = find_terminated_readers(host.ring, group)
+    with suppress(InputError):
+        previous = sealed.get_stored_secret(host.records, group, name)
+        if previous is not None and request.has_default_readers:
+            secret = secret.with_admitted(previous.list_admitted())
+            gone |= previous.list_dropped()
     if allows_rollback:
-        secret = secret.with_fallback(choose_fallback(host, group, name))
+        secret = secret.with_fallback(choose_fallback(host, group, name), gone)
         if not keeps_readers_in_rollback(host.records, group, secret):
             secret = secret.without_history()
     if excluded := [key for key in secret.readers if not may_read(host.records, group, name, key)]:
@@ -448,7 +457,10 @@ async def _update_readers(
         assert secret is not None
         if (add or remove) and _is_changeable(host, group, name, secret, remove):
             added = [key for key in add if may_read(host.records, group, name, key)]
-            updated = sealed.change_readers(secret, group, name, own_key, add=added, remove=remove)
+            gone = find_terminated_readers(host.ring, group) if added else ()
+            updated = sealed.change_readers(
+                secret, group, name, own_key, add=added, remove=remove, gone=gone
+            )
             if set(remove) & secret.readers.keys():
                 exposed.append(name)
                 updated = dataclasses.replace(updated, is_exposed=True)

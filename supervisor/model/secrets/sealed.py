@@ -12,6 +12,7 @@ a record `group/<service.group>/secret/<key>`, which has these keys:
     undoes        in a restored secret, the `at` of the value that failed
     failure       in a restored secret, the reason
     exposed       true if a removed reader knows the value, which then never becomes a fallback
+    admitted      the first bytes of the keys of the readers that rules have added, oldest first
 
 - `at` survives a change of readers, so it identifies a value without revealing anything about it.
 - A reader is identified by its member identity key, from which its encryption key is derived.
@@ -58,6 +59,7 @@ KEY_BYTES, NONCE_BYTES = 32, 24
 PublicKey = bytes
 # A fallback must leave this much of a record free for its lineage or a failure.
 SPARE_BYTES: Final = 2048
+PREFIX_BYTES: Final = 6  # This tells readers apart, and leaves room for over 1,024 of them.
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,7 @@ class SealedSecret:
     undoes: float = 0.0
     failure: str = ""
     is_exposed: bool = False
+    admitted: bytes = b""
 
     def to_fields(self) -> dict[str, object]:
         optional = {
@@ -82,6 +85,7 @@ class SealedSecret:
             "fallback": self.fallback and self.fallback.to_fields(),
             "undoes": self.undoes,
             "exposed": self.is_exposed,
+            "admitted": self.admitted,
             "failure": one_line(self.failure, FACT_REASON_MAX),
         }
         return {
@@ -95,9 +99,29 @@ class SealedSecret:
     def without_history(self) -> SealedSecret:
         return replace(self, fallback=None, undoes=0.0, failure="")
 
-    def with_fallback(self, fallback: SealedSecret | None) -> SealedSecret:
-        """Set the fallback, unless it is too large or would bring back a former reader."""
-        if fallback is not None and fallback.readers.keys() <= self.readers.keys():
+    def list_admitted(self) -> list[PublicKey]:
+        """Return the readers that rules have added, oldest first."""
+        readers = {reader[:PREFIX_BYTES]: reader for reader in self.readers}
+        starts = range(0, len(self.admitted), PREFIX_BYTES)
+        prefixes = (self.admitted[start : start + PREFIX_BYTES] for start in starts)
+        return [readers[prefix] for prefix in prefixes if prefix in readers]
+
+    def with_admitted(self, hosts: Iterable[PublicKey]) -> SealedSecret:
+        prefixes = (host[:PREFIX_BYTES] for host in hosts if host in self.readers)
+        return replace(self, admitted=b"".join(prefixes))
+
+    def list_dropped(self) -> set[PublicKey]:
+        """Return the fallback's readers that have since been dropped because they are gone."""
+        return self.fallback.readers.keys() - self.readers.keys() if self.fallback else set()
+
+    def with_fallback(
+        self, fallback: SealedSecret | None, gone: Iterable[PublicKey] = ()
+    ) -> SealedSecret:
+        """Set the fallback, unless it is too large or would bring back a former reader.
+
+        The hosts in `gone` do not count, because no operator has revoked their access.
+        """
+        if fallback is not None and fallback.readers.keys() <= {*self.readers, *gone}:
             combined = replace(self, fallback=fallback.without_history())
             if len(encode(combined.to_fields())) <= RING_FILE_MAX - SPARE_BYTES:
                 return combined
@@ -152,6 +176,7 @@ def _parse_value(fields: Any) -> SealedSecret:
                 verifier if isinstance(verifier := fields.get("verifier"), bytes) else b"",
                 mac if isinstance(mac := fields.get("endorsement"), bytes) else b"",
                 is_exposed=fields.get("exposed") is True,
+                admitted=admitted if isinstance(admitted := fields.get("admitted"), bytes) else b"",
             )
     raise FormatError("secret", "is not a valid encrypted secret")
 
@@ -192,7 +217,12 @@ def share(secret: SealedSecret, data_key: bytes, readers: Collection[PublicKey])
         public: secret.readers.get(public) or seal_for(public, data_key) for public in readers
     }
     shared = replace(secret, readers=envelopes, endorsement=_endorse(data_key, readers))
-    return shared.with_fallback(secret.fallback)
+    return _inherit(shared, secret)
+
+
+def _inherit(secret: SealedSecret, previous: SealedSecret) -> SealedSecret:
+    secret = secret.with_admitted(previous.list_admitted())
+    return secret.with_fallback(previous.fallback, previous.list_dropped())
 
 
 def _endorse(data_key: bytes, readers: Iterable[PublicKey]) -> bytes:
@@ -304,15 +334,19 @@ def change_readers(
     *,
     add: Collection[PublicKey] = (),
     remove: Collection[PublicKey] = (),
+    gone: Collection[PublicKey] = (),
     keeps_data_key: bool = False,
 ) -> SealedSecret:
     """Re-encrypt a secret for a new set of readers. `member_key` must be a current reader.
 
-    For `keeps_data_key`, see `share`.
+    Unlike `remove`, `gone` drops readers without losing the fallback. For `keeps_data_key`, see
+    `share`.
     Raise DeniedError or TrustError if it cannot be decrypted, and UsageError if no reader would
     remain.
     """
     value = unseal(secret, group, name, member_key)
+    remaining = secret.readers.keys() - (set(gone) - set(remove))
+    secret = replace(secret, readers={reader: secret.readers[reader] for reader in remaining})
     readers = {*secret.readers, *add} - set(remove)
     if not readers:
         raise UsageError(
@@ -336,7 +370,7 @@ def reseal(
     resealed = replace(
         resealed, undoes=secret.undoes, failure=secret.failure, is_exposed=secret.is_exposed
     )
-    return resealed.with_fallback(secret.fallback)
+    return _inherit(resealed, secret)
 
 
 def choose_readers(

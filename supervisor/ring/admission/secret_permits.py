@@ -14,6 +14,8 @@ and the next one takes over if it takes too long.
 
 Rules apply to a secret only if one of that secret's readers wrote them, so no other host can grant
 itself access.
+
+The write that adds a reader also drops those that are gone, so that a secret does not fill up.
 """
 
 from __future__ import annotations
@@ -37,6 +39,7 @@ from supervisor.gossip.records.records import Records
 from supervisor.model.cloud import Clouds
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.certificate_hosts import may_read
+from supervisor.model.secrets.forgotten_readers import select_surplus
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.secrets.removed_readers import get_removed_readers
 from supervisor.ring.admission.core.rules import JoinRules, read_rules
@@ -50,6 +53,7 @@ TAKEOVER_DELAY_S: Final = 10.0
 RETRY_DELAY_S: Final = 60.0
 # The interval at which a waiting host renews its proof. AWS accepts a signature for 15 minutes.
 PROOF_RENEWAL_S: Final = 600.0
+LOGGED_ERRORS_MAX: Final = 1024  # Beyond this, the oldest errors may be logged again.
 FACT_NAME: Final = "identity"  # The name of the record in which a host publishes its proof.
 # The kind of proof that `--aws-identity` provides. Other kinds are not bound to the host's key.
 PROOF_KIND: Final = "aws-sts"
@@ -82,6 +86,18 @@ def keeps_readers_in_rollback(records: Records, group: str, secret: sealed.Seale
         return False
     has_rules = bool(read_rules_text(records.get(rules_key(group))))
     return has_rules or secret.readers.keys() <= secret.fallback.readers.keys()
+
+
+def find_terminated_readers(ring: Ring, group: str) -> frozenset[sealed.PublicKey]:
+    """Return the terminated hosts that the next version of a group's secret can leave out."""
+    terminated = ring.terminated_readers.find(ring.members, ring.records)
+    return terminated - _find_required_readers(ring.records, group)
+
+
+def _find_required_readers(records: Records, group: str) -> set[sealed.PublicKey]:
+    """Return the rules' author, unless an operator's signature makes the rules apply."""
+    rules = records.get(rules_key(group))
+    return set() if records.is_locked or rules is None or rules.body is None else {rules.author}
 
 
 def read_rules_text(record: Record | None) -> str:
@@ -181,9 +197,18 @@ class SecretPermits(HostPart):
             if self._sends_proof:
                 with self._log_errors("secrets"):
                     await self._request_secrets()
+            self._forget_old_requests()
             for group in self._find_groups_with_rules():
                 with self._log_errors(group):
                     await self._handle_requests(group)
+
+    def _forget_old_requests(self) -> None:
+        for entries in (self._first_seen_at, self._last_tried_at):
+            for request in list(entries):
+                if clock.now() - entries[request] > 2 * PROOF_RENEWAL_S:
+                    del entries[request]
+        for subject in list(self._logged_errors)[:-LOGGED_ERRORS_MAX]:
+            del self._logged_errors[subject]
 
     @contextmanager
     def _log_errors(self, subject: str, prefix: str = "") -> Iterator[None]:
@@ -236,7 +261,7 @@ class SecretPermits(HostPart):
             if (secret := sealed.get_stored_secret(records, group, name)) is not None
         }
         # This host must be a reader, and so must the rules' author unless an operator signed them.
-        trusted = {member_key.public_key} | (set() if records.is_locked else {record.author})
+        trusted = {member_key.public_key} | _find_required_readers(records, group)
         grantable = {
             name: secret
             for name, secret in stored_secrets.items()
@@ -281,6 +306,14 @@ class SecretPermits(HostPart):
         position = live_readers.index(self._ring.identity.key.id)
         return now - first_seen_at >= position * TAKEOVER_DELAY_S
 
+    def _find_gone_readers(self, group: str, secret: sealed.SealedSecret) -> set[sealed.PublicKey]:
+        ring = self._ring
+        # After a restart, the member table lacks the peers that have not responded yet.
+        announcements = (*ring.saved_announcements, *(peer.announcement for peer in ring.members))
+        known_hosts = {announcement.public_key for announcement in announcements}
+        known_hosts |= _find_required_readers(ring.records, group)
+        return select_surplus(secret, known_hosts) | find_terminated_readers(ring, group)
+
     async def _grant_access(
         self,
         group: str,
@@ -310,8 +343,9 @@ class SecretPermits(HostPart):
                     name,
                     member_key,
                     add=[public_key_of_host],
+                    gone=self._find_gone_readers(group, secret),
                     keeps_data_key=records.is_locked,
-                )
+                ).with_admitted([*secret.list_admitted(), public_key_of_host])
                 try:
                     await self._ring.put(
                         current.key, shared.encode_body(), expect=current.version.major

@@ -246,7 +246,7 @@ class AutoScaling(InstanceLifecycle):
             if self._target_state in WARM_POOL_STATES:
                 await self._pool.leave_ring()
             return
-        await self._host.ring.depart(shutdown.reason)
+        await self._host.ring.depart(shutdown.reason, is_final=True)
         try:
             for hook in await self._fetch_hooks(TERMINATING):
                 for _ in range(HOOK_TRIES):

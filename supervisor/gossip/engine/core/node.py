@@ -700,12 +700,14 @@ class Node:
         """
         return self._record_exchange.draft(key, body, expect=expect, revision=revision)
 
-    def draft_removal(self, member_id: MemberId, reason: str, now: float) -> Record:
+    def draft_removal(
+        self, member_id: MemberId, reason: str, now: float, *, is_final: bool = False
+    ) -> Record:
         """Draft a document that removes a member from the ring.
 
         The caller adopts it like any other draft. Raise NotFoundError if the member is unknown.
         """
-        return self._record_exchange.draft_removal(member_id, reason)
+        return self._record_exchange.draft_removal(member_id, reason, is_final=is_final)
 
     def adopt(self, record: Record, now: float) -> list[Effect]:
         """Apply and broadcast a locally drafted document after it has been persisted."""

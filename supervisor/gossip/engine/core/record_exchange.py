@@ -172,14 +172,16 @@ class RecordExchange:
         else:
             self._states.receive_departure(subject, removal.generation, now, reason)
 
-    def draft_removal(self, member_id: MemberId, reason: str) -> Record:
+    def draft_removal(self, member_id: MemberId, reason: str, *, is_final: bool) -> Record:
         """Draft the document that removes the member's current generation from the ring."""
         member = self._members.get(member_id)
         if member is None:
             raise NotFoundError(
                 f"member {member_id.hex()}", "is not in this ring", next="stead ring members"
             )
-        departure = Departure(member.generation, self._key.id, reason[:DEPARTURE_REASON_MAX])
+        departure = Departure(
+            member.generation, self._key.id, reason[:DEPARTURE_REASON_MAX], is_final
+        )
         body = encode(to_plain(departure))
         return self._records.draft_document(
             departed_key(member_id), body, expect=None, author=self._key
@@ -322,12 +324,20 @@ def has_left(record: Record | None, generation: int) -> bool:
     return removal is not None and removal.generation >= generation
 
 
-class Departure(Struct, frozen=True):
+def is_terminated(records: Records, member: RingMember) -> bool:
+    """Return whether a member has left the ring because its machine no longer exists."""
+    record = records.get(departed_key(member.id))
+    removal = parse_departure(record) if record is not None else None
+    return removal is not None and removal.is_final and removal.generation == member.generation
+
+
+class Departure(Struct, frozen=True, omit_defaults=True):
     """The document that removes one generation of a member from the ring."""
 
     generation: int
     author: MemberId = field(name="by")  # The member that issued the removal.
     reason: str = field(name="why")
+    is_final: bool = field(name="final", default=False)  # Whether the machine is terminated.
 
 
 def parse_departure(record: Record) -> Departure | None:

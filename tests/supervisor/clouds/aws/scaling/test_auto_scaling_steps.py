@@ -76,7 +76,8 @@ class Host:
     async def identity(self):
         return SimpleNamespace(instance="i-1")
 
-    async def depart(self, _):
+    async def depart(self, _, *, is_final):
+        assert is_final
         self.done.append("depart")
 
     async def call(self, _, operation, **given):

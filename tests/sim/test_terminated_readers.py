@@ -1,0 +1,114 @@
+"""Secrets lose the readers that were terminated, and keep those that may return."""
+
+import pytest
+
+from supervisor.gossip.keys.identity import MemberKey
+from supervisor.model.secrets import sealed
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_service import WRONG_PASSWORD
+from tests.sim.test_concurrent_changes import GROUP, list_conflicts, run, set_password, start_web
+from tests.sim.test_ring_lock import allow_new_hosts, lock
+from tests.supervisor.ring.lock.keys import People
+
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+
+
+@pytest.fixture(params=["unlocked", "locked"])
+def fleet(request, tmp_path, monkeypatch):
+    """Return three hosts that read a password. The first one has set the reader rules."""
+    people = People(tmp_path / "people", monkeypatch)
+    with simulated_fleet(tmp_path) as fleet:
+        first, *_ = start_web(fleet, count=3)
+        set_password(first, "old", "--for", "h1,h2,h3")
+        allow_new_hosts(first, tmp_path)
+        if request.param == "locked":
+            lock(first, people)
+            allow_new_hosts(first, tmp_path)
+        fleet.until_serving(password="old")
+        fleet.wait(30)
+        yield fleet
+
+
+def get_keys(*hosts):
+    return {host.inside.ring.identity.key.public_key for host in hosts}
+
+
+def get_password(host):
+    return sealed.get_stored_secret(host.inside.records, GROUP, "password")
+
+
+def test_new_hosts_take_the_place_of_terminated_readers_without_a_restart(fleet):
+    a, b, c = fleet.hosts
+    author = set() if a.inside.records.is_locked else get_keys(a)
+    process = c.process()
+    fleet.remove_host(a)
+    fleet.lose_host(b)
+    fleet.wait(60)
+    for _ in range(2):
+        fleet.add_host()
+        fleet.until_serving(password="old")
+    fleet.wait(10)
+    for *_, secret in sealed.iter_secrets(c.inside.records):
+        assert secret.readers.keys() == get_keys(*fleet.hosts) | author
+    assert c.process() is process
+    assert list_conflicts(c) == []
+
+
+def test_a_new_value_leaves_out_terminated_hosts_and_can_still_be_rolled_back(fleet):
+    a, b, c = fleet.hosts
+    fleet.remove_host(b)
+    fleet.remove_host(c)
+    fleet.wait(30)
+    a.restart()  # The departures are not saved.
+    fleet.until_serving(password="old")
+    fleet.wait(60)
+    set_password(a, WRONG_PASSWORD)
+    assert get_password(a).readers.keys() == get_keys(a)
+    fleet.until("the value is rolled back", lambda: get_password(a).undoes)
+    fleet.until_serving(password="old")
+    set_password(a, "new")
+    assert get_password(a).readers.keys() == get_keys(a)
+
+
+def test_hosts_that_may_return_remain_readers(fleet):
+    a, crashed, stopped = fleet.hosts
+    pooled, departed = fleet.add_hosts(2)
+    fleet.until_serving(password="old")
+    keys = get_keys(*fleet.hosts)
+    crashed.power_off()
+    stopped.shut_down()
+    fleet.aws.instances[stopped.name].state = "stopped"
+    instance = fleet.aws.instances[pooled.name]
+    instance.target_state = instance.lifecycle_state = "Warmed:Running"
+    run(departed, "ring", "depart")
+    fleet.wait(200)
+    assert not a.inside.ring.list_peers()
+    new = fleet.add_host()
+    fleet.until("the new host serves", lambda: new.serves(password="old"))
+    set_password(a, "new")
+    assert get_password(a).readers.keys() == keys | get_keys(new)
+
+
+@pytest.mark.parametrize("fleet", ["locked"], indirect=True)
+def test_another_members_word_does_not_terminate_a_reader(fleet):
+    a, b, c = fleet.hosts
+    keys, member = get_keys(a, b, c), b.inside.ring.identity.key.id
+    b.power_off()
+    c._run(c.inside.ring.remove_terminated(member, "forged"))
+    fleet.wait(90)
+    set_password(a, "new")
+    assert get_password(a).readers.keys() == keys
+
+
+def test_a_secret_that_an_older_version_has_filled_admits_hosts_again(fleet):
+    a, *_ = fleet.hosts
+    ring = a.inside.ring
+    former = [MemberKey(number.to_bytes(32)).public_key for number in range(1140)]
+    full = sealed.change_readers(
+        get_password(a), GROUP, "password", ring.identity.key, add=former, keeps_data_key=True
+    )
+    a._run(ring.put(sealed.record_key(GROUP, "password"), full.encode_body(), expect=None))
+    fleet.wait(5)
+    new = fleet.add_host()
+    fleet.until_serving(password="old")
+    assert get_password(new).readers.keys() == get_keys(*fleet.hosts)
