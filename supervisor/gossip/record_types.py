@@ -99,6 +99,7 @@ RECORD_TYPES = (  # The first matching entry applies.
     _define_type(
         "removed-readers", f"group/{_GROUP}/removed-readers(?:/{_SEGMENT})?", body_max=RING_FILE_MAX
     ),
+    _define_type("permits", f"group/{_GROUP}/permits/{_SEGMENT}", body_max=RING_FILE_MAX),
     _define_type(CONFLICT, f"group/{_GROUP}/conflict/{_SEGMENT}", body_max=RING_FILE_MAX),
     _define_type(CONFLICT, f"ring/conflict/{_SEGMENT}", body_max=RING_CONFIG_MAX),
     _define_type(FUTURE_TYPE, f"group/{_GROUP}/{_SEGMENT}(?:/{_SEGMENT})?", body_max=RING_FILE_MAX),
@@ -128,6 +129,10 @@ def classify_key(key: str) -> RecordPlace | None:
                 record_type, None if member_hex is None else bytes.fromhex(member_hex)
             )
     return None
+
+
+def is_group_name(text: str) -> bool:
+    return re.fullmatch(_GROUP, text, re.ASCII) is not None
 
 
 def fact_prefix(member: MemberId) -> str:

@@ -12,6 +12,7 @@ from supervisor.base.text import summarize_names
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups.census import GroupMember
+from supervisor.ring.lock.core.authority import read_authority
 from supervisor.ring.lock.files import UNREADABLE
 
 if TYPE_CHECKING:
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 
 FACT: Final = "lock"
 NEXT_STEP: Final = "stead ring operators"
+NO_DELEGATION: Final = "the ring lock holds back the channel's release"
 DROPPED_NOTICE_S: Final = 24 * 3600
 
 
@@ -70,6 +72,15 @@ def list_ring_notices(ring: Ring) -> list[Notice]:
     return notices
 
 
+def describe_missing_delegation(ring: Ring, group: str) -> Notice:
+    """Explain how to let hosts follow a channel. A delegation applies from the next rollout."""
+    steps = [f"stead rollout start {group}"]
+    if not read_authority(ring.lock.trust, ring.records, group).follows_channel:
+        steps.insert(0, f"stead --on {ring.members.me.announcement.name} ring permit {group}")
+    reason = f"{NO_DELEGATION}, because {group} did not follow a channel at its last rollout"
+    return Notice(reason, ", then ".join(steps))
+
+
 def list_service_notices(ring: Ring, group: str, member: GroupMember | None) -> list[Notice]:
     """Describe why the other hosts ignore a local service or its domains."""
     if not ring.lock.is_locked:
@@ -78,6 +89,8 @@ def list_service_notices(ring: Ring, group: str, member: GroupMember | None) -> 
         name = ring.members.me.announcement.name
         reason = f"other hosts ignore {group} on {name}, because no operator has permitted it there"
         return [Notice(reason, f"stead --on {name} ring permit {group}")]
+    if member is not None and member.update_blocked_reason.startswith(NO_DELEGATION):
+        return [describe_missing_delegation(ring, group)]
     if member is not None and (domains := ring.lock.membership.list_unapproved_domains(member)):
         reason = (
             f"other hosts do not route {summarize_names(domains)} to {group}, because a locked "

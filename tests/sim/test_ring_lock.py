@@ -47,7 +47,10 @@ def fleet(tmp_path, people):
 
 
 def lock(host, people, *names, **settings):
+    """Set the operators. The first list accepts that Auto Scaling's hosts need a permit."""
     host.wait(2)
+    if not host.inside.ring.lock.is_locked:
+        settings.setdefault("extra", "permitted-hosts *")
     run(host, "ring", "lock", people.write_file(*(names or ["ann"]), **settings))
 
 

@@ -320,7 +320,7 @@ def test_a_locked_ring_requires_an_operator_for_a_restriction(ring, tmp_path, mo
     up("shop", [a, b], isolate=False)
     people = People(tmp_path / "people", monkeypatch)
     ring.expect(SHOP, a, b, c)
-    run(a, "ring", "lock", people.write_file("ann"))
+    run(a, "ring", "lock", people.write_file("ann", extra="permitted-hosts *"))
     ring.fleet.wait(10)
     run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1,h2")
     ring.expect(SHOP, a, b)
@@ -363,7 +363,7 @@ def test_a_change_of_hosts_or_domains_requires_a_key_for_the_proxy(ring, tmp_pat
     ring.expect(SHOP, a, b)
     people = People(tmp_path / "people", monkeypatch)
     groups = "groups=shop.*"
-    run(a, "ring", "lock", people.write_file("ann", "ci", ci=groups))
+    run(a, "ring", "lock", people.write_file("ann", "ci", ci=groups, extra="permitted-hosts *"))
     ring.fleet.wait(10)
     members = {h.name: Member(login=h.name, member_id=h.inside.sys.member_id) for h in (a, b)}
 
@@ -452,7 +452,12 @@ def test_removing_a_certificate_removes_its_restriction(ring, tmp_path, monkeypa
     run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1")
     run(a, "certificate", "add", PROXY_GROUP, SHOP)
     ring.expect(SHOP, a)
-    run(a, "ring", "lock", People(tmp_path / "people", monkeypatch).write_file("ann"))
+    run(
+        a,
+        "ring",
+        "lock",
+        People(tmp_path / "people", monkeypatch).write_file("ann", extra="permitted-hosts *"),
+    )
     ring.fleet.wait(10)
     run(b, "certificate", "remove", PROXY_GROUP, SHOP)
     ring.fleet.wait(5)

@@ -135,7 +135,12 @@ def test_a_revocation_outlasts_a_concurrent_rollback(fleet, tmp_path, monkeypatc
     fleet.wait(5)
     if is_locked:
         people = People(tmp_path / "people", monkeypatch)
-        assert member.stead("ring", "lock", people.write_file("ann")).returncode == 0
+        assert (
+            member.stead(
+                "ring", "lock", people.write_file("ann", extra="permitted-hosts *")
+            ).returncode
+            == 0
+        )
     set_secret(member, "second", "--no-wait")
     fleet.until("the trial", lambda: member.serves(password="second"))
     fleet.wait(2)

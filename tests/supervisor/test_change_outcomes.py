@@ -133,7 +133,12 @@ def test_a_wrong_secret_reaches_one_member_and_is_rolled_back(
     hosts = start_group(fleet, 3, strategy)
     if is_locked:
         people = People(tmp_path / "people", monkeypatch)
-        assert hosts[0].stead("ring", "lock", people.write_file("ann")).returncode == 0
+        assert (
+            hosts[0]
+            .stead("ring", "lock", people.write_file("ann", extra="permitted-hosts *"))
+            .returncode
+            == 0
+        )
     for good in ("initial", "second"):
         processes = [host.process() for host in hosts]
         assert get_error_code(set_secret(hosts[0], "wrong")) == "change_rolled_back"

@@ -16,6 +16,7 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, UnavailableError
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.lock.operator_list import OperatorList, matches_any
+from supervisor.model.lock.operators_file import resolve_open_groups
 from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import GetLock, LockStatus, PinOperators
 from supervisor.model.private_network import NETWORK_GROUP
@@ -104,12 +105,12 @@ def apply_operators(hosts: Hosts, checkout: Deployment, *, force: bool) -> None:
         return
     if not force:
         reject_outdated_checkout(hosts, checkout)
-    if status.locked:  # Other projects and older clones may name other operators.
-        confirm_plan(
-            [f"for all projects on these hosts, {line}" for line in changes], yes=hosts.assume_yes
-        )
+    # Other projects and older clones may name other operators.
+    plan = [f"for all projects on these hosts, {line}" for line in changes if status.locked]
     status = replace_operators(
-        lambda request: host.send(request, told=host.say), wanted if wanted.is_locked else None
+        lambda request: host.send(request, told=host.say),
+        wanted,
+        lambda removals: confirm_plan(plan, yes=hosts.assume_yes, notes=removals),
     )
     hosts.update_record(operators_source=checkout)
     names = ", ".join(operator.name for operator in status.operators)
@@ -148,6 +149,7 @@ def list_changes(status: LockStatus, wanted: OperatorList) -> list[str]:
         for verb, rows in (("remove", current - desired), ("add", desired - current))
         for name, role, groups, fingerprint in sorted(rows)
     ]
-    if set(status.open_groups) != set(wanted.open_groups):
-        changes.append(f"let any host run {', '.join(wanted.open_groups) or 'no group'}")
+    open_groups = resolve_open_groups(status.open_groups, wanted)
+    if set(status.open_groups) != set(open_groups):
+        changes.append(f"let any host run {', '.join(open_groups) or 'no group'}")
     return changes

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final
 
@@ -38,12 +38,14 @@ from supervisor.api.commands.config import (
 )
 from supervisor.api.commands.config_change import ConfigEdit
 from supervisor.api.commands.deploy_view import resolve_config_group
+from supervisor.api.commands.fleet.revocation import reporting_published
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
+from supervisor.base.text import summarize_names
 from supervisor.cluster.certificates import account
 from supervisor.cluster.certificates.core.documents import (
     ACCOUNT_SECRET,
@@ -80,7 +82,7 @@ from supervisor.ring.admission.secret_permits import (
 )
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lookup import find_member
-from supervisor.ring.permit_secret import ensure_permit_secret
+from supervisor.ring.permit_secret import build_permit_secret, require_admission_kept
 
 READER_ID_PREFIX_MIN: Final = 8  # Shorter text is never taken for the start of a member ID.
 
@@ -415,17 +417,29 @@ async def change_readers(
     group = str(resolve_config_group(host, request.group))
     if request.is_remote and (request.add or request.rules) and not host.records.is_locked:
         raise build_remote_readers_error(host, group)
-    for name in request.keys_to_delete:
-        await remove_secret(host, group, name, format_author(host, request))
     add = find_public_keys(host, request.add)
     remove = [find_reader(host, group, reader) for reader in request.remove]
     if both := set(add) & set(remove):
         raise ConflictError(
             "secret-readers", f"cannot both add and remove {', '.join(format_readers(host, both))}"
         )
-    rows, exposed = await _update_readers(host, group, add, remove, format_author(host, request))
+    by = format_author(host, request)
+    for name in request.keys_to_delete:
+        require_removable(host, group, name)
     if request.rules is not None:
-        await set_rules(host, group, request.rules, format_author(host, request))
+        require_valid_rules(host, group, request.rules)
+    require_admission_kept(
+        host.ring, group, deleted_secrets=request.keys_to_delete, deletes_rules=request.rules == ""
+    )
+    with ExitStack() as published:
+        for name in dict.fromkeys(request.keys_to_delete):
+            await remove_secret(host, group, name, by)
+            published.enter_context(reporting_published(f"secret {name} has been removed", say))
+        rows, exposed = await _update_readers(host, group, add, remove, by)
+        if add or remove:
+            published.enter_context(reporting_published("the readers have been changed", say))
+        if request.rules is not None:
+            await set_rules(host, group, request.rules, by, say)
     if not request.with_restricted:
         rows = [row for row in rows if get_allowed_readers(host.records, group, row.key) is None]
     return SecretReaders(
@@ -517,8 +531,8 @@ def build_remote_readers_error(host: Host, group: str) -> DeniedError:
     )
 
 
-async def set_rules(host: Host, group: str, text: str, by: str) -> None:
-    """Store the rules that select which hosts may become readers of a group's secrets.
+def require_valid_rules(host: Host, group: str, text: str) -> None:
+    """Raise an error unless this host can store these rules.
 
     Unless the ring is locked, the rules apply only to secrets that their author can read, so this
     host must be a reader.
@@ -536,14 +550,24 @@ async def set_rules(host: Host, group: str, text: str, by: str) -> None:
             "can only be set from a host that can read the secrets",
             next=f"run this command on a host listed by `stead config secret-readers {group}`",
         )
+    encode_rules(text, "", clock.wall())
+
+
+async def set_rules(host: Host, group: str, text: str, by: str, say: ProgressCallback) -> None:
+    """Store the rules that select which hosts may become readers of a group's secrets."""
     body = encode_rules(text, by, clock.wall())
+    permit = build_permit_secret(host.ring, group) if text and host.records.is_locked else None
     await host.ring.put(rules_key(group), body if text else None, expect=None, requested=True)
-    if text and host.records.is_locked:
-        await ensure_permit_secret(host.ring, group)
+    if permit is not None:
+        key = sealed.record_key(group, PERMIT_SECRET)
+        with reporting_published("the rules have been stored", say):
+            await host.ring.put(key, permit.encode_body(), expect=None, requested=True)
+        readers = summarize_names(format_readers(host, permit.readers))
+        say(f"{readers} may run {group}, and will permit the hosts that match the rules")
     host.journal.write("config", group, "secret reader rules changed", by=by)
 
 
-async def remove_secret(host: Host, group: str, name: str, by: str) -> None:
+def require_removable(host: Host, group: str, name: str) -> None:
     record = host.records.get(sealed.record_key(group, name))
     if record is None or record.body is None:
         raise NotFoundError(
@@ -556,9 +580,10 @@ async def remove_secret(host: Host, group: str, name: str, by: str) -> None:
         raise ConflictError(
             f"secret {name} of {group}", reason, next=f"stead certificate authority {group} none"
         )
-    await host.ring.put(
-        record.key, None, expect=None, requested=True
-    )  # A body of None deletes the record.
+
+
+async def remove_secret(host: Host, group: str, name: str, by: str) -> None:
+    await host.ring.put(sealed.record_key(group, name), None, expect=None, requested=True)
     host.journal.write("config", group, f"secret {name} removed from the ring", by=by)
 
 

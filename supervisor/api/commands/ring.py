@@ -12,12 +12,15 @@ general rules in table.py apply.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Final
 
-from steadlib.errors import FormatError, LimitError, UnavailableError, UsageError
+from steadlib.errors import FormatError, LimitError, SteadError, UnavailableError, UsageError
 from steadlib.limits import DEPARTURE_REASON_MAX, RING_JOINS_MAX
+from supervisor.api.commands.fleet.revocation import reporting_published
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
+from supervisor.api.lock import permits
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.gossip.discovery.names import resolve
@@ -230,10 +233,15 @@ async def depart(host: Host, request: DepartRing, say: ProgressCallback) -> Memb
     reply = MemberDeparted(
         member=member.id.hex(), name=member.announcement.name, ring=ring.name or None
     )
+    permits.announce_withdrawal(host, member.id, member.display_name, say)
     if member is ring.members.me:
+        with suppress(SteadError):  # A host can always leave, and cannot publish afterward.
+            await permits.withdraw_permits(host, member.id)
         await _leave_ring(host, address, reason, say)
     else:
         await _remove_member(host, member, reason, say)
+        with reporting_published(f"{member.display_name} has been removed", say):
+            await permits.withdraw_permits(host, member.id)
     return reply
 
 

@@ -19,9 +19,10 @@ from steadlib.errors import ConflictError, LimitError, NotFoundError
 from supervisor.api.backing_services.sharing import get_backing_group
 from supervisor.api.commands import ring_key, ring_token, sup_token
 from supervisor.api.commands.config import format_author
-from supervisor.api.commands.fleet.revocation import wait_for_members
+from supervisor.api.commands.fleet.revocation import reporting_published, wait_for_members
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
+from supervisor.api.lock import permits
 from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
@@ -36,6 +37,7 @@ from supervisor.gossip.record_types import departed_key
 from supervisor.model.messages.access import ExpelMember, ExposedSecret, MemberExpelled
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lookup import find_member
 from supervisor.ring.older_members import is_older_member
 from supervisor.ring.write_retry import retry_on_stale_write
@@ -50,15 +52,18 @@ async def expel(host: Host, request: ExpelMember, say: ProgressCallback) -> Memb
     member, name = find_target(host, request.member)
     require_expellable(host, member, name)
     secrets = list(list_exposed_secrets(host, member))
+    announce_losses(host, request, member, name, say)
     # This one write locks the member out and invalidates the tokens. The rest only cleans up.
     key = await replace_keys(host, expelled=[member], revokes_access=not request.keeps_tokens)
     host.journal.write("ring", f"member {name}", "expelled", by=format_author(host, request))
-    if not request.keeps_tokens:
-        await ring_token.revoke_join_access(host)
-        await sup_token.update_tokens(host, dict)
-    await remove_from_readers(host, member)
-    if ring.members.get(member) is not None:
-        await ring.remove_member(member, "expelled by an operator")
+    with reporting_published(f"{name} has been expelled", say):
+        if not request.keeps_tokens:
+            await ring_token.revoke_join_access(host)
+            await sup_token.update_tokens(host, dict)
+        await remove_from_readers(host, member)
+        if ring.members.get(member) is not None:
+            await ring.remove_member(member, "expelled by an operator")
+        await permits.withdraw_permits(host, member)
 
     def list_pending() -> list[MemberId]:
         live = [other for other in ring_key.list_live_members(host) if other != member]
@@ -67,9 +72,7 @@ async def expel(host: Host, request: ExpelMember, say: ProgressCallback) -> Memb
     live_before = set(ring_key.list_live_members(host)) - {member}
     wait_s = ring_key.RING_KEYS_WAIT_S if request.wait_s is None else request.wait_s
     await wait_for_members(host, list_pending, wait_s)
-    # Nothing is said earlier, because a host that forwards this command needs the new key first.
-    if not request.keeps_tokens:
-        say("revoked all operator tokens, join tokens and join rules")
+    # A host that forwards this command needs the new key before it can receive more output.
     if host.settings.auto_scaling or host.settings.ring_snapshot:
         say(
             progress.warning(
@@ -91,6 +94,25 @@ async def expel(host: Host, request: ExpelMember, say: ProgressCallback) -> Memb
         absent=sorted(row.name for row in absent.values()),
         secrets=secrets,
     )
+
+
+def announce_losses(
+    host: Host, request: ExpelMember, member: MemberId, name: str, say: ProgressCallback
+) -> None:
+    """Say what the expulsion takes away. None of it is a reason to leave a stolen host in place."""
+    if not request.keeps_tokens:
+        say("revoking all operator tokens, join tokens and join rules")
+    permits.announce_withdrawal(host, member, name, say)
+    others = set(ring_key.list_live_members(host)) - {member}
+    for group, secret_name, _, secret in sealed.iter_secrets(host.records):
+        readers = secret.get_reader_ids()
+        if secret_name == PERMIT_SECRET and member in readers and not readers & others:
+            say(
+                progress.warning(
+                    f"no other running host can admit new hosts to {group}; next: "
+                    f"stead config secret-readers {group} --rules FILE"
+                )
+            )
 
 
 def find_target(host: Host, query: str) -> tuple[MemberId, str]:

@@ -34,6 +34,7 @@ from supervisor.ring.admission.core import rules, tokens
 from supervisor.ring.admission.core.handshake import fingerprint
 from supervisor.ring.admission.core.tokens import DOCUMENT, JoinDocument, JoinToken, TokenEntry
 from supervisor.ring.keyfiles import get_access_epoch, is_being_replaced_manually
+from supervisor.ring.lock.sessions import get_signer_id
 from supervisor.ring.write_retry import retry_on_stale_write
 
 TOKEN_SECRET_BYTES: Final = 16
@@ -67,7 +68,13 @@ async def create(host: Host, request: CreateJoinToken, say: ProgressCallback) ->
             tokens.add_token(
                 document,
                 new_token.signing_key.id,
-                TokenEntry(expires_at, max_uses, note=note, epoch=get_access_epoch(host.records)),
+                TokenEntry(
+                    expires_at,
+                    max_uses,
+                    note=note,
+                    epoch=get_access_epoch(host.records),
+                    issuer=get_signer_id(),
+                ),
                 clock.wall(),
             ),
         )

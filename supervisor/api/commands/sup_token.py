@@ -31,6 +31,7 @@ from supervisor.model.messages.access import (
     RevokeOperatorToken,
 )
 from supervisor.ring.keyfiles import get_access_epoch
+from supervisor.ring.lock.sessions import get_signer_id
 from supervisor.ring.remote_commands import operators
 from supervisor.ring.remote_commands.operators import (
     DOCUMENT,
@@ -68,6 +69,7 @@ async def create(
         digest=parsed_token.digest,
         expires_at=round(clock.wall() + lifetime_s),
         epoch=get_access_epoch(host.records),
+        issuer=get_signer_id(),
     )
     await update_tokens(
         host, lambda tokens: operators.add(tokens, parsed_token, token, clock.wall())

@@ -24,11 +24,12 @@ from supervisor.api.commands import name_suggestions
 from supervisor.api.commands.fleet import events
 from supervisor.api.commands.handlers import HANDLERS, Handler, find_handler
 from supervisor.api.host import Host
+from supervisor.api.lock.permits import granting_permits
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.lock.grants import LOCAL_TARGET
 from supervisor.model.lock.scopes import get_scope
-from supervisor.ring.lock.sessions import acting_as, build_signature_error, get_signer
+from supervisor.ring.lock.sessions import acting_as, build_signature_error
 
 HANDLER_PACKAGES: Final = ("commands", "conflicts", "lock", "restore", "snapshot")
 
@@ -80,12 +81,11 @@ async def run_command(
     handler: Handler, host: Host, fields: Mapping[str, object], say: ProgressCallback
 ) -> Any:
     name = str(fields.get("command"))
-    if (signer := get_signer()) is not None and host.ring.prover.store_permits(signer):
-        host.ring.publish()
     is_read_only = REQUIRED_ROLES.get(name) is OperatorRole.VIEW
     try:
         with nullcontext() if is_read_only else events.record_command(host, fields):
-            return await run_handler(handler, host, fields, say)
+            async with granting_permits(host, say):
+                return await run_handler(handler, host, fields, say)
     except NotFoundError as error:
         raise name_suggestions.add_suggestion(host, fields, error) from None
     except BaseExceptionGroup as group:  # Several tasks of the same command failed.

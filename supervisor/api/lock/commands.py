@@ -9,11 +9,19 @@ from __future__ import annotations
 import secrets
 from typing import Final
 
+from msgspec.structs import replace
+
 from steadlib.errors import ConflictError, TrustError
-from supervisor.api.commands.fleet.revocation import CONFIRMATION_WAIT_S, wait_for_members
+from supervisor.api.commands.fleet.revocation import (
+    CONFIRMATION_WAIT_S,
+    reporting_published,
+    wait_for_members,
+)
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.api.lock.keeper import LockKeeper
+from supervisor.api.lock.permits import list_departed_keys
+from supervisor.api.lock.proposal import Proposal, build_proposal, require_proposed
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import summarize_names
@@ -21,12 +29,18 @@ from supervisor.cluster.rollout import queued_request
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.membership.members import RingMember
-from supervisor.gossip.messages import MemberHealth
+from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.gossip.record_types import departed_key
 from supervisor.gossip.records.digest import HASH_SIZE, hash16
 from supervisor.model.groups.facts import LOCK_FEATURE
-from supervisor.model.lock.operator_list import ANCESTORS_MAX, NEVER_LOCKED, OperatorList
-from supervisor.model.lock.scopes import PERMIT_PREFIX, get_key_group
+from supervisor.model.lock.operator_list import (
+    ALL_GROUPS,
+    ANCESTORS_MAX,
+    NEVER_LOCKED,
+    OperatorList,
+)
+from supervisor.model.lock.operators_file import resolve_open_groups
+from supervisor.model.lock.scopes import PERMIT_PREFIX
 from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import (
     ApplyLock,
@@ -40,11 +54,10 @@ from supervisor.model.messages.lock import (
 )
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring import lock_notices
-from supervisor.ring.lock.core import intents, list_documents
+from supervisor.ring.lock.core import handover, list_documents
 from supervisor.ring.lock.core.membership import iter_service_facts, list_claimed_groups
 from supervisor.ring.lock.core.trust import Trust
 from supervisor.ring.older_members import read_features
-from supervisor.ring.permit_secret import add_verifiers, ensure_permit_secret
 
 LOCK_ID_SIZE: Final = 16
 FORKS_MAX: Final = 16  # The number of other members' lists that a new list can replace.
@@ -103,9 +116,17 @@ async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDr
     ring, current = host.ring, host.ring.lock.operators
     if not current.is_locked:
         require_lockable(host)
-        await prepare_secrets(host, say)
-    pages = list_documents.build_pages(intents.list_carried(ring.lock.trust, host.records))
-    host.parts[LockKeeper].keep_drafted_pages(pages)
+    # An older client is taken to change nothing, and to accept a warning about Auto Scaling.
+    wanted = request.wanted or replace(current, is_locked=True, closed_groups=(ALL_GROUPS,))
+    if wanted.is_locked:
+        open_groups = resolve_open_groups(current.open_groups, request.wanted or current)
+        proposal = build_proposal(host, replace(wanted, open_groups=open_groups))
+    else:
+        require_unlockable(host)
+        proposal = Proposal(wanted, removals=["let every host change the ring and run any group"])
+    for warning in proposal.warnings:
+        say(progress.warning(warning))
+    host.parts[LockKeeper].proposal = proposal
     # The list also replaces those of members that have accepted a concurrent change.
     others = {lock_notices.get_list_id(ring, member) for member in list_others(host)}
     forks = sorted(list_id for list_id in others if len(list_id) == HASH_SIZE)[:FORKS_MAX]
@@ -120,9 +141,9 @@ async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDr
         lock_id=(current.is_locked and current.lock_id) or secrets.token_bytes(LOCK_ID_SIZE),
         generation=generation + 1,
         ancestors=tuple(ancestors)[:ANCESTORS_MAX],
-        pages=tuple(map(hash16, pages)),
+        pages=tuple(map(hash16, proposal.pages)),
     )
-    return LockDraft(successor=successor, current=current)
+    return LockDraft(successor=successor, current=current, removals=tuple(proposal.removals))
 
 
 def require_lockable(host: Host) -> None:
@@ -158,6 +179,16 @@ def require_lockable(host: Host) -> None:
             )
 
 
+def require_unlockable(host: Host) -> None:
+    if host.ring.lock.is_required:
+        raise ConflictError(
+            "the ring",
+            f"cannot be unlocked from {host.sys.hostname}, which runs with --operators and would "
+            "stay locked; nothing was changed",
+            next="first restart the supervisors without that option",
+        )
+
+
 def require_ring_key(host: Host) -> None:
     if host.ring.keyring.primary is None:
         raise ConflictError(
@@ -169,20 +200,6 @@ def require_ring_key(host: Host) -> None:
 
 def name_members(members: list[RingMember]) -> str:
     return summarize_names(sorted(member.display_name for member in members))
-
-
-async def prepare_secrets(host: Host, say: ProgressCallback) -> None:
-    for group in await add_verifiers(host.ring):
-        say(
-            progress.warning(
-                f"an older version of Stead has stored secrets of {group}, which hosts cannot "
-                "pass on to new hosts in a locked ring; next: store them again with "
-                f"stead config apply --secret {group} KEY"
-            )
-        )
-    for key in host.records.keys("group/"):
-        if key.endswith("/secret-rules"):
-            await ensure_permit_secret(host.ring, get_key_group(key))
 
 
 @handler()
@@ -197,34 +214,51 @@ async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockSt
             "since then, so they would be lost",
             next=f"run the command on {unlocked[0].display_name}",
         )
-    pages = host.parts[LockKeeper].get_drafted_pages(operators.pages)
-    successor = Trust(operators.ring, operators, list_documents.split_pages(pages), operators)
-    if (
-        not operators.replaces(ring.lock.operators)
-        or len(pages) != len(operators.pages)
-        or not intents.is_complete(successor, ring.lock.trust, host.records)
-    ):
-        raise ConflictError(
-            "the ring",
-            "has changed while the operator list was being signed",
-            next="run the command again when no rollout is in progress",
-            stale=True,
-        )
-    pages_records = [list_documents.build_page_record(operators.ring, page) for page in pages]
-    for record in (list_documents.build_list_record(operators), *pages_records):
-        await ring.adopt(record)
-    if ring.lock.operators != operators:
-        raise ConflictError(
-            "the operator list", "was replaced by another command", next=lock_notices.NEXT_STEP
-        )
+    if not operators.replaces(ring.lock.operators):
+        raise build_stale_error()
+    if not operators.is_locked:
+        require_unlockable(host)
+    documents = list_proposed_documents(host, operators) if operators.is_locked else []
+    await ring.adopt(list_documents.build_list_record(operators))
+    with reporting_published("the operator list has been published", say):
+        for record in documents:
+            await ring.adopt(record)
+        if ring.lock.operators != operators:
+            raise ConflictError(
+                "the operator list", "was replaced by another command", next=lock_notices.NEXT_STEP
+            )
 
     def list_pending() -> list[bytes]:
         return [peer.id for peer in lock_notices.list_differing_peers(ring)]
 
     ring.publish()
     await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
-    warn_about_auto_scaling(host, say)
     return build_status(host)
+
+
+def list_proposed_documents(host: Host, operators: OperatorList) -> list[Record]:
+    """Return the pages and documents that follow a list, or raise ConflictError if outdated."""
+    proposal, records = host.parts[LockKeeper].proposal, host.records
+    if proposal is None or tuple(map(hash16, proposal.pages)) != operators.pages:
+        raise build_stale_error()
+    require_proposed(host, proposal, operators)
+    carried = list_documents.split_pages(proposal.pages)
+    successor = Trust(operators.ring, operators, carried, operators)
+    if any(records.get(key) != record for key, record in proposal.replaced.items()):
+        raise build_stale_error()
+    if not handover.is_complete(successor, host.ring.lock.trust, records, list_departed_keys(host)):
+        raise build_stale_error()
+    pages = [list_documents.build_page_record(operators.ring, page) for page in proposal.pages]
+    return [*pages, *proposal.documents]
+
+
+def build_stale_error() -> ConflictError:
+    return ConflictError(
+        "the ring",
+        "has changed while the operator list was being signed, so nothing was published",
+        next="run the command again when no rollout is in progress",
+        stale=True,
+    )
 
 
 def list_unlocked_members(host: Host) -> list[RingMember]:
@@ -245,20 +279,6 @@ def list_unlocked_members(host: Host) -> list[RingMember]:
         for member in list_others(host)
         if lock_notices.get_list_id(host.ring, member) in unlocking_ids
     ]
-
-
-def warn_about_auto_scaling(host: Host, say: ProgressCallback) -> None:
-    if not host.settings.auto_scaling:
-        return
-    for group in sorted({group for _, group in list_claimed_groups(host.records)}):
-        rules = host.records.get(f"group/{group}/secret-rules")
-        if not host.ring.lock.trust.is_open(group) and (rules is None or rules.body is None):
-            say(
-                progress.warning(
-                    f"hosts that Auto Scaling launches cannot join {group}; next: "
-                    f"stead config secret-readers {group} --rules FILE"
-                )
-            )
 
 
 @handler()

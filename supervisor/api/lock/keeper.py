@@ -5,10 +5,16 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 from hart.config.secret_reference import RING, SecretReference
+from steadlib.errors import StorageError
+from steadlib.messages import to_plain
+from steadlib.wire import encode
 from supervisor.api.host import Host
+from supervisor.api.lock.permits import describe_loaded_groups
+from supervisor.api.lock.proposal import Proposal
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
@@ -19,12 +25,14 @@ from supervisor.gossip.concurrency.versions import read_current, read_version
 from supervisor.gossip.concurrency.writes import has_lineage
 from supervisor.gossip.keys.identity import verify_record
 from supervisor.gossip.messages import Record
-from supervisor.gossip.records.digest import hash16
+from supervisor.gossip.record_types import is_group_name
 from supervisor.gossip.records.records import Records
 from supervisor.model.lock.operator_list import NEVER_LOCKED
 from supervisor.model.secrets import sealed
 from supervisor.ring import lock_notices
-from supervisor.ring.lock.core import list_documents
+from supervisor.ring.lock.core import list_documents, loaded_groups
+from supervisor.ring.lock.core.authority import read_authority
+from supervisor.ring.lock.core.loaded_groups import LoadedGroups
 from supervisor.ring.lock.core.membership import IDLE_FACT
 from supervisor.ring.lock.core.trust import PERMIT_SECRET, Trust
 
@@ -46,7 +54,9 @@ class LockKeeper(HostPart):
         self._hold_reason = ""
         self._facts: dict[str, bytes] = {}
         self._fact_inputs: object = None
-        self._drafted_pages: dict[bytes, bytes] = {}
+        self._loaded: LoadedGroups | None = None  # As it was last published.
+        self._shard_keys: set[str] = set()  # The shards that have been compared with each other.
+        self.proposal: Proposal | None = None  # The draft that an operator is signing.
 
     def facts(self) -> Mapping[str, bytes]:
         idle_groups = " ".join(
@@ -54,8 +64,10 @@ class LockKeeper(HostPart):
             for service in self._host.services.values()
             if not service.spec.should_run or service.preparation.blocked_reason
         )
-        # A host publishes this before the ring is locked, so that these services get a permit too.
+        # A host publishes these before the ring is locked, so that all its services get a permit.
+        self._loaded = loaded = describe_loaded_groups(self._host)
         return {
+            **({loaded_groups.FACT: encode(to_plain(loaded))} if loaded.groups else {}),
             **self._get_lock_facts(),
             **({IDLE_FACT: idle_groups.encode()} if idle_groups else {}),
         }
@@ -68,16 +80,9 @@ class LockKeeper(HostPart):
         inputs = (ring.lock.trust, ring.prover.permit_count, ring.documents_changed.count, groups)
         if inputs != self._fact_inputs:
             self._fact_inputs = inputs
-            permits = ring.prover.encode_permits(groups)
+            permits = ring.prover.encode_permits([*groups, *self._list_unrecorded(groups)])
             self._facts = {lock_notices.FACT: ring.lock.operators.id, **permits}
         return self._facts
-
-    def keep_drafted_pages(self, pages: list[bytes]) -> None:
-        """Keep a draft's pages until the operator has signed the list."""
-        self._drafted_pages = {hash16(page): page for page in pages}
-
-    def get_drafted_pages(self, page_ids: tuple[bytes, ...]) -> list[bytes]:
-        return [self._drafted_pages[key] for key in page_ids if key in self._drafted_pages]
 
     async def run(self) -> None:
         host = self._host
@@ -86,13 +91,15 @@ class LockKeeper(HostPart):
         while True:
             await changes.wait_until_due(self._prune_at)
             changes.consume_if_due()
+            if describe_loaded_groups(host) != self._loaded:
+                host.ring.publish()
             if host.ring.lock.operators != NEVER_LOCKED:
                 await self._maintain()
 
     async def _maintain(self) -> None:
         host, ring = self._host, self._host.ring
         if ring.lock.trust is not self._trust:
-            self._trust = ring.lock.trust
+            self._trust, self._shard_keys = ring.lock.trust, set()
             self._prune_at = clock.now() + PRUNE_DELAY_S
         published = self._facts
         if self._get_lock_facts() != published:
@@ -101,6 +108,7 @@ class LockKeeper(HostPart):
         if (hold_reason := lock_notices.explain_hold(ring)) != self._hold_reason:
             self._hold_reason = hold_reason
             host.sync.rerender_services()
+        await self._discard_replaced_shards()
         if clock.now() >= self._prune_at:
             self._prune_at = math.inf
             await self._discard_invalid()
@@ -109,6 +117,34 @@ class LockKeeper(HostPart):
 
     def _list_groups(self) -> list[str]:
         return [str(service.spec.service_group) for service in self._host.services.values()]
+
+    def _list_unrecorded(self, loaded: list[str]) -> list[str]:
+        """Return the other groups whose permit only this host has, as older versions left them."""
+        ring = self._host.ring
+        return [
+            group
+            for group in sorted(ring.prover.permits.keys() - loaded)
+            if is_group_name(group)
+            and ring.identity.key.public_key
+            not in read_authority(ring.lock.trust, ring.records, group).rows
+        ]
+
+    async def _discard_replaced_shards(self) -> None:
+        ring, records = self._host.ring, self._host.records
+        keys = set(filter(tables.is_shard, records.document_keys("")))
+        changed_tables = {key.rpartition("/")[0] for key in keys - self._shard_keys}
+        for table_key in sorted(changed_tables):
+            for shard in tables.list_shards(records, table_key):
+                await asyncio.sleep(0)
+                replacement = tables.find_replacement(records, shard)
+                if replacement is None or not ring.lock.accepts(replacement):
+                    continue
+                # A crash or a full disk must not leave this host with neither of the two.
+                with suppress(StorageError):
+                    await asyncio.to_thread(ring.store.write, replacement)
+                    if records.get(shard.key) == shard:
+                        records.discard(shard)
+        self._shard_keys = keys
 
     def _request_permits(self) -> None:
         """Ask for the permit secrets, which the groups' reader rules may give to this host."""

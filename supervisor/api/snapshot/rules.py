@@ -18,6 +18,7 @@ from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.api.snapshot.content import LINEAGE_KEY, Snapshot
 from supervisor.cluster.rollout.core.document import Result, Rollout
 from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.gossip.concurrency import tables
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.records import Records, content_hash
 from supervisor.model.lock.operator_list import OperatorList
@@ -156,6 +157,7 @@ def find_newer(snapshot: Snapshot, records: Records) -> list[Record]:
         for record in snapshot.records
         if (current := records.get(record.key)) is None
         or get_sort_key(record) > get_sort_key(current)
+        if tables.find_replacement(records, record) is None
     ]
     # The lineage record comes first, and then the lock, on which the other records depend.
     # Rollouts, whose keys end in `/change`, come last, because they refer to configurations.

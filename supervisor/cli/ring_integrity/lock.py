@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 import click
@@ -14,8 +15,8 @@ from steadlib.errors import UnavailableError
 from steadlib.messages import to_plain
 from supervisor.base.text import summarize_names
 from supervisor.cli.options import send
-from supervisor.model.lock.operator_list import OperatorList
-from supervisor.model.lock.operators_file import FILE_MAX, parse_operators
+from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
+from supervisor.model.lock.operators_file import CLOSED_GROUPS_KEYWORD, FILE_MAX, parse_operators
 from supervisor.model.messages.lock import GetLock, LockStatus, PermitGroup, PinOperators
 from supervisor.ring.lock.replacement import replace_operators
 
@@ -39,7 +40,8 @@ def lock(file: str, root: str | None, *, pin: bool, as_json: bool) -> None:
     """Lock the ring for the operators in FILE, or replace the operators of a locked ring.
 
     FILE has one SSH public key per line. `role=operate` or `groups=web.*` before a key limits that
-    operator. You need the private key of an administrator in FILE.
+    operator. You need the private key of an administrator in FILE. The tokens of a removed
+    operator are revoked. Permits and open groups stay as they are.
 
     Example:  stead ring lock ~/.ssh/id_ed25519.pub
     """
@@ -49,7 +51,15 @@ def lock(file: str, root: str | None, *, pin: bool, as_json: bool) -> None:
         show_status(status, as_json=as_json)
         say("next: pin the file on the other hosts, then run stead ring lock FILE on one of them")
     else:
-        finish_change(replace_operators(partial(send, root), wanted), as_json=as_json)
+        status = replace_operators(partial(send, root), wanted, show_removals)
+        finish_change(status, as_json=as_json)
+
+
+def show_removals(removals: Sequence[str]) -> None:
+    if removals:
+        say("the new list will:")
+    for line in removals:
+        say(f"  {line}")
 
 
 @declare.command("ring unlock", "Accept changes from every host again", scope="ring")
@@ -59,7 +69,7 @@ def unlock(root: str | None, *, as_json: bool) -> None:
     """Unlock the ring. Root on any member is then an administrator of the whole ring again."""
     status = send(root, GetLock())
     if status.locked:
-        status = replace_operators(partial(send, root), None)
+        status = replace_operators(partial(send, root), NEVER_LOCKED, show_removals)
     finish_change(status, as_json=as_json)
 
 
@@ -68,7 +78,7 @@ def finish_change(status: LockStatus, *, as_json: bool) -> None:
     if status.unconfirmed:
         raise UnavailableError(
             summarize_names(status.unconfirmed, limit=NAMES_SHOWN),
-            "did not confirm the change",
+            "did not confirm the change, which is published and in effect on the other hosts",
             next=get_advice(status),
         )
 
@@ -103,7 +113,8 @@ def show_status(status: LockStatus, *, as_json: bool) -> None:
     columns = ("name", "role", "groups", "fingerprint")
     show_rows(rows, columns, as_json=False, empty_message="the ring is not locked")
     if status.open_groups:
-        say(f"any host may run {', '.join(status.open_groups)}")
+        groups = ", ".join(status.open_groups)
+        say(f'any host may run {groups}; the line "{CLOSED_GROUPS_KEYWORD} GROUP" closes a group')
     if status.unpermitted:
         names = summarize_names(status.unpermitted, limit=NAMES_SHOWN)
         warn(f"ignored without a permit: {names}; next: stead --on HOST ring permit GROUP")

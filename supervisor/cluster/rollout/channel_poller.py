@@ -24,7 +24,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from hart.ident import Ident
-from steadlib.errors import ConflictError, LimitError, SteadError, UnavailableError, with_next
+from steadlib.errors import (
+    ConflictError,
+    ErrorCode,
+    LimitError,
+    SteadError,
+    UnavailableError,
+    with_next,
+)
 from steadlib.limits import CHANNEL_RETRY_S
 from supervisor.base import clock
 from supervisor.base.part import HostPart
@@ -42,6 +49,7 @@ from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.model.groups.census import Census
 from supervisor.model.spec.spec import ServiceGroup, Strategy
+from supervisor.ring.lock_notices import describe_missing_delegation
 from supervisor.service.channel_updates import ChannelPoll, build_poll_key, keep_polling
 
 if TYPE_CHECKING:
@@ -66,6 +74,17 @@ class FollowedChannel:
     responded_at: float
     request: ChannelRequest = field(default_factory=ChannelRequest)
     head: Ident | None = None
+
+
+def can_follow_channel(service: Service) -> bool:
+    spec = service.spec
+    return spec.strategy is Strategy.ROLLING and not spec.ident.is_full and service.job is None
+
+
+def has_depot(host: ServicesHost, service: Service) -> bool:
+    """Return whether a depot is configured or the default one has offered the package."""
+    is_known = service.published.channel_head or service.records.channel_head is not None
+    return bool(service.spec.url or host.depots.configured_url or is_known)
 
 
 class ChannelPoller(HostPart):
@@ -138,7 +157,7 @@ class ChannelPoller(HostPart):
             if (
                 spec.strategy is not Strategy.ROLLING
                 or service.published.last_member is None
-                or not self._has_depot(service)
+                or not has_depot(self.host, service)
             ):
                 continue
             members = census.reachable_members(spec.service_group)
@@ -150,18 +169,14 @@ class ChannelPoller(HostPart):
                     f"{spec.service_group}"
                 )
 
-    def _has_depot(self, service: Service) -> bool:
-        """Return whether a depot is configured or the default one has offered the package."""
-        is_known = service.published.channel_head or service.records.channel_head is not None
-        return bool(service.spec.url or self.host.depots.configured_url or is_known)
-
     def is_polling_member(self, service: Service, census: Census) -> bool:
         """Return whether this host polls for the service's group."""
         spec = service.spec
-        follows_channel = (
-            spec.strategy is Strategy.ROLLING and not spec.ident.is_full and service.job is None
-        )
-        if not follows_channel or service.is_unloading or self.host.ring.departure_reason:
+        if (
+            not can_follow_channel(service)
+            or service.is_unloading
+            or self.host.ring.departure_reason
+        ):
             return False
         if service.published.last_member is None:
             return self._proposer.find_stranded_service(spec.service_group) is not None
@@ -206,7 +221,7 @@ class ChannelPoller(HostPart):
                 wait_s=request.wait_s,
             )
         except (SteadError, OSError) as error:
-            has_no_depot = isinstance(error, UnavailableError) and not self._has_depot(service)
+            has_no_depot = isinstance(error, UnavailableError) and not has_depot(self.host, service)
             # Ignore the first failures, which a depot restart can cause.
             if request.failures > 1 and not has_no_depot:
                 self._report_poll(
@@ -275,6 +290,13 @@ class ChannelPoller(HostPart):
             except ConflictError as error:  # Another member wrote first, so evaluate again.
                 self._report_poll(service, f"{verdict.reason}: {error.cause}")
             except (SteadError, OSError) as error:
+                if (
+                    isinstance(error, SteadError)
+                    and error.error_code == ErrorCode.SIGNATURE_REQUIRED
+                ):
+                    notice = describe_missing_delegation(self.host.ring, str(group))
+                    self._report_poll(service, str(notice), is_held_back=True)
+                    return True
                 self._report_poll(
                     service,
                     f"{verdict.reason}, but a rollout could not be started: {error}",

@@ -289,6 +289,8 @@ class RingStore:
                 with suppress(Damaged):
                     value = checksummed_file.read(file, most=RING_STATE_MAX)
                     remaining.append(_parse_document(value, file))
+            with suppress(OSError):  # Other versions may remain.
+                path.parent.rmdir()
         return remaining
 
     def _get_document_path(self, record: Record) -> Path:

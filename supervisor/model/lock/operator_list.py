@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable
 from fnmatch import fnmatchcase
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from steadlib.messages import to_plain
@@ -36,6 +36,10 @@ class Operator(Struct, frozen=True, kw_only=True):
     role: OperatorRole = OperatorRole.ADMINISTER
     groups: tuple[str, ...] = (ALL_GROUPS,)
 
+    @property
+    def id(self) -> bytes:
+        return hash16(self.key.encode())[:8]
+
     def get_role(self, group: str) -> OperatorRole:
         """Return the operator's role in a group. Every operator may view every group."""
         return self.role if matches_any(group, self.groups) else OperatorRole.VIEW
@@ -51,6 +55,7 @@ class OperatorList(Struct, frozen=True, kw_only=True):
     `lock_id` is random, and keeps signatures from being valid in another ring of the same name.
     `ancestors` holds the IDs of the lists that this one replaces. Any member may run a group that
     matches `open_groups`. `pages` names the documents that list what stays valid from before.
+    Only an operators file has `closed_groups`, which is never part of a signed list.
     """
 
     operators: tuple[Operator, ...] = ()
@@ -62,6 +67,7 @@ class OperatorList(Struct, frozen=True, kw_only=True):
     ancestors: tuple[bytes, ...] = ()
     pages: tuple[bytes, ...] = ()
     signature: bytes = b""
+    closed_groups: tuple[str, ...] | UnsetType = UNSET
 
     @property
     def message(self) -> bytes:

@@ -3,6 +3,7 @@
     ssh-ed25519 AAAA… ann
     role=operate groups=web.*,api.default ssh-ed25519 AAAA… ci
     any-host web.default
+    permitted-hosts db.default
 
 This module performs no I/O.
 """
@@ -11,14 +12,19 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Iterable
+from itertools import product
 from typing import Final
 
-from steadlib.errors import FormatError, LimitError
+from msgspec import UNSET
+
+from steadlib.errors import ConflictError, FormatError, LimitError
 from supervisor.base.control.messages import OperatorRole
-from supervisor.model.lock.operator_list import ALL_GROUPS, Operator, OperatorList
+from supervisor.model.lock.operator_list import ALL_GROUPS, Operator, OperatorList, matches_any
 from supervisor.model.lock.ssh_keys import compute_fingerprint, parse_public_key
 
 OPEN_GROUPS_KEYWORD: Final = "any-host"
+CLOSED_GROUPS_KEYWORD: Final = "permitted-hosts"
 FILE_MAX: Final = 48 * 1024  # With its ancestors and pages, the list must fit into one document.
 OPERATORS_MAX: Final = 64
 NAME_MAX: Final = 64
@@ -34,11 +40,14 @@ def parse_operators(text: str, subject: str) -> OperatorList:
         raise FormatError(subject, "contains a private key", next="use the key's .pub file")
     operators: list[Operator] = []
     open_groups: list[str] = []
+    closed_groups: list[str] = []
     for number, line in enumerate(text.splitlines(), 1):
         place = f"{subject}, line {number}"
         match line.partition("#")[0].split():
             case [keyword, *groups] if keyword == OPEN_GROUPS_KEYWORD:
                 open_groups += _parse_groups(",".join(groups), place)
+            case [keyword, *groups] if keyword == CLOSED_GROUPS_KEYWORD:
+                closed_groups += _parse_groups(",".join(groups), place)
             case [_, *_] as words:
                 operators.append(_parse_operator(words, place))
             case _:
@@ -55,7 +64,30 @@ def parse_operators(text: str, subject: str) -> OperatorList:
             "has no administrator, so nobody could change the operators later",
             next="add an SSH public key without role= and groups=",
         )
-    return OperatorList(operators=tuple(operators), open_groups=tuple(dict.fromkeys(open_groups)))
+    return OperatorList(
+        operators=tuple(operators),
+        open_groups=tuple(dict.fromkeys(open_groups)),
+        closed_groups=tuple(closed_groups) or UNSET,
+    )
+
+
+def resolve_open_groups(current: Iterable[str], wanted: OperatorList) -> tuple[str, ...]:
+    """Return the groups that are open once a file applies. One that it does not name stays open.
+
+    Raise ConflictError if the file closes a group that would still match an open pattern.
+    """
+    closed = wanted.closed_groups or ()
+    kept = [pattern for pattern in current if not matches_any(pattern, closed)]
+    open_groups = tuple(dict.fromkeys([*kept, *wanted.open_groups]))
+    for group, pattern in product(closed, open_groups):
+        if matches_any(group, [pattern]):
+            raise ConflictError(
+                f"group {group}",
+                f"cannot be closed while any host may run {pattern}",
+                next=f'write "{CLOSED_GROUPS_KEYWORD} {pattern}", and keep {OPEN_GROUPS_KEYWORD} '
+                "only for the groups that stay open",
+            )
+    return open_groups
 
 
 def _parse_operator(words: list[str], place: str) -> Operator:

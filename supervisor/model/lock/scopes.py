@@ -14,8 +14,10 @@ from steadlib.errors import InputError
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.lock.operator_list import WHOLE_RING
 
-# A permit allows a host to run a group. It is not a document, but is approved like one.
+# A permit allows a host to run a group. It is approved like a document, and is recorded in the
+# group's table (see ring/lock/core/authority.py).
 PERMIT_PREFIX: Final = "permit/"
+WITHDRAWN_PERMITS: Final = "group/*/permits/withdrawn-*"
 DELETIONS: Final = "ring/deletions/*"  # Every command may record the lineage of its deletions.
 CONFIG: Final = ("config", "change")
 SECRETS: Final = ("secret/*", "removed-readers/*")
@@ -46,10 +48,11 @@ RING_SCOPES: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("deploy hold", "deploy lift"), ("ring/freeze",)),
     "deploy restore": ("ring/restore", "group/*/config", "group/*/change"),
     **{f"incident {verb}": ("ring/incident-rules",) for verb in ("rules", "silence", "unsilence")},
-    "ring depart": ("ring/departed/*",),
+    "ring depart": ("ring/departed/*", WITHDRAWN_PERMITS),
     "ring expel": (
         *("ring/keys", "ring/join-rules", "ring/operators", "ring/departed/*", *JOIN),
         "group/*/removed-readers/*",
+        WITHDRAWN_PERMITS,
     ),
     "ring join-rules apply": ("ring/join", "ring/join-rules"),
     **{f"ring key {verb}": ("ring/keys",) for verb in ("add", "use")},
@@ -79,7 +82,11 @@ def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
         return (*RING_SCOPES[command], DELETIONS)
     if command == "restore":
         return (str(request.get("key")),)
-    return tuple(f"{PERMIT_PREFIX}{group}" for group in _list_loaded_groups(request))
+    return tuple(
+        key
+        for group in _list_loaded_groups(request)
+        for key in (f"{PERMIT_PREFIX}{group}", f"group/{group}/permits/*")
+    )
 
 
 def get_request_group(request: Mapping[str, object]) -> str:

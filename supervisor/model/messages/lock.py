@@ -32,10 +32,14 @@ class LockStatus(Struct, kw_only=True):
 
 
 class LockDraft(Struct, kw_only=True):
-    """The next list without its operators and signature, and the list that it will replace."""
+    """The next list without its operators and signature, and the list that it will replace.
+
+    `removals` describes what the list takes away.
+    """
 
     successor: OperatorList
     current: OperatorList
+    removals: tuple[str, ...] = ()
 
 
 class GetLock(Request[LockStatus], tag="ring operators"):
@@ -43,7 +47,10 @@ class GetLock(Request[LockStatus], tag="ring operators"):
 
 
 class DraftLock(Request[LockDraft], tag="ring lock draft"):
+    """Prepare a list, and publish nothing. Older clients do not say which one is `wanted`."""
+
     required_role = OperatorRole.ADMINISTER
+    wanted: OperatorList | None = None
 
 
 class ApplyLock(Request[LockStatus], tag="ring lock"):

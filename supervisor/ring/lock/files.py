@@ -5,6 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from steadlib.errors import InputError, StorageError
 from steadlib.files import is_absent, translate_os_errors
 from steadlib.messages import from_plain, to_plain
@@ -37,13 +40,13 @@ def write_operators(directory: Path, operators: OperatorList) -> None:
         checksummed_file.write(directory / name, to_plain(operators))
 
 
-def read_pinned_state(directory: Path) -> bytes:
-    """Return the digests of what was valid on this host when root pinned its operators."""
+def read_pinned_state(directory: Path) -> list[bytes]:
+    """Return the pages that list what was valid on this host when root pinned its operators."""
     try:
         value = checksummed_file.read(directory / PINNED_STATE_FILE)
     except (Damaged, StorageError):
-        return b""
-    return b"".join(value or ())
+        return []
+    return list(value or ())
 
 
 def write_pinned_state(directory: Path, pages: list[bytes]) -> None:
@@ -58,7 +61,7 @@ def apply_launch_setting(directory: Path, operators: OperatorList | None) -> Non
         return
     checksummed_file.write(directory / LOCK_REQUIRED_FILE, None)
     if read_operators(directory) in (NEVER_LOCKED, UNREADABLE):
-        write_operators(directory, operators)
+        write_operators(directory, replace(operators, closed_groups=UNSET))
 
 
 def is_lock_required(directory: Path) -> bool:

@@ -7,13 +7,15 @@ from pathlib import Path
 from typing import Final
 
 from steadlib.errors import StorageError
+from supervisor.gossip.concurrency import tables
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.record_types import departed_key
 from supervisor.gossip.records.records import Records
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList, find_latest
+from supervisor.model.lock.operators_file import resolve_open_groups
 from supervisor.ring.lock import files
-from supervisor.ring.lock.core import list_documents, progress
-from supervisor.ring.lock.core.intents import list_carried
+from supervisor.ring.lock.core import handover, list_documents, progress
+from supervisor.ring.lock.core.authority import read_authority
 from supervisor.ring.lock.core.membership import Membership
 from supervisor.ring.lock.core.trust import Trust
 from supervisor.ring.lock.sessions import Challenges
@@ -31,7 +33,7 @@ class RingLock:
         self.directory = directory
         self.challenges = Challenges()
         self.dropped_at: dict[str, float] = {}  # When a list has invalidated a change, by key.
-        self._is_required = files.is_lock_required(directory)
+        self.is_required = files.is_lock_required(directory)
         self._records, self._log = records, say
         self._rejected: dict[Record, int] = {}
         self._rejected_bytes = 0
@@ -76,7 +78,8 @@ class RingLock:
         return self._trust.accepts(record, self._records) or record.key in self._terminated
 
     def list_outranked(self, versions: Sequence[Record]) -> list[Record]:
-        return progress.list_outranked(versions)
+        replaced = [entry for entry in versions if tables.find_replacement(self._records, entry)]
+        return replaced or progress.list_outranked(versions)
 
     def confirm_termination(self, member: MemberId) -> None:
         """Accept a member's departure, because this host knows that the member no longer exists."""
@@ -90,7 +93,7 @@ class RingLock:
         """
         before = self._followed
         stored = list_documents.read_stored_lists(self._records)
-        candidates = [entry for entry in stored if entry.is_locked or not self._is_required]
+        candidates = [entry for entry in stored if entry.is_locked or not self.is_required]
         latest = find_latest(self.operators, candidates)
         is_complete = list_documents.read_carried(self._records, latest) is not None
         operators = latest if is_complete else self.operators
@@ -113,10 +116,19 @@ class RingLock:
         trust = self._trust
         if current == files.UNREADABLE:  # The stored documents are the only guide to what is valid.
             trust = Trust(records.ring, NEVER_LOCKED, frozenset(), NEVER_LOCKED)
-        pages = list_documents.build_pages(list_carried(trust, records))
+        open_groups = resolve_open_groups(current.open_groups, wanted)
+        authorities = handover.complete_authorities(trust, records, open_groups)
+        # A pin cannot store permits in the ring, so the next list inherits the new ones.
+        unstored = handover.list_permit_digests(authorities.values())
+        unstored -= handover.list_permit_digests(
+            read_authority(trust, records, group) for group in authorities
+        )
+        pages = list_documents.build_pages(
+            handover.list_carried(trust, records, authorities), self.read_inherited() | unstored
+        )
         operators = OperatorList(
             operators=wanted.operators,
-            open_groups=wanted.open_groups,
+            open_groups=open_groups,
             lock_id=current.lock_id,
             generation=current.generation or wanted.generation,
         )
@@ -125,6 +137,20 @@ class RingLock:
         self._trust_list(operators, operators)
         self._log(f"pinned the operators {_name_operators(operators)}")
 
+    @property
+    def needs_migration(self) -> bool:
+        """Whether an older version, which did not store permits, has made the list."""
+        pages = self._read_pages()
+        return bool(pages) and list_documents.SEPARATOR_PAGE not in pages
+
+    def read_inherited(self) -> frozenset[bytes]:
+        return list_documents.select_inherited(self._read_pages())
+
+    def _read_pages(self) -> list[bytes]:
+        if self.operators.is_pin:
+            return files.read_pinned_state(self.directory)
+        return list_documents.read_pages(self._records, self.operators)
+
     def _take_rejected(self) -> list[Record]:
         rejected, self._rejected, self._rejected_bytes = self._rejected, {}, 0
         return sorted(rejected, key=lambda record: (record.key, record.version))
@@ -132,7 +158,7 @@ class RingLock:
     def _trust_list(self, operators: OperatorList, latest: OperatorList) -> None:
         carried = list_documents.read_carried(self._records, operators) or frozenset()
         if operators.is_pin:
-            carried = list_documents.split_pages([files.read_pinned_state(self.directory)])
+            carried = list_documents.split_pages(files.read_pinned_state(self.directory))
         self.operators = operators
         self._trust = Trust(self._records.ring, operators, carried, latest)
         self.membership = Membership(self._trust, self._records)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 
 from steadlib.errors import DeniedError, InputError
@@ -106,21 +106,26 @@ class Prover:
 
     # --- Permits
 
-    def store_permits(self, signer: Signer) -> bool:
-        """Store the permits that a grant gives this host, and return whether there are any."""
+    @property
+    def permits(self) -> Mapping[str, Approval]:
+        """The permits that operators have signed for this host, by group."""
+        return self._permits
+
+    def store_permits(self, permits: dict[str, Approval]) -> None:
+        files.write_permits(self._lock.directory, permits)
+        self._permits = permits
+        self.permit_count += 1
+
+    def approve_permits(self, signer: Signer) -> dict[str, Approval]:
+        """Return the permits that a grant gives this host, by group."""
         public_key = self._get_identity().public_key
-        permits = {
+        return {
             scopes.get_key_group(key): signer.approve(
                 build_permit(scopes.get_key_group(key), public_key)
             )
             for key in signer.grant.scope
             if key.startswith(scopes.PERMIT_PREFIX) and self._lock.trust.covers(signer.grant, key)
         }
-        if permits:
-            files.write_permits(self._lock.directory, self._permits | permits)
-            self._permits |= permits
-            self.permit_count += 1
-        return bool(permits)
 
     def find_permit(self, group: str) -> tuple[Approval | None, MemberKey] | None:
         """Return this host's permit for a group and the key that it entitles, if it has one."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from msgspec.structs import replace
@@ -10,6 +11,7 @@ from steadlib.errors import ConflictError, TrustError
 from supervisor.base import clock
 from supervisor.base.control.messages import Reply, Request
 from supervisor.model.lock.operator_list import OperatorList
+from supervisor.model.lock.operators_file import resolve_open_groups
 from supervisor.model.messages.lock import ApplyLock, DraftLock, LockDraft, LockStatus
 from supervisor.ring.lock.client import sign_list
 
@@ -20,32 +22,47 @@ class Send(Protocol):
     def __call__(self, request: Request[Reply], /) -> Reply: ...
 
 
-def replace_operators(send: Send, wanted: OperatorList | None) -> LockStatus:
-    """Lock the ring for the wanted operators, or unlock it if `wanted` is None."""
+def replace_operators(
+    send: Send, wanted: OperatorList, review: Callable[[Sequence[str]], None]
+) -> LockStatus:
+    """Lock the ring for the wanted operators, or unlock it if `wanted` is not locked.
+
+    `review` is told what the list takes away before it is signed, and may raise an error.
+    """
+    reviewed: Sequence[str] | None = None
+
+    def attempt() -> LockStatus:
+        nonlocal reviewed
+        draft = send(DraftLock(wanted))
+        successor, keys = _build_successor(draft, wanted)
+        if draft.removals != reviewed:
+            review(draft.removals)
+            reviewed = draft.removals
+        return send(ApplyLock(sign_list(successor, keys)))
+
     for _ in range(ATTEMPTS - 1):
         try:
-            return send(ApplyLock(_sign_successor(send(DraftLock()), wanted)))
+            return attempt()
         except ConflictError as error:
             if not error.data.get("stale"):
                 raise
-    return send(ApplyLock(_sign_successor(send(DraftLock()), wanted)))
+    return attempt()
 
 
-def _sign_successor(draft: LockDraft, wanted: OperatorList | None) -> OperatorList:
+def _build_successor(draft: LockDraft, wanted: OperatorList) -> tuple[OperatorList, list[str]]:
+    """Return the unsigned list, and the keys that may sign it."""
     current = draft.current
     # With the highest possible generation, the list could never be replaced.
     if draft.successor.generation > clock.wall():
         raise TrustError("the host", "sent an implausible draft", next="use another host")
-    if wanted is None:
+    successor = replace(
+        draft.successor, open_groups=resolve_open_groups(current.open_groups, wanted)
+    )
+    if not wanted.is_locked:
         # The list keeps its operators, because each list is signed by one of its own.
-        successor = replace(draft.successor, operators=current.operators, is_locked=False, pages=())
+        successor = replace(successor, operators=current.operators, is_locked=False, pages=())
     else:
-        successor = replace(
-            draft.successor,
-            operators=wanted.operators,
-            open_groups=wanted.open_groups,
-            is_locked=True,
-        )
+        successor = replace(successor, operators=wanted.operators, is_locked=True)
     keys = successor.list_administrators()
     if current.is_locked:
         keys = [key for key in keys if current.is_administrator(key)]
@@ -58,4 +75,4 @@ def _sign_successor(draft: LockDraft, wanted: OperatorList | None) -> OperatorLi
                 "lost, run stead ring lock --pin FILE on every host"
             ),
         )
-    return sign_list(successor, keys)
+    return successor, keys

@@ -51,6 +51,12 @@ def get_signer() -> Signer | None:
     return next(iter(_SIGNERS.get() or ()), None)
 
 
+def get_signer_id() -> bytes:
+    """Return the ID of the operator who has signed the running command, or b""."""
+    signer = get_signer()
+    return b"" if signer is None else signer.operator.id
+
+
 @contextmanager
 def acting_as(signer: Signer | None) -> Iterator[None]:
     signers = [] if signer is None else [signer]

@@ -42,7 +42,7 @@ class OperatorToken:
 
     `name` identifies the operator in histories and journals. `expires_at` is a Unix time. For a
     session, `parent_id` is the ID of the token from which it was created. For `epoch`, see
-    gossip/keys/expulsion.py.
+    gossip/keys/expulsion.py. `issuer` is the ID of the operator who signed for the token, if any.
     """
 
     name: str
@@ -51,6 +51,7 @@ class OperatorToken:
     expires_at: int
     parent_id: str = ""
     epoch: bytes = b""
+    issuer: bytes = b""
 
 
 Operators = Mapping[str, OperatorToken]
@@ -82,6 +83,7 @@ def _parse_token(value: Any) -> OperatorToken:
                 expires_at=until,
                 parent_id=parent_id,
                 epoch=epoch if isinstance(epoch := value.get("epoch"), bytes) else b"",
+                issuer=issuer if isinstance(issuer := value.get("by"), bytes) else b"",
             )
         case _:
             raise FormatError(DOCUMENT, "contains an invalid token")
@@ -96,6 +98,7 @@ def encode_tokens(operators: Operators) -> bytes:
             "until": token.expires_at,
             "of": token.parent_id,
             **({"epoch": token.epoch} if token.epoch else {}),
+            **({"by": token.issuer} if token.issuer else {}),
         }
         for public_id, token in operators.items()
     }

@@ -98,7 +98,8 @@ class TokenEntry:
     `expires_at` is a Unix time, and `admitted_hosts` holds the IDs of the hosts' keys. If
     `is_identity_document` is true, the entry represents an EC2 instance identity document rather
     than a token. Such an entry is kept until it expires, so that a copy of the identity document
-    cannot admit another host. For `epoch`, see gossip/keys/expulsion.py.
+    cannot admit another host. For `epoch`, see gossip/keys/expulsion.py. `issuer` is the ID of
+    the operator who signed for the token, if any.
     """
 
     expires_at: int
@@ -107,6 +108,7 @@ class TokenEntry:
     note: str = ""
     is_identity_document: bool = False
     epoch: bytes = b""
+    issuer: bytes = b""
 
     def explain_unusable(self, now_s: float) -> str:
         """Return the reason why no more hosts can be admitted, or an empty string if they can."""
@@ -163,6 +165,7 @@ def _parse_token_entry(value: Any) -> TokenEntry:
                 note=note,
                 is_identity_document=value.get("document") is True,
                 epoch=epoch if isinstance(epoch := value.get("epoch"), bytes) else b"",
+                issuer=issuer if isinstance(issuer := value.get("by"), bytes) else b"",
             )
         case _:
             raise FormatError(DOCUMENT, "contains an invalid token")
@@ -182,6 +185,8 @@ def encode_document(document: JoinDocument) -> bytes:
             fields["document"] = True
         if entry.epoch:
             fields["epoch"] = entry.epoch
+        if entry.issuer:
+            fields["by"] = entry.issuer
         tokens[token_id] = fields
     body = encode({"seed": document.seed, "tokens": tokens})
     if len(body) > RING_CONFIG_MAX:

@@ -6,11 +6,15 @@
 What a list carries stays valid although no current operator has approved it. That is the ring's
 state from before it was locked, and the work of operators who have been removed. A document's key
 is derived from its content, and every host creates the same record for it.
+
+Older versions stored permits only as digests, which look like all other digests. Every successor of
+such a list therefore *inherits* all of its digests, in the pages after a separator.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
 from functools import lru_cache
 from typing import Final
 
@@ -28,6 +32,7 @@ PREFIX: Final = "ring/lock/"
 LIST_PREFIX: Final = f"{PREFIX}list-"
 PAGE_PREFIX: Final = f"{PREFIX}page-"
 DIGESTS_PER_PAGE: Final = 4000
+SEPARATOR_PAGE: Final = bytes(DIGEST_SIZE)
 
 
 def build_list_record(operators: OperatorList) -> Record:
@@ -78,7 +83,17 @@ def is_wanted(record: Record, ring: bytes, current: OperatorList, latest: Operat
     return operators.replaces(latest) or operators.id in (latest.id, *latest.ancestors)
 
 
-def build_pages(digests: Collection[bytes]) -> list[bytes]:
+def build_pages(digests: AbstractSet[bytes], inherited: AbstractSet[bytes]) -> list[bytes]:
+    return [*_paginate(digests - inherited), SEPARATOR_PAGE, *_paginate(inherited)]
+
+
+def select_inherited(pages: list[bytes]) -> frozenset[bytes]:
+    """Return the digests that the next list inherits from a list with these pages."""
+    start = pages.index(SEPARATOR_PAGE) + 1 if SEPARATOR_PAGE in pages else 0
+    return split_pages(pages[start:])
+
+
+def _paginate(digests: AbstractSet[bytes]) -> list[bytes]:
     ordered = sorted(digests)
     starts = range(0, len(ordered), DIGESTS_PER_PAGE)
     return [b"".join(ordered[start : start + DIGESTS_PER_PAGE]) for start in starts]
@@ -92,8 +107,12 @@ def split_pages(pages: Iterable[bytes]) -> frozenset[bytes]:
     )
 
 
+def read_pages(records: Records, operators: OperatorList) -> list[bytes]:
+    stored = (records.get(f"{PAGE_PREFIX}{page_id.hex()}") for page_id in operators.pages)
+    return [record.body or b"" for record in stored if record is not None]
+
+
 def read_carried(records: Records, operators: OperatorList) -> frozenset[bytes] | None:
     """Return the digests that a list carries, or None if one of its pages is missing."""
-    stored = (records.get(f"{PAGE_PREFIX}{page_id.hex()}") for page_id in operators.pages)
-    pages = [record.body or b"" for record in stored if record is not None]
+    pages = read_pages(records, operators)
     return split_pages(pages) if tuple(map(hash16, pages)) == operators.pages else None

@@ -16,16 +16,17 @@ from steadlib.errors import InputError
 from steadlib.limits import GROUP_CONFIG_MAX
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import Record
-from supervisor.gossip.record_types import fact_prefix
+from supervisor.gossip.record_types import fact_prefix, is_group_name
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups import config, facts, jobs
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.web_table import WEB_KEY, WebTable, has_domains, read_web_table
 from supervisor.model.lock.scopes import PERMIT_PREFIX
+from supervisor.ring.lock.core.loaded_groups import read_loaded_groups
 from supervisor.ring.lock.core.proofs import Proof, parse_canonical
 from supervisor.ring.lock.core.trust import Trust
 
-# The fact that names the groups of a host's services that are stopped or cannot start.
+# Older versions know only this fact for the groups whose services are stopped or cannot start.
 IDLE_FACT: Final = "idle"
 PERMITS_CACHED: Final = 16_384
 
@@ -121,4 +122,6 @@ def list_claimed_groups(records: Records) -> set[tuple[bytes, str]]:
         if (fact := records.get(f"{fact_prefix(member)}{IDLE_FACT}")) is not None:
             groups = (fact.body or b"").decode(errors="replace").split()
             claimed |= {(fact.author, group) for group in groups}
-    return claimed
+    for public_key, loaded in read_loaded_groups(records).items():
+        claimed |= {(public_key, group) for group in loaded.groups}
+    return {(public_key, group) for public_key, group in claimed if is_group_name(group)}

@@ -1,0 +1,140 @@
+"""Store the permits and channel delegations that commands grant, and withdraw permits."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from steadlib.errors import SteadError
+from supervisor.api.host import Host
+from supervisor.base.control import progress
+from supervisor.base.control.client import ProgressCallback
+from supervisor.base.text import summarize_names
+from supervisor.cluster.rollout.channel_poller import can_follow_channel, has_depot
+from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.keys.identity import member_id
+from supervisor.gossip.messages import MemberId
+from supervisor.gossip.record_types import departed_key
+from supervisor.ring.lock.core.authority import list_recorded_groups, read_authority
+from supervisor.ring.lock.core.loaded_groups import (
+    LoadedGroups,
+    Updates,
+    decide_delegation,
+    read_loaded_groups,
+)
+from supervisor.ring.lock.core.membership import list_claimed_groups
+from supervisor.ring.lock.sessions import get_signer
+from supervisor.service.instance import Service
+
+
+def describe_loaded_groups(host: Host) -> LoadedGroups:
+    return LoadedGroups(
+        groups={
+            str(service.spec.service_group): _classify_updates(host, service)
+            for service in host.services.values()
+        },
+        is_auto_scaled=host.settings.auto_scaling,
+        has_aws_identity=host.settings.aws_identity,
+        has_snapshot=bool(host.settings.ring_snapshot),
+    )
+
+
+def _classify_updates(host: Host, service: Service) -> Updates:
+    if service.spec.policy.approve:
+        return Updates.APPROVAL
+    is_following = can_follow_channel(service) and has_depot(host, service)
+    return Updates.CHANNEL if is_following else Updates.OPERATOR
+
+
+def list_departed_keys(host: Host) -> set[bytes]:
+    """Return the public keys of the members that have left the ring, rather than shut down."""
+    return {
+        member.announcement.public_key
+        for member in host.ring.members
+        if has_left(host.records.get(departed_key(member.id)), member.generation)
+    }
+
+
+@asynccontextmanager
+async def granting_permits(host: Host, say: ProgressCallback) -> AsyncIterator[None]:
+    """Give this host the permits in a command's grant, unless it fails and loads nothing."""
+    prover, signer = host.ring.prover, get_signer()
+    if signer is None or not (granted := prover.approve_permits(signer)):
+        yield
+        return
+    previous, loaded_before = prover.permits, describe_loaded_groups(host).groups
+    prover.store_permits({**previous, **granted})  # The service needs its permit to start.
+    host.ring.publish()
+    has_succeeded = False
+    try:
+        yield
+        has_succeeded = True
+    finally:
+        loaded = describe_loaded_groups(host).groups
+        for group in granted:
+            # A command that has loaded a service can still fail while it waits for the service.
+            if has_succeeded or loaded.get(group) != loaded_before.get(group):
+                await _record_permit(host, group, loaded.get(group), say)
+            elif group not in previous:
+                others = {name: permit for name, permit in prover.permits.items() if name != group}
+                prover.store_permits(others)
+                host.ring.publish()
+
+
+async def _record_permit(
+    host: Host, group: str, updates: Updates | None, say: ProgressCallback
+) -> None:
+    ring = host.ring
+    stored = read_authority(ring.lock.trust, host.records, group)
+    follows_channel = decide_delegation([updates])
+    if updates is Updates.OPERATOR:  # One such host does not end the delegation of the others.
+        is_undecided = stored.follows_channel is None and not _may_others_follow(host, group)
+        follows_channel = False if is_undecided else None
+    changed = stored.change(
+        add=[ring.identity.key.public_key],
+        remove=list_departed_keys(host) - {ring.identity.key.public_key},
+        follows_channel=follows_channel,
+    )
+    key, body = changed.build_shard(host.records)
+    # The grant of an older client does not cover the table. The next operator list completes it.
+    if changed == stored or ring.prover.find_signer(key) is None:
+        return
+    if stored.follows_channel and not changed.follows_channel:
+        say(f"the hosts of {group} may no longer roll out releases without an operator")
+    try:
+        await ring.put(key, body, expect=None)
+    except SteadError as error:
+        message = f"this host may run {group}, but the ring has not stored the permit: {error}"
+        say(progress.warning(f"{message}; next: stead ring permit {group}"))
+
+
+def _may_others_follow(host: Host, group: str) -> bool:
+    loaded = read_loaded_groups(host.records)
+    return any(
+        key not in loaded or loaded[key].groups.get(group) is Updates.CHANNEL
+        for key, name in list_claimed_groups(host.records)
+        if name == group and key != host.ring.identity.key.public_key
+    )
+
+
+def draft_withdrawals(host: Host, member: MemberId) -> dict[str, tuple[str, bytes]]:
+    """Return the documents with which the running command may end a host's permits, by group."""
+    ring, documents = host.ring, {}
+    for group in sorted(list_recorded_groups(host.records)):
+        stored = read_authority(ring.lock.trust, host.records, group)
+        changed = stored.change(remove=[key for key in stored.hosts if member_id(key) == member])
+        key, body = changed.build_withdrawal_shard(host.records)
+        if changed != stored and (not ring.lock.is_locked or ring.prover.find_signer(key)):
+            documents[group] = key, body
+    return documents
+
+
+def announce_withdrawal(host: Host, member: MemberId, name: str, say: ProgressCallback) -> None:
+    if host.ring.lock.is_locked and (groups := draft_withdrawals(host, member)):
+        say(f"withdrawing the permits of {name} for {summarize_names(list(groups))}")
+
+
+async def withdraw_permits(host: Host, member: MemberId) -> None:
+    """Keep later operator lists from carrying the permits of a host that leaves the ring."""
+    for key, body in draft_withdrawals(host, member).values():
+        await host.ring.put(key, body, expect=None)

@@ -1,0 +1,204 @@
+"""What operators have granted in a locked ring lasts until they revoke it."""
+
+import json
+
+import pytest
+
+from steadlib.errors import ConflictError, DeniedError
+from supervisor.model.lock.operators_file import parse_operators
+from supervisor.ring.lock import files
+from supervisor.ring.lock.core.authority import read_authority
+from tests.sim.test_concurrent_changes import GROUP, list_incidents, run, set_password, start_web
+from tests.sim.test_ring_lock import (
+    allow_new_hosts,
+    fleet,
+    list_documents,
+    list_members,
+    lock,
+    people,
+)
+
+__all__ = ["fleet", "people"]
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+OPEN, CLOSED = f"any-host {GROUP}", f"permitted-hosts {GROUP}"
+
+
+def get_authority(host):
+    return read_authority(host.inside.ring.lock.trust, host.inside.records, GROUP)
+
+
+def get_key(host):
+    return host.inside.ring.identity.key.public_key
+
+
+def launch(fleet, people):
+    """Add a host that loads its service without an operator."""
+    people.log_in("nobody")
+    host = fleet.add_host(load=False)
+    fleet.wait(5)
+    run(host, "svc", "load", "t/web", "--no-wait")
+    people.log_in("ann")
+    return host
+
+
+def assert_refused(host, *words, error=ConflictError):
+    documents = list_documents(host)
+    result = host.stead(*words)
+    assert result.returncode == error.exit_code, result.stderr
+    assert list_documents(host) == documents
+
+
+def test_hosts_that_the_ring_has_forgotten_keep_their_permits(fleet, people):
+    a, early = start_web(fleet)
+    lock(a, people, "ann", "bob")
+    people.log_in("bob")
+    late = fleet.add_host(load=False)
+    fleet.wait(5)
+    run(late, "svc", "load", "t/web")
+    fleet.wait(5)
+    for host in (early, late):
+        host.shut_down()
+    fleet.wait(3700)
+    assert len(list(a.inside.ring.members)) == 1
+    people.log_in("ann")
+    lock(a, people, "ann")
+    lock(a, people, "ann", "cy")
+    for host in (early, late):
+        host.power_on()
+    fleet.wait(120)
+    assert list_members(a) == list_members(late) == ["h1", "h2", "h3"]
+
+
+def test_concurrent_permits_are_all_stored_and_a_departure_withdraws_one(fleet, people):
+    a, b, c = fleet.add_hosts(3)
+    lock(a, people)
+    fleet.partition([a], [b], [c])
+    for host in (b, c):
+        run(host, "ring", "permit", GROUP)
+    fleet.heal()
+    fleet.wait(60)
+    assert get_authority(a).hosts == {get_key(b), get_key(c)}
+    run(a, "ring", "depart", "h3")
+    run(a, "ring", "permit", GROUP)
+    lock(a, people, "ann", "bob")
+    fleet.wait(60)
+    b.restart()
+    assert get_authority(b).hosts == {get_key(a), get_key(b)}
+    assert not b.inside.ring.lock.trust.permits(GROUP, get_key(c))
+    assert len(b.inside.records.document_keys(f"group/{GROUP}/permits")) == 1
+
+
+def test_a_load_that_fails_grants_nothing(fleet, people):
+    (a,) = fleet.add_hosts(1)
+    lock(a, people)
+    assert a.stead("svc", "load", "t/web").returncode != 0
+    assert a.inside.ring.prover.find_permit(GROUP) is None
+    assert not get_authority(a).rows
+
+
+def test_a_group_stays_open_until_it_has_rules_and_is_closed(fleet, people, tmp_path):
+    (a,) = start_web(fleet, count=1)
+    assert_refused(a, "ring", "lock", people.write_file("ann", "bob"))
+    lock(a, people, "ann", "bob", extra=OPEN)
+    lock(a, people)
+    run(a, "ring", "lock", "--pin", people.write_file("ann"))
+    lock(a, people)
+    run(a, "ring", "unlock")
+    lock(a, people, extra="")
+    assert a.ask("ring operators")["open_groups"] == [GROUP]
+    assert_refused(a, "ring", "lock", people.write_file("ann", extra=CLOSED))
+
+    allow_new_hosts(a, tmp_path)
+    b = launch(fleet, people)
+    fleet.until_serving()
+    fleet.remove_host(a)  # It was the only reader of the permit secret.
+    lock(b, people, extra=CLOSED)
+    assert b.ask("ring operators")["open_groups"] == []
+    launch(fleet, people)
+    fleet.until("both are members", lambda: list_members(b) == ["h2", "h3"])
+    (tmp_path / "empty").touch()
+    assert_refused(b, "config", "secret-readers", GROUP, "--rules", str(tmp_path / "empty"))
+    assert_refused(b, "config", "secret-readers", GROUP, "--forget", "stead-permit")
+
+
+def test_rules_admit_the_first_host_of_a_group(fleet, people, tmp_path):
+    fleet.publish("t/web/1")
+    (admin,) = fleet.add_hosts(1)
+    lock(admin, people)
+    launch(fleet, people)
+    allow_new_hosts(admin, tmp_path)
+    fleet.until("it is a member", lambda: list_members(admin) == ["h2"])
+
+
+def test_a_list_that_is_not_signed_publishes_nothing(fleet, people, tmp_path):
+    (a,) = start_web(fleet, count=1)
+    set_password(a, "secret", "--for", "h1")
+    allow_new_hosts(a, tmp_path)
+    fleet.wait(60)
+    assert_refused(a, "ring", "lock", people.write_file("bob"), error=DeniedError)
+
+
+def test_a_host_that_requires_the_lock_does_not_unlock_the_others(fleet, people, tmp_path):
+    pin = parse_operators(people.get_line("ann"), "operators")
+    files.apply_launch_setting(tmp_path / "h1/sup/default/ring", pin)
+    a, b = fleet.add_hosts(2)
+    lock(a, people)
+    assert_refused(a, "ring", "unlock")
+    fleet.wait(30)
+    assert b.ask("ring operators")["locked"]
+
+
+def test_a_group_that_is_stopped_during_the_lock_still_follows_its_channel(fleet, people):
+    a, b = start_web(fleet, "rolling")
+    fleet.until_serving(release=fleet.publish("t/web/2"))
+    fleet.wait(60)
+    for host in (a, b):
+        run(host, "svc", "stop", "web")
+    lock(a, people)
+    people.log_in("nobody")
+    for host in (a, b):
+        run(host, "svc", "start", "web")
+    fleet.until_serving(release=fleet.publish("t/web/3"))
+
+
+def test_a_release_that_the_lock_holds_back_is_an_incident_with_a_remedy(fleet, people):
+    (a,) = start_web(fleet, "rolling", 1)
+    fleet.until_serving(release=fleet.publish("t/web/2"))
+    fleet.wait(60)
+    run(a, "svc", "load", "t/web", "--force", "--strategy", "none")
+    lock(a, people)
+    people.log_in("nobody")
+    run(a, "svc", "load", "t/web", "--force", "--strategy", "rolling")
+    release = fleet.publish("t/web/3")
+    fleet.until("it is an incident", lambda: "degraded" in list_incidents(a))
+    people.log_in("ann")
+    (incident,) = a.ask("incident list")["incidents"]
+    for command in incident["next"].split(", then "):
+        run(a, *command.split()[1:])
+    fleet.until_serving(release=release)
+    fleet.until_serving(release=fleet.publish("t/web/4"))
+    assert "lock" not in a.row("web")
+
+
+@pytest.mark.parametrize("has_lost_keys", [False, True])
+def test_the_tokens_of_a_removed_operator_end(fleet, people, has_lost_keys):
+    a, b = fleet.add_hosts(2)
+
+    def create(name):
+        return json.loads(run(a, "sup", "token", "create", "--name", name, "--json"))
+
+    kept, ended = [create("monitor")], [create("bob")]
+    lock(a, people, "ann", "bob")
+    kept.append(create("ci"))
+    people.log_in("bob")
+    ended.append(create("spare"))
+    run(a, "ring", "token", "create")
+    people.log_in("ann")
+    fleet.wait(5)
+    for host in (a, b) if has_lost_keys else ():
+        run(host, "ring", "lock", "--pin", people.write_file("ann"))
+    result = a.stead("ring", "lock", people.write_file("ann"))
+    assert all(token["id"] in result.stderr for token in ended)
+    fleet.wait(120)
+    assert [token for token in kept + ended if b.inside.remote.is_operator(token["token"])] == kept
+    assert b.ask("ring token list")["rows"] == []
