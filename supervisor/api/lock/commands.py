@@ -126,7 +126,7 @@ async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDr
         proposal = Proposal(wanted, removals=["let every host change the ring and run any group"])
     for warning in proposal.warnings:
         say(progress.warning(warning))
-    host.parts[LockKeeper].proposal = proposal
+    host.parts[LockKeeper].keep_proposal(proposal)
     # The list also replaces those of members that have accepted a concurrent change.
     others = {lock_notices.get_list_id(ring, member) for member in list_others(host)}
     forks = sorted(list_id for list_id in others if len(list_id) == HASH_SIZE)[:FORKS_MAX]

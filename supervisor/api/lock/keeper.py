@@ -84,6 +84,9 @@ class LockKeeper(HostPart):
             self._facts = {lock_notices.FACT: ring.lock.operators.id, **permits}
         return self._facts
 
+    def keep_proposal(self, proposal: Proposal) -> None:
+        self.proposal = proposal
+
     async def run(self) -> None:
         host = self._host
         host.ring.follow_lock()

@@ -23,7 +23,14 @@ from supervisor.ring.lock.core.proofs import Approval, Proof, get_subject, parse
 GROUP_DOCUMENTS = (
     *("config", "change", "electorate", "lease", "freeze", "file/motd", "secret/password"),
     *("secret/stead-permit", "secret/certificate.example.org", "secret-rules", "certificates"),
-    *("certificate/example.org", "removed-readers", "removed-readers/0a", "conflict/0a", "unknown"),
+    *(
+        "certificate/example.org",
+        "removed-readers",
+        "permits/forged",
+        "removed-readers/0a",
+        "conflict/0a",
+        "unknown",
+    ),
 )
 RING_DOCUMENTS = (
     *("operators", "join", "join-rules", "keys", "incident-rules", "freeze", "restore", "revoked"),
