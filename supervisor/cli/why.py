@@ -14,7 +14,7 @@ from steadlib.cli.console import get_output_width, show_json, show_lines, warn
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
 from steadlib.cli.text_layout import format_value, wrap
-from steadlib.errors import NotFoundError, SteadError
+from steadlib.errors import ErrorCode, NotFoundError, SteadError
 from steadlib.limits import JOURNAL_MAX
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
@@ -102,7 +102,8 @@ def why(
         for row in format_entry(line, service)
     ]
     if service is not None:
-        lines_shown += describe_current_state(root, service)
+        was_service = any(entry.kind == "service" and entry.subject == service for entry in entries)
+        lines_shown += describe_current_state(root, service, was_service=was_service)
     width = get_output_width(include_pipes=True)
     if width is not None:
         lines_shown = [
@@ -161,7 +162,7 @@ def format_entry(line: JournalLine, service: str | None) -> Iterator[str]:
     yield f"{entry.at}  {subject_prefix}{state_prefix}{format_value(entry.message)}"
 
 
-def describe_current_state(root: str | None, service: str) -> list[str]:
+def describe_current_state(root: str | None, service: str, *, was_service: bool) -> list[str]:
     """Describe the service's current state, which the journal does not contain.
 
     If the supervisor cannot be queried, describe that error instead.
@@ -172,6 +173,8 @@ def describe_current_state(root: str | None, service: str) -> list[str]:
         if row.group and row.strategy == "rolling":
             rollout = send(root, GetRollout(group=row.group))
     except SteadError as error:
+        if error.error_code == ErrorCode.SERVICE_NOT_LOADED and not was_service:
+            return []  # The subject is a task of the supervisor, such as `cleanup`.
         return [f"now: {format_value(str(error))}"]
     except ValueError:  # The name refers to a bundle instead of a single service.
         return []
