@@ -37,7 +37,7 @@ def list_required_services(fleet: Fleet) -> list[str]:
         "ssm": True,  # Parameter Store holds the cluster's key and the reason for a failed launch.
         "ssmmessages": fleet.session_manager,
         # Members of the cluster verify the identity of new hosts, and hosts assume roles.
-        "sts": bool(fleet.fingerprint or fleet.member_roles or fleet.has_service_roles),
+        "sts": bool(fleet.proves_identity or fleet.member_roles or fleet.has_service_roles),
     }
     needed_services = {name for name, is_needed in is_needed_by_service.items() if is_needed}
     return sorted(needed_services | set(fleet.more_endpoints))

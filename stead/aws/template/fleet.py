@@ -516,6 +516,11 @@ class Fleet:
         return f"http://{host}:{DEPOT_PORT}"
 
     @property
+    def proves_identity(self) -> bool:
+        """Whether hosts may depend on reader rules for their secrets and permits."""
+        return bool(self.fingerprint or self.operators)
+
+    @property
     def snapshot_url(self) -> str:
         """The URL where hosts save the ring's state, or "" if they join an existing ring."""
         return "" if self.fingerprint else f"s3://${{RingBucket}}/{self.ring}.snapshot"

@@ -115,6 +115,8 @@ def list_supervisor_options(fleet: Fleet) -> list[str]:
         options.append(f"--ring-fingerprint {fleet.fingerprint} --join-with aws-sts")
     if fleet.operators:
         options.append(f"--operators {OPERATORS_FILE}")
+    if fleet.proves_identity:
+        options.append("--aws-identity")
     if fleet.snapshot_url:
         options.append(f"--ring-snapshot {fleet.snapshot_url}")
     if fleet.cloudwatch:

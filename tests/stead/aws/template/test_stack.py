@@ -308,7 +308,8 @@ def test_a_ring_that_admits_hosts_by_their_role_needs_no_stored_key():
     script = render_host_script(fleet)
     assert "--ring-key" not in script
     assert script.endswith(
-        "-- --ring-fingerprint 0123456789abcdef0123456789abcdef --join-with aws-sts\n"
+        "-- --ring-fingerprint 0123456789abcdef0123456789abcdef --join-with aws-sts"
+        " --aws-identity\n"
     )
     assert "--token aws-sts" in script
 
