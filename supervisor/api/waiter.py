@@ -12,8 +12,10 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
+from supervisor.base.text import summarize_names
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.lifecycle.events import TRIAL_S
+from supervisor.ring import permits
 
 # The time allowed between a member reporting a failure and its rollback arriving. It covers one
 # disk write and one round of gossip.
@@ -39,6 +41,16 @@ def include_trial(observe: Callable[[], ChangeOutcome]) -> Callable[[], ChangeOu
         return replace(outcome, state=ChangeState.PENDING, reason=reason)
 
     return observe_trial
+
+
+def warn_about_unpermitted(host: Host, group: str, say: ProgressCallback) -> None:
+    """Name the hosts for which a change without a rollout does not wait."""
+    if names := permits.name_unpermitted(host.ring, group):
+        text = (
+            f"the change may not take effect on hosts without a permit: {summarize_names(names)}; "
+            f"next: {permits.suggest_permit(names[0], group)}"
+        )
+        say(warning(text, left_out=names))
 
 
 async def wait_for_change(

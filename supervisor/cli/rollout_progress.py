@@ -8,7 +8,7 @@ from typing import Final
 
 from steadlib.cli import console
 from steadlib.cli.live_line import LiveLine
-from supervisor.base.control.progress import RolloutEvent, TrafficSummary, get_event
+from supervisor.base.control.progress import RolloutEvent, TrafficSummary, WarningEvent, get_event
 
 BAR_WIDTH: Final = 20
 # After this long without progress, the user is told what the rollout waits for.
@@ -65,6 +65,9 @@ class RolloutDisplay:
 
     def show(self, message: str) -> None:
         event = get_event(message)
+        if isinstance(event, WarningEvent) and event.left_out:
+            self._print_once(message)
+            return
         if not isinstance(event, RolloutEvent):
             self._fallback(message)
             return

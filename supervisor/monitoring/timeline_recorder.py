@@ -29,6 +29,7 @@ from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.fact_view import list_fact_keys, read_host_fact
 from supervisor.model.groups.jobs import read_host_jobs
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.timeline import entry_file
@@ -187,7 +188,10 @@ class Recorder(HostPart):
         records = self._host.records
         keys = self._record_changes.read_changed_keys(records.changes)
         if keys is None:  # The changes are unknown, so examine all records.
-            keys_to_check: Iterable[str] = [*records.keys("group/"), *records.keys("member/")]
+            keys_to_check: Iterable[str] = [
+                *records.keys("group/"),
+                *list_fact_keys(records, own_entries.FACT_NAME),
+            ]
         else:
             keys_to_check = keys
         for key in keys_to_check:
@@ -216,7 +220,9 @@ class Recorder(HostPart):
                         name, host.group_configs.documents(ServiceGroup.parse(name))
                     )
                 case ["member", name, own_entries.FACT_NAME] if name != host.sys.member_id:
-                    record = host.records.get(key)
+                    record = read_host_fact(
+                        host.records, bytes.fromhex(name), own_entries.FACT_NAME
+                    )
                     member = host.ring.members.get(bytes.fromhex(name))
                     if record is not None and record.body is not None and member is not None:
                         return [

@@ -21,6 +21,7 @@ from supervisor.gossip.membership.members import Members
 from supervisor.gossip.messages import Announcement, MemberHealth, MemberId
 from supervisor.gossip.records import checksummed_file
 from supervisor.gossip.records.records import Records
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.ring.keyfiles import read_key_document
 
 ABSENT_MAX: Final = 2000  # The members that have been absent for the longest time are forgotten.
@@ -58,7 +59,7 @@ class AbsentMembers:
             is_live = member.health in (MemberHealth.ALIVE, MemberHealth.SUSPECT)
             if is_live or is_terminated(records, member):
                 rows.pop(member.id, None)
-            elif (fact := records.get(key_rotation.fact_key(member.id))) is not None:
+            elif (fact := read_host_fact(records, member.id, key_rotation.FACT)) is not None:
                 for uses in key_rotation.collect_key_usage([(member.id, fact.body)]).values():
                     rows[member.id] = AbsentMember(
                         member.id, member.announcement.name, uses.primary

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from supervisor.base import clock
 from supervisor.base.text import summarize_names
 from supervisor.gossip.membership.members import RingMember
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.fact_view import read_host_fact
+from supervisor.ring import permits
 from supervisor.ring.lock.core.authority import read_authority
 from supervisor.ring.lock.files import UNREADABLE
 
@@ -34,7 +35,7 @@ class Notice(NamedTuple):
 
 def get_list_id(ring: Ring, member: RingMember) -> bytes:
     """Return the ID of the list that a member trusts, or b"" if it has never been locked."""
-    fact = ring.records.get(f"{fact_prefix(member.id)}{FACT}")
+    fact = read_host_fact(ring.records, member.id, FACT)
     return (fact.body or b"") if fact is not None else b""
 
 
@@ -85,10 +86,10 @@ def list_service_notices(ring: Ring, group: str, member: GroupMember | None) -> 
     """Describe why the other hosts ignore a local service or its domains."""
     if not ring.lock.is_locked:
         return []
-    if ring.prover.find_permit(group) is None:
+    if permits.lacks_permit(ring, group):
         name = ring.members.me.announcement.name
         reason = f"other hosts ignore {group} on {name}, because no operator has permitted it there"
-        return [Notice(reason, f"stead --on {name} ring permit {group}")]
+        return [Notice(reason, permits.suggest_permit(name, group))]
     if member is not None and member.update_blocked_reason.startswith(NO_DELEGATION):
         return [describe_missing_delegation(ring, group)]
     if member is not None and (domains := ring.lock.membership.list_unapproved_domains(member)):

@@ -7,15 +7,16 @@ from dataclasses import replace
 from steadlib.errors import InputError
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberId
-from supervisor.gossip.record_types import classify_key, fact_prefix
+from supervisor.gossip.record_types import classify_key
 from supervisor.gossip.records.records import Records
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.facts import HOST_FACT_NAME, INTEGRITY_FEATURE, read_version
 from supervisor.model.secrets import sealed
 
 
 def read_features(records: Records, member: MemberId) -> frozenset[str] | None:
     """Return the features that a member supports, or None if they are unknown."""
-    fact = records.get(f"{fact_prefix(member)}{HOST_FACT_NAME}")
+    fact = read_host_fact(records, member, HOST_FACT_NAME)
     if fact is None or fact.body is None:
         return None
     try:

@@ -10,9 +10,10 @@ from typing import Final
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.membership.members import Members, RingMember
-from supervisor.gossip.record_types import departed_key, fact_prefix
+from supervisor.gossip.record_types import departed_key
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records
+from supervisor.model.groups.fact_view import read_host_fact
 
 FACT: Final = "revocations"
 
@@ -39,7 +40,7 @@ def list_unconfirmed_members(records: Records, members: Members) -> list[RingMem
         return []
 
     def has_confirmed(member: RingMember) -> bool:
-        fact = records.get(f"{fact_prefix(member.id)}{FACT}")
+        fact = read_host_fact(records, member.id, FACT)
         return fact is not None and fact.body == digest
 
     return [

@@ -263,6 +263,7 @@ class Service:
     def inputs_changed(self, census: Census) -> None:
         """Recheck the rendered files if a census or document change affects this service."""
         self.turn.on_census(census)
+        self.preparation.retry_if_permitted()
         previous, current = self.configuration.take_snapshot(census)
         if previous == current:
             return

@@ -41,6 +41,7 @@ from supervisor.model.template_rendering.release import (
     prepare_release,
 )
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError
+from supervisor.ring import permits
 from supervisor.service.depot.release_check import check_release
 from supervisor.service.interfaces import ServicePart, ServicePort
 
@@ -67,6 +68,7 @@ class Preparation(ServicePart):
         self.is_waiting = False
         self._cache_key: object = None  # The cache key of the prepared release.
         self._is_changing_user = False
+        self._was_unpermitted = False  # Whether the last attempt has lacked a permit.
         # The task that installs the release for a changed spec.
         self._fetch_task: asyncio.Task[None] | None = None
 
@@ -150,6 +152,7 @@ class Preparation(ServicePart):
         service = self._service
         await service.host.sync.wait_for_initial_sync(INITIAL_SYNC_WAIT_S)
         self._require_group_state()
+        self._require_permit()
         service.host.rollout_driver.before_start(service)
         read_at = clock.wall()
         await self._create_user()
@@ -198,6 +201,35 @@ class Preparation(ServicePart):
             raise NotYetError(
                 f"service {service.name}",
                 f"is waiting for the last good state of {spec.service_group}: {wait_reason}",
+            )
+
+    @property
+    def awaits_permit(self) -> bool:
+        """Whether the service has never run on this host, and may not until it has a permit.
+
+        A job that a user runs once takes no part in its group, so it needs none.
+        """
+        service = self._service
+        return (
+            service.records.current.run.release is None
+            and not service.spec.run_once
+            and permits.lacks_permit(service.host.ring, str(service.spec.service_group))
+        )
+
+    def retry_if_permitted(self) -> None:
+        if self._was_unpermitted and not self.awaits_permit:
+            self.retry()
+
+    def _require_permit(self) -> None:
+        """Raise NotYetError if a first start would add a member that its group ignores."""
+        service, group = self._service, str(self._service.spec.service_group)
+        self._was_unpermitted = self.awaits_permit
+        if self._was_unpermitted:
+            service.host.sync.service_changed(immediately=False)  # Let the others name this host.
+            raise NotYetError(
+                f"service {service.name}",
+                f"is waiting for a permit to run {group}, because the ring is locked",
+                next=permits.suggest_permit(service.host.sys.hostname, group),
             )
 
     def _require_dependencies(self) -> None:

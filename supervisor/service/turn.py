@@ -17,11 +17,14 @@ from supervisor.model.groups.census import Census, GroupMember, TurnReport, Turn
 from supervisor.model.groups.turns import HELD_STEPS, RolloutRole, TurnInputs, TurnState
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.spec.spec import Strategy
+from supervisor.ring import permits
 from supervisor.service.interfaces import ServicePart, ServicePort
 
 POLL_S: Final = 0.5  # The interval between decisions while this member wants or holds a turn.
 # A reservation must last until the shutdown reaches the service. It expires if no reboot follows.
 RESERVATION_S: Final = STOP_ALL_TIMEOUT_S + 30.0
+# Hosts that get their permits together must see each other before one of them takes a turn.
+PERMIT_SPREAD_S: Final = 15.0
 REBOOT_CAUSE: Final = "the host is about to reboot"
 
 
@@ -35,6 +38,7 @@ class Turn(ServicePart):
         self._state = TurnState(report=TurnReport(record.turn_round, step), began_at=clock.now())
         self._cause = ""  # The reason why the service wants a turn, or "" if it wants none.
         self._failover_since = inf
+        self._excluded_at = -inf  # The last time at which it had to wait for a permit.
         self._reserved_until: dict[str, float] = {}  # By cause.
         self._created_at = self._reason_changed_at = clock.now()
         self._members: tuple[GroupMember, ...] = ()  # The group at the last decision.
@@ -198,8 +202,18 @@ class Turn(ServicePart):
             is_healthy=is_healthy or is_stopped,
             has_failed=service.machine.outage is not None or bool(service.failing_processes),
             is_group_known=self._is_group_known,
+            exclusion_reason=self._track_exclusion(),
             rollout=self._rollout_role,
         )
+
+    def _track_exclusion(self) -> str:
+        """Return why the group's other hosts may not see this member, or an empty string."""
+        service = self._service
+        if reason := permits.explain_exclusion(service.host.ring, str(service.spec.service_group)):
+            self._excluded_at = clock.now()
+        elif clock.now() < self._excluded_at + PERMIT_SPREAD_S:
+            return "this host has only just received its permit"
+        return reason
 
     @property
     def _is_group_known(self) -> bool:

@@ -50,7 +50,7 @@ from supervisor.api.commands.config_change import (
 from supervisor.api.commands.deploy_view import resolve_config_group, wait_for_rollout
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
-from supervisor.api.waiter import include_trial, wait_for_change
+from supervisor.api.waiter import include_trial, wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import Request
@@ -319,6 +319,7 @@ async def _wait_for_members(
         observe_outcome = (
             include_trial(observe) if request.awaits_trial and not is_harmless else observe
         )
+        warn_about_unpermitted(host, str(edit.group), say)
         tally = (await wait_for_change(host, observe_outcome, wait_s, say)).tally
         return structs.replace(
             result,

@@ -41,7 +41,7 @@ from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.fleet.revocation import reporting_published
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
-from supervisor.api.waiter import wait_for_change
+from supervisor.api.waiter import wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
@@ -347,6 +347,7 @@ async def apply_new_value(
     )
     if request.allows_rollback and not dry_run and secret is not None and secret.fallback is None:
         say(warning(f"the previous value of {name} could not be kept, so no rollback is possible"))
+    warn_about_unpermitted(host, str(group), say)
     if dry_run or wait_s <= 0:
         return replace(result, services=[])
     await host.secrets.reread(reference)

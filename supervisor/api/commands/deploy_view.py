@@ -24,10 +24,12 @@ from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.control.progress import Progress
+from supervisor.base.control.progress import Progress, warning
+from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout import freeze
 from supervisor.cluster.rollout.core import alarms, status
 from supervisor.cluster.rollout.core.document import Mode, Result, Rollout
+from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.model.groups.change_outcome import (
     ROLLOUT_CODES,
     ChangeOutcome,
@@ -37,6 +39,7 @@ from supervisor.model.messages.deploy import Quarantine, RolloutStatus, RolloutS
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.secret_values import redact_secrets
 from supervisor.model.template_rendering.secrets import list_secret_texts
+from supervisor.ring import permits
 
 # Matches a number at the start of a word, as in "12 s left". Progress messages are compared without
 # their numbers, so that a message is not repeated just because a timer in it has advanced.
@@ -295,6 +298,8 @@ async def wait_for_rollout(
 
     def observe() -> ChangeOutcome:
         outcome = observe_rollout(host, rollout, report_progress)
+        if outcome.state is ChangeState.APPLIED:
+            warn_about_left_out(host, rollout.group, say)
         if outcome.state is ChangeState.UNCONFIRMED and clock.now() < join_deadline:
             return replace(outcome, state=ChangeState.PENDING)
         return outcome
@@ -303,6 +308,16 @@ async def wait_for_rollout(
         await wait_for_change(host, observe, wait_s, say, reports_progress=False)
     current = host.rollouts.get_rollout(rollout.group) or rollout
     return build_detailed_status(host, rollout.group, current)
+
+
+def warn_about_left_out(host: Host, group: ServiceGroup, say: ProgressCallback) -> None:
+    """Name the hosts that a group's successful rollout has not updated."""
+    if (rollout := host.rollouts.get_rollout(group)) is None:
+        return
+    names = tuple(entry.name for entry in rollout.all_outcomes if entry.step != RolloutStep.DONE)
+    if names:
+        reason = get_situation(host, rollout).reason or summarize_names(names)
+        say(warning(f"not every host was updated: {reason}", left_out=names))
 
 
 def observe_rollout(
@@ -333,6 +348,12 @@ def observe_rollout(
             return build_outcome(ChangeState.PENDING, reason=reason)
         return build_outcome(ChangeState.SUPERSEDED, reason=reason, data={"superseded": True})
     if latest.open and not latest.roster:
+        if names := permits.name_unpermitted(host.ring, str(group)):
+            return build_outcome(
+                ChangeState.UNCONFIRMED,
+                reason=f"stays open until a host has a permit: {summarize_names(names)}",
+                next_step=permits.suggest_permit(names[0], str(group)),
+            )
         return build_outcome(
             ChangeState.UNCONFIRMED,
             reason="cannot proceed because the group has no members; "

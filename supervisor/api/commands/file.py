@@ -27,7 +27,12 @@ from supervisor.api.commands.config import format_author, list_local_services
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
-from supervisor.api.waiter import ROLLBACK_WAIT_S, include_trial, wait_for_change
+from supervisor.api.waiter import (
+    ROLLBACK_WAIT_S,
+    include_trial,
+    wait_for_change,
+    warn_about_unpermitted,
+)
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.gossip.concurrency.versions import read_current
@@ -97,6 +102,7 @@ async def upload(host: Host, request: UploadFile, say: ProgressCallback) -> Uplo
     )
     host.sync.notify_services_soon()
     report_local_effect(host, group, say)
+    warn_about_unpermitted(host, str(group), say)
     result = UploadResult(str(group), name, record.version.major, len(data), changed=True)
     if request.wait_s > 0:
         observe = watch_file(host, group, name, result.version, is_new=True)

@@ -25,6 +25,7 @@ from supervisor.gossip.keys import key_rotation
 from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY, IssuedKey, RingKeys, Uses
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.records.records import NO_REVISION
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.messages.access import (
     AddRingKey,
     ListRingKeys,
@@ -258,7 +259,9 @@ def get_key_cache(host: Host) -> KeyCache:
 def get_key_usage(host: Host) -> dict[MemberId, Uses]:
     """Return the keys that each member has reported, and this host's current keys."""
     node, keyring = host.ring.node, host.ring.keyring
-    reports = ((peer.id, node.records.get(key_rotation.fact_key(peer.id))) for peer in node.members)
+    reports = (
+        (peer.id, read_host_fact(node.records, peer.id, key_rotation.FACT)) for peer in node.members
+    )
     usage = key_rotation.collect_key_usage(
         (member, None if record is None else record.body) for member, record in reports
     )

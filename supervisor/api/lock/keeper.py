@@ -119,7 +119,9 @@ class LockKeeper(HostPart):
             await ring.remove_from_disk(record)
 
     def _list_groups(self) -> list[str]:
-        return [str(service.spec.service_group) for service in self._host.services.values()]
+        """Return the loaded groups, and those in whose rollouts this host still reports."""
+        loaded = [service.spec.service_group for service in self._host.services.values()]
+        return sorted(map(str, {*loaded, *self._host.rollout_driver.local_members}))
 
     def _list_unrecorded(self, loaded: list[str]) -> list[str]:
         """Return the other groups whose permit only this host has, as older versions left them."""

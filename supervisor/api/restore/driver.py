@@ -100,9 +100,7 @@ def _refresh_rollout_step(host: Host, step: RestoreStep) -> RestoreStep:
         )
     if state is StepState.DONE:
         hosts_not_updated = [
-            member.name
-            for member in (*rollout.outcomes, *rollout.skipped)
-            if member.step != RolloutStep.DONE
+            member.name for member in rollout.all_outcomes if member.step != RolloutStep.DONE
         ]
         if hosts_not_updated:
             reason = (

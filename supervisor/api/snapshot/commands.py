@@ -36,6 +36,7 @@ from supervisor.model.messages.ring import (
     SnapshotSaved,
 )
 from supervisor.model.secrets import sealed
+from supervisor.ring import permits
 
 
 async def read_snapshot(host: Host, path: Path) -> Snapshot | None:
@@ -95,13 +96,18 @@ async def restore(host: Host, request: RestoreSnapshot, _: ProgressCallback) -> 
         )
     snapshot, count, secret_count = restored
     own_key = host.ring.identity.key.public_key
-    missing = [
-        f"{group}/{name}"
-        for group, name, _, secret in sealed.iter_secrets(host.records)
-        if own_key not in secret.readers
-    ]
+    missing, unpermitted = [], []
+    for group, name, record, secret in sealed.iter_secrets(host.records):
+        if own_key not in secret.readers:
+            missing.append(f"{group}/{name}")
+            if record.signature in snapshot.values and permits.lacks_permit(host.ring, group):
+                unpermitted.append(f"{group}/{name}")
     return SnapshotRestored(
-        groups=snapshot.groups, records=count, secrets=secret_count, missing_secrets=missing
+        groups=snapshot.groups,
+        records=count,
+        secrets=secret_count,
+        missing_secrets=missing,
+        unpermitted_secrets=unpermitted,
     )
 
 

@@ -75,8 +75,10 @@ class RolloutEvent(Struct, tag="rollout", kw_only=True, omit_defaults=True, froz
         return self.step == "switching"
 
 
-class WarningEvent(Struct, tag="warning", frozen=True):
+class WarningEvent(Struct, tag="warning", frozen=True, omit_defaults=True):
     """A marker for messages that clients should show even if they hide ordinary progress."""
+
+    left_out: tuple[str, ...] = ()  # The hosts that a successful change has not updated.
 
 
 ProgressEvent = RolloutEvent | WarningEvent
@@ -94,8 +96,8 @@ class Progress(str):
         return message
 
 
-def warning(text: str) -> Progress:
-    return Progress(f"warning: {text}", WarningEvent())
+def warning(text: str, *, left_out: tuple[str, ...] = ()) -> Progress:
+    return Progress(f"warning: {text}", WarningEvent(left_out))
 
 
 def get_event(message: str) -> ProgressEvent | None:

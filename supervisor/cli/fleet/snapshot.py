@@ -67,9 +67,14 @@ def restore(file: Path | None, root: str | None, *, force: bool, as_json: bool) 
         groups = summarize_names(result.groups) if result.groups else "the ring"
         text = f"restored {groups} from {file or 'the ring snapshot'}"
     show_outcome(result, text, as_json=as_json)
-    if missing := result.missing_secrets:
+    if unpermitted := result.unpermitted_secrets:
+        warn(
+            f"this host needs a permit to restore {summarize_names(unpermitted)}; next: "
+            f"stead ring permit {unpermitted[0].partition('/')[0]}, then repeat the restore"
+        )
+    if missing := [name for name in result.missing_secrets if name not in unpermitted]:
         warn(
             f"the snapshot has no current value of {summarize_names(missing)}; next: "
             "stead config apply --secret GROUP KEY --for HOST"
         )
-    return EXIT_DIFFERS if missing else 0
+    return EXIT_DIFFERS if result.missing_secrets else 0

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 from steadlib.errors import SteadError
 from supervisor.base.part import HostPart
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.cloud import CloudInstance, Instances
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.core.stale_targets import (
     FACT,
@@ -143,7 +143,7 @@ class StaleTargetCleaner(HostPart):
         """Return the targets that each ring member has registered."""
         registered = {}
         for member in self._host.ring.members:
-            record = self._host.records.get(f"{fact_prefix(member.id)}{FACT}")
+            record = read_host_fact(self._host.records, member.id, FACT)
             if record is None or record.body is None:
                 continue
             targets = HostTargets.parse(record.body)

@@ -15,7 +15,7 @@ from supervisor.base import clock
 from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.gossip.record_types import fact_prefix
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.core import unhealthy_targets
 
@@ -87,7 +87,7 @@ class TargetHealth(HostPart):
         host = self._host
         unhealthy: set[unhealthy_targets.BalancerTarget] = set()
         for member_id in live_members:
-            record = host.records.get(f"{fact_prefix(member_id)}{unhealthy_targets.FACT}")
+            record = read_host_fact(host.records, member_id, unhealthy_targets.FACT)
             if record is not None and record.body:
                 unhealthy.update(unhealthy_targets.parse_fact(record.body))
         has_new_targets = host.set_unhealthy_targets(frozenset(unhealthy))

@@ -47,11 +47,12 @@ from supervisor.cluster.lease.core.lease import (
     find_missing_for_quorum,
 )
 from supervisor.gossip.messages import MemberId
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups.at_risk import hosts_at_risk, read_risk_reason
 from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceState
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring import permits
 from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
@@ -205,8 +206,8 @@ class Leases(HostPart):
             own_snapshot = (
                 elector.published if member == self.own_member_id and elector is not None else None
             )
-            key = f"{fact_prefix(member)}{documents.fact_name(group)}"
-            snapshot = own_snapshot or documents.read_snapshot(self.host.records.get(key))
+            vote = read_host_fact(self.host.records, member, documents.fact_name(group))
+            snapshot = own_snapshot or documents.read_snapshot(vote)
             if snapshot is not None:
                 snapshots[member] = snapshot
         return snapshots
@@ -369,7 +370,9 @@ class Leases(HostPart):
                 self.orders(group),
                 suitability=suitability,
                 alive=self.get_live_members(),
-                ineligible_reason=handover_reason or explain_ineligibility(candidate),
+                ineligible_reason=handover_reason
+                or explain_ineligibility(candidate)
+                or self._explain_missing_permit(service, electorate),
                 release_now=bool(handover_reason) or is_stopped_permanently(candidate),
                 at_risk=at_risk,
             )
@@ -383,6 +386,25 @@ class Leases(HostPart):
             else:
                 # A vote that is not on disk must not count, even locally.
                 elector.lease = saved_lease
+
+    def _explain_missing_permit(self, service: Service | None, electorate: Electorate) -> str:
+        """Return why a missing permit keeps this host from leading, or an empty string.
+
+        A service that has run here may lead for as long as no permitted elector has the service.
+        """
+        if service is None:
+            return ""
+        group = str(service.spec.service_group)
+        reason = permits.explain_missing_permit(self.host.ring, group)
+        if not reason or service.spec.is_job or service.preparation.awaits_permit:
+            return reason
+        census = self._sync.census
+        others = {
+            bytes.fromhex(member.sys.member_id)
+            for member in (*census.members(group), *census.inactive.get(group, ()))
+            if member.is_reachable and member.state != ServiceState.DOWN
+        } - {self.own_member_id}
+        return reason if others.intersection(electorate.members) else ""
 
     def _record_held_token(self, elector: LocalElector, now: float) -> None:
         """Remember this host's token, and log when the host gains or loses the lease."""
@@ -521,7 +543,7 @@ class Leases(HostPart):
     def _has_restarted(self, member: MemberId, group: ServiceGroup) -> bool:
         """Return whether a member has restarted, and so lost its lease, since publishing it."""
         ring_member = self.host.ring.members.get(member)
-        record = self.host.records.get(f"{fact_prefix(member)}{documents.fact_name(group)}")
+        record = read_host_fact(self.host.records, member, documents.fact_name(group))
         # A fact's major version is the generation of its writer, which increases on each restart.
         return (
             ring_member is not None

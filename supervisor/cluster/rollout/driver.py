@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from hart.ident import Ident
@@ -41,6 +42,7 @@ from supervisor.cluster.rollout.core.proposal import (
     find_common_state,
     is_follow_up_urgent,
 )
+from supervisor.cluster.rollout.core.status import assess_rollout
 from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.cluster.rollout.core.transitions import (
@@ -48,6 +50,7 @@ from supervisor.cluster.rollout.core.transitions import (
     mark_withdrawn,
     refresh_report,
 )
+from supervisor.cluster.rollout.left_out import NO_PERMIT, list_left_out
 from supervisor.cluster.rollout.member import LocalMember
 from supervisor.cluster.rollout.observed import EMPTY_VIEW, REPORT_FACT_PREFIX, ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
@@ -55,6 +58,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, ServiceState
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+from supervisor.ring import permits
 from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
@@ -252,6 +256,7 @@ class RolloutDriver(HostPart):
 
     async def _decide_group(self, group: ServiceGroup) -> None:
         try:
+            await self._skip_unpermitted(self.get_local_member(group))
             await self._decide(self.get_local_member(group))
             self._forget_if_finished(self.local_members[group])
         except (SteadError, OSError) as error:
@@ -263,6 +268,23 @@ class RolloutDriver(HostPart):
                     group=str(group),
                 )
             self.last_errors[group] = str(error)
+
+    async def _skip_unpermitted(self, member: LocalMember) -> None:
+        """Continue without the members of the roster that have no permit."""
+        ring, group, now = self.host.ring, str(member.group), clock.now()
+        rollout = self.observed.get_rollout(member.group) if ring.lock.is_locked else None
+        if rollout is None or not rollout.open or permits.lacks_permit(ring, group):
+            member.permit_watch.reset()
+            return
+        reports = self.observed.view(member.group).reports
+        silent_ids = (entry.id for entry in rollout.roster if entry.id not in reports)
+        overdue = member.permit_watch.list_overdue(ring, group, silent_ids, now)
+        if overdue and member.claim_write(now):
+            revision = rollout
+            for member_id in overdue:
+                revision = revision.with_member_skipped(member_id, NO_PERMIT, absent=False)
+            with suppress(ConflictError):  # Another member wrote first.
+                await self.proposer.write(revision, over=rollout)
 
     def _forget_if_finished(self, member: LocalMember) -> None:
         """Delete the local state of a finished rollout if its service has been unloaded."""
@@ -520,6 +542,12 @@ class RolloutDriver(HostPart):
             )
         if revision is None:
             return
+        reason = decision.reason
+        if revision.result is document.Result.DONE:
+            candidates = self.proposer.candidates(member.group)
+            left_out = list_left_out(revision, self.host.ring, self._sync.census, candidates)
+            revision = replace(revision, left_out=left_out)
+            reason = assess_rollout(revision, view, stalled_s=0.0).reason or reason
         try:
             await self.proposer.write(revision, over=rollout)
         except ConflictError:
@@ -527,4 +555,4 @@ class RolloutDriver(HostPart):
         except (SteadError, OSError) as error:
             member.set_error(f"cannot save the rollout decision: {error}")
         else:
-            self._write_journal(member, f"{revision.result or decision.action}: {decision.reason}")
+            self._write_journal(member, f"{revision.result or decision.action}: {reason}")

@@ -33,6 +33,7 @@ from supervisor.cluster.rollout.core.steps import (
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.core.transitions import differs_only_in_reason
 from supervisor.cluster.rollout.freeze import describe_freeze
+from supervisor.cluster.rollout.left_out import PermitWatch
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.preparation import RolloutPreparation
 from supervisor.cluster.rollout.step_down import LeaderStepDown
@@ -90,6 +91,7 @@ class LocalMember:
         self._restarts_base = self._has_lost_overlap()
         self._gate: TrafficGate | None = None
         self._watch: TrafficWatch | None = None
+        self.permit_watch = PermitWatch()
         self.step_down = LeaderStepDown(observed.leases)
 
     def _has_lost_overlap(self) -> bool:

@@ -27,11 +27,11 @@ from supervisor.cluster.rollout.core.steps import LocalState, MemberReport
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.gossip.keys.identity import member_id as id_of
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.fact_authors import FactAuthors
 from supervisor.model.groups import at_risk
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import ConfigId
+from supervisor.model.groups.fact_view import read_group_fact, read_host_fact
 from supervisor.model.groups.facts import HOST_FACT_NAME, HostVersion, read_version
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -66,6 +66,7 @@ class ObservedRollouts:
         # A cache that maps each key to its record and the decoded content.
         self._decoded_by_key: dict[str, tuple[Any, Any]] = {}
         self._observers: dict[ServiceGroup, RosterObserver] = {}
+        self._trust: object = None  # The operator list under which the observers have read.
         self._at_risk = FactAuthors(at_risk.FACT_NAME)  # The members that may soon be terminated.
         # The members that publish alarm readings for each group.
         self._alarm_readers: dict[ServiceGroup, FactAuthors] = {}
@@ -242,8 +243,8 @@ class ObservedRollouts:
 
     def get_supervisor_version(self, member: MemberId) -> HostVersion | None:
         """Return the version of another member's supervisor, or None if it is unknown."""
-        key = f"{fact_prefix(member)}{HOST_FACT_NAME}"
-        record = self.host.records.get(key)
+        key = f"{member.hex()}/{HOST_FACT_NAME}"
+        record = read_host_fact(self.host.records, member, HOST_FACT_NAME)
         if member == self.own_member_id or record is None or record.body is None:
             self._decoded_by_key.pop(key, None)
             return None
@@ -260,6 +261,9 @@ class ObservedRollouts:
     def view(self, group: ServiceGroup) -> View:
         """Return the observed state of the rollout's current and former members."""
         rollout = self.get_rollout(group)
+        if (trust := self.host.ring.lock.trust) is not self._trust:
+            self._trust = trust
+            self._observers.clear()  # Other members' reports may count now.
         observer = self._observers.get(group)
         if rollout is None:
             self._observers.pop(group, None)
@@ -296,13 +300,11 @@ class ObservedRollouts:
             key=lambda member_id: (member_id != self.own_member_id, member_id),
         ):
             ring_member = self.host.ring.members.get(member)
-            record = self.host.records.get(f"{fact_prefix(member)}{readers.fact}")
+            record = read_group_fact(self.host.records, member, readers.fact, str(rollout.group))
             is_reachable = member == self.own_member_id or (
                 ring_member is not None and ring_member.health <= MemberHealth.SUSPECT
             )
             if not is_reachable or record is None or record.body is None:
-                continue
-            if not self.host.ring.lock.membership.may_run(record.author, str(rollout.group)):
                 continue
             reading = RolloutAlarmReading.parse(record.body)
             if reading is not None and reading.rollout_id == rollout.id:
@@ -329,8 +331,9 @@ class ObservedRollouts:
         return now - changed_at
 
     def report(self, member: MemberId, group: ServiceGroup) -> MemberReport | None:
-        key = f"{fact_prefix(member)}{REPORT_FACT_PREFIX}{group}"
-        record = self.host.records.get(key)
+        name = f"{REPORT_FACT_PREFIX}{group}"
+        key = f"{member.hex()}/{name}"
+        record = read_group_fact(self.host.records, member, name, str(group))
         if record is None or record.body is None:
             self._decoded_by_key.pop(key, None)
             return None

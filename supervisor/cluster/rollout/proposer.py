@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 from hart.ident import Ident
 from steadlib.errors import ConflictError, SteadError
 from supervisor.base import clock
+from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout import queued_request
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.closing import predict_rollback_result
@@ -52,6 +53,7 @@ from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
+from supervisor.ring import permits
 from supervisor.ring.write_retry import is_stale
 
 if TYPE_CHECKING:
@@ -481,6 +483,7 @@ class Proposer:
                 policy = previous.policy
             else:
                 policy = self.policy_of(group)
+        self._refuse_unpermitted_group(group)
         proposal = propose(
             group,
             self._identify(group, target),
@@ -548,6 +551,10 @@ class Proposer:
                     running_state=RolloutTarget(service.release, service.records.current.pin),
                 )
             )
+        if permits.lacks_permit(
+            self.host.ring, str(group)
+        ):  # The others would not see its reports.
+            return [member for member in candidates if member.id != self.own_member_id]
         return candidates
 
     def policy_of(self, group: ServiceGroup) -> Policy:
@@ -566,8 +573,21 @@ class Proposer:
         return rollout.policy if rollout is not None else DEFAULT_POLICY
 
     def check_members_can_roll_out(self, group: ServiceGroup, policy: Policy | None = None) -> None:
-        """Raise the LimitError or OlderMemberError that `propose` would, without writing."""
+        """Raise the errors about the group's members that `propose` would, without writing."""
+        self._refuse_unpermitted_group(group)
         check_members_can_roll_out(group, policy or self.policy_of(group), self.candidates(group))
+
+    def _refuse_unpermitted_group(self, group: ServiceGroup) -> None:
+        """Raise ConflictError if a first rollout has no members because they all lack permits."""
+        if self.observed.get_rollout(group) is not None:
+            return  # The next rollout can stay open until a member is permitted.
+        names = permits.name_unpermitted(self.host.ring, str(group))
+        if names and not self.candidates(group):
+            raise ConflictError(
+                f"group {group}",
+                f"cannot be updated, because it has no permit on {summarize_names(names)}",
+                next=permits.suggest_permit(names[0], str(group)),
+            )
 
     def ignore_lost_members(self, group: ServiceGroup, member_ids: Iterable[str]) -> None:
         """Disregard these members in `uses_rolling_strategy` for as long as they do not respond."""

@@ -109,6 +109,7 @@ class Guard(Protocol):
     @property
     def is_locked(self) -> bool: ...
     def admit(self, record: Record, /) -> bool: ...
+    def may_run(self, public_key: bytes, group: str, /) -> bool: ...
     def list_outranked(self, versions: Sequence[Record], /) -> list[Record]: ...
 
 
@@ -273,6 +274,10 @@ class Records:
     @property
     def is_locked(self) -> bool:
         return self._guard is not None and self._guard.is_locked
+
+    def may_run(self, public_key: bytes, group: str) -> bool:
+        """Return whether a member's facts about a group count (see groups/fact_view.py)."""
+        return self._guard is None or self._guard.may_run(public_key, group)
 
     def set_guard(self, guard: Guard) -> None:
         self._guard = guard

@@ -22,8 +22,8 @@ from steadlib.limits import FACT_REASON_MAX
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import one_line
 from supervisor.gossip.messages import MemberId
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
+from supervisor.model.groups.fact_view import read_host_fact
 
 FACT_NAME: Final = "at-risk"
 
@@ -35,7 +35,7 @@ def encode_risk_fact(reason: str) -> bytes:
 
 def read_risk_reason(records: Records, member: MemberId) -> str:
     """Return the reason why a host is at risk, or "" if it is not at risk."""
-    record = records.get(f"{fact_prefix(member)}{FACT_NAME}")
+    record = read_host_fact(records, member, FACT_NAME)
     if record is None or record.body is None:
         return ""
     try:

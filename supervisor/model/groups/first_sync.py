@@ -23,13 +23,13 @@ from collections.abc import Collection
 
 from steadlib.errors import InputError
 from supervisor.gossip.messages import MemberId
-from supervisor.gossip.record_types import fact_prefix
+from supervisor.gossip.records.records import Records
 from supervisor.model.groups import facts
-from supervisor.model.groups.census_cache import RecordReader
+from supervisor.model.groups.fact_view import count_facts, read_host_fact
 
 
 def is_sync_complete(
-    records: RecordReader, others: Collection[MemberId], *, expects_peers: bool
+    records: Records, others: Collection[MemberId], *, expects_peers: bool
 ) -> bool:
     """Return whether the initial sync is complete.
 
@@ -41,17 +41,16 @@ def is_sync_complete(
     return all(has_all_facts(records, member) for member in others)
 
 
-def has_all_facts(records: RecordReader, member: MemberId) -> bool:
+def has_all_facts(records: Records, member: MemberId) -> bool:
     """Return whether all of a member's facts have arrived.
 
     Also return True if its host fact is invalid, so that the member is not waited for.
     """
-    prefix = fact_prefix(member)
-    host_fact = records.get(f"{prefix}{facts.HOST_FACT_NAME}")
+    host_fact = read_host_fact(records, member, facts.HOST_FACT_NAME)
     if host_fact is None:
         return False
     try:
         service_count = facts.read_service_count(host_fact)
     except InputError:
         return True
-    return len(records.keys(f"{prefix}{facts.SERVICE_FACT_PREFIX}")) == service_count
+    return count_facts(records, member, facts.SERVICE_FACT_PREFIX) == service_count

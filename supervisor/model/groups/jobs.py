@@ -25,10 +25,10 @@ from steadlib.limits import FACT_NAME_MAX, RING_FACT_MAX
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import one_line
 from supervisor.gossip.membership.members import RingMember
-from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.gossip.record_types import fact_prefix
+from supervisor.gossip.messages import MemberHealth, MemberId, Record
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.groups.fact_view import read_group_rows
 from supervisor.model.groups.facts import encode_failure, parse_failure
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -132,9 +132,13 @@ def all_jobs(
 
 
 def read_host_jobs(records: Records, member: MemberId) -> tuple[JobReport, ...]:
-    """Return a host's jobs, or an empty tuple if they cannot be read."""
-    record = records.get(f"{fact_prefix(member)}{JOBS}")
+    """Return a host's jobs in the groups that it may run."""
+    return read_group_rows(records, member, JOBS, parse_fact)
+
+
+def parse_fact(record: Record) -> tuple[JobReport, ...]:
+    """Return the jobs in a fact, or an empty tuple if they cannot be read."""
     try:
-        return read(record.body) if record is not None and record.body is not None else ()
+        return read(record.body) if record.body is not None else ()
     except InputError:
         return ()

@@ -30,8 +30,8 @@ from steadlib.errors import InputError
 from steadlib.limits import RING_FACT_MAX
 from steadlib.wire import decode_map, encode
 from supervisor.gossip.messages import MemberId
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
+from supervisor.model.groups.fact_view import read_group_fact
 from supervisor.model.spec.spec import ServiceGroup
 
 RELEASE_HOOKS: Final = "release-hooks"  # The name of the fact.
@@ -104,7 +104,7 @@ def read_hook_reports(
     """Return the hook reports of these members for one group."""
     reports: dict[MemberId, HookReport] = {}
     for member in members:
-        record = records.get(f"{fact_prefix(member)}{RELEASE_HOOKS}")
+        record = read_group_fact(records, member, RELEASE_HOOKS, str(group))
         if record is None or record.body is None:
             continue
         report = read(record.body).get(str(group))

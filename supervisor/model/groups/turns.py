@@ -71,6 +71,7 @@ class TurnInputs:
     is_healthy: bool = True  # Whether it serves with its latest files, also at its load balancers.
     has_failed: bool = False
     is_group_known: bool = True  # False while a new supervisor has not reached its former peers.
+    exclusion_reason: str = ""  # Why the other members do not see this one's requests.
     rollout: RolloutRole = RolloutRole.NONE
 
 
@@ -136,9 +137,13 @@ def advance(state: TurnState, inputs: TurnInputs) -> TurnState:
         return _acknowledge(state, others, state.report.step)
     if inputs.rollout in (RolloutRole.DUE, RolloutRole.SWITCHING):
         state = _acknowledge(state, others, TurnStep.ROLLOUT)
-        return replace(state, wait_reason=_find_rollout_blocker(state.report, others))
+        blocker = inputs.exclusion_reason or _find_rollout_blocker(state.report, others)
+        return replace(state, wait_reason=blocker)
     if not inputs.wants_turn:
         return _acknowledge(state, others, TurnStep.IDLE)
+    if inputs.exclusion_reason:  # It takes a place in the queue once the others can see it.
+        state = _acknowledge(state, others, TurnStep.IDLE)
+        return replace(state, wait_reason=inputs.exclusion_reason)
     return _request_turn(state, inputs, others)
 
 

@@ -208,6 +208,8 @@ class SnapshotRestored(Struct, kw_only=True):
     records: int
     secrets: int
     missing_secrets: list[str]
+    # The missing secrets that the snapshot has, but that need a permit for their group.
+    unpermitted_secrets: list[str] = []
 
 
 class RestoreSnapshot(Request[SnapshotRestored], tag="ring snapshot restore"):

@@ -38,12 +38,9 @@ def build_rollout_entries(rollout: Rollout) -> Iterator[Entry]:
         rollout=rollout.id,
     )
     if not rollout.open:
-        failure_reason = ""
-        if str(rollout.result) != "done":
-            # A finished rollout is assessed from its document alone, without member progress.
-            stalled_s = 0.0
-            failure_reason = assess_rollout(rollout, View(), stalled_s).reason
-        text = with_reason(f"{direction} {target}: {rollout.result}", failure_reason)
+        # A finished rollout is assessed from its document alone, without member progress.
+        result_reason = assess_rollout(rollout, View(), stalled_s=0.0).reason
+        text = with_reason(f"{direction} {target}: {rollout.result}", result_reason)
         end_id = f"{entry_id} {rollout.attempt} {rollout.result}"
         code = (
             EntryCode.PROBLEM

@@ -33,6 +33,8 @@ def check_joins(host: ServicesHost, bootstrap_services: Collection[str]) -> Iter
         is_in_census = service.published.last_member is not None
         if service.is_down or service.spec.is_job or is_in_census or not preparation.blocked_reason:
             continue
+        if preparation.awaits_permit:
+            continue  # `check_lock` reports this.
         if not preparation.is_waiting or any(
             member.serving for member in host.census.reachable_members(group)
         ):

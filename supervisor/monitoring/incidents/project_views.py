@@ -15,8 +15,8 @@ import msgspec
 from steadlib.limits import RING_FACT_MAX
 from supervisor.base import clock
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.copies import Copy, estimate_losses
 from supervisor.model.projects.messages import ArchiverView
@@ -69,7 +69,7 @@ def list_own_copies(
 
 
 def read_fact(host: HostPort, member_id: MemberId) -> ProjectsFact:
-    record = host.records.get(f"{fact_prefix(member_id)}{FACT_NAME}")
+    record = read_host_fact(host.records, member_id, FACT_NAME)
     if record is not None and record.body is not None:
         with suppress(msgspec.DecodeError, UnicodeError):
             return msgspec.msgpack.decode(record.body, type=ProjectsFact)

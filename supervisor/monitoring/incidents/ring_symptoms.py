@@ -15,8 +15,8 @@ from supervisor.base import clock
 from supervisor.cluster.rollout.core.status import RolloutSituation, assess_rollout
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.gossip.messages import MemberHealth
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.spec.spec import ServiceGroup
@@ -78,7 +78,7 @@ def iter_halted_rollout_symptoms(
 def iter_host_symptoms(host: HostPort) -> Iterator[Symptom]:
     """Yield the failures that reachable hosts have published, starting with resource problems."""
     for member in host.ring.members:
-        record = host.records.get(f"{fact_prefix(member.id)}{host_problems.FACT_NAME}")
+        record = read_host_fact(host.records, member.id, host_problems.FACT_NAME)
         if record is not None and record.body is not None and member.health <= MemberHealth.SUSPECT:
             problems = host_problems.decode_problems(record.body).items()
             yield from (
@@ -93,7 +93,7 @@ def read_published_symptoms(host: HostPort) -> Iterator[Symptom]:
     symptoms: dict[str, Symptom] = {}
     for author in sorted(host.records.find_members_with_fact(findings.FACT_NAME)):
         member = host.ring.members.get(author)
-        record = host.records.get(f"{fact_prefix(author)}{findings.FACT_NAME}")
+        record = read_host_fact(host.records, author, findings.FACT_NAME)
         if member is None or member.health > MemberHealth.SUSPECT:
             continue
         if record is not None and record.body is not None:

@@ -126,6 +126,8 @@ def describe_event(event: Event) -> str:
     templates = TEMPLATES | ROLLBACK_TEMPLATES if "rollback" in detail else TEMPLATES
     repeat_prefix = "Not resolved yet: " if "repeated" in detail else ""
     text = templates[event.kind].format_map(values)
+    if event.kind is EventKind.DONE and detail.get("because"):
+        text += f" Not every host was updated: {values['because']}."
     return f"{repeat_prefix}{text}{_describe_project(detail)}{link}"
 
 

@@ -31,7 +31,7 @@ from supervisor.base.text import coerce_timestamp
 from supervisor.cluster.rollout.core.document import Mode
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.gossip.record_types import fact_prefix
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.settings import format_listen_address
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.incidents.core.incidents import Incident, IncidentKind, update_incidents
@@ -304,7 +304,7 @@ class Notifier(HostPart):
         titles: dict[str, str] = {}
         records = self._host.records
         for member in self._host.ring.members:
-            record = records.get(f"{fact_prefix(member.id)}{CERTIFICATE}")
+            record = read_host_fact(records, member.id, CERTIFICATE)
             if (
                 record is not None
                 and record.body is not None

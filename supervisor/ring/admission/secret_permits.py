@@ -34,9 +34,9 @@ from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import Record
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
 from supervisor.model.cloud import Clouds
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.certificate_hosts import may_read
 from supervisor.model.secrets.forgotten_readers import select_surplus
@@ -143,7 +143,7 @@ def iter_secret_requests(
 ) -> Iterator[tuple[RingMember, Mapping[Any, Any]]]:
     """Yield each member that requests the group's secrets, together with its proof."""
     for member in members:
-        fact = records.get(f"{fact_prefix(member.id)}{FACT_NAME}")
+        fact = read_host_fact(records, member.id, FACT_NAME)
         if fact is None or fact.body is None:
             continue
         try:

@@ -77,6 +77,9 @@ class RingLock:
     def accepts(self, record: Record) -> bool:
         return self._trust.accepts(record, self._records) or record.key in self._terminated
 
+    def may_run(self, public_key: bytes, group: str) -> bool:
+        return not self.is_locked or self.membership.may_run(public_key, group)
+
     def list_outranked(self, versions: Sequence[Record]) -> list[Record]:
         replaced = [entry for entry in versions if tables.find_replacement(self._records, entry)]
         return replaced or progress.list_outranked(versions)

@@ -26,10 +26,10 @@ from steadlib.files import write_atomic
 from supervisor.base import clock
 from supervisor.base.condition import IDLE_POLL_S
 from supervisor.base.part import HostPart
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.holder import sock_diag
 from supervisor.model.groups.census import REACHABLE
 from supervisor.model.groups.exposure import FACT_ENTRIES_MAX, TCP, UDP, Exposure, Port, Rejection
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.facts import HOST_FACT_NAME
 from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.spec.spec import ServiceSpec
@@ -272,10 +272,7 @@ class Firewall(HostPart):
         self._stored_peers = tuple(filter(self._is_unconfirmed, self._stored_peers))
         peers = self._index.peers + self._stored_peers
         if needs_clients:
-            may_run = ring.lock.membership.may_run if ring.lock.is_locked else None
-            peers += tuple(
-                read_clients(host.records, host.sys.member_id, ring.get_member_health, may_run)
-            )
+            peers += tuple(read_clients(host.records, host.sys.member_id, ring.get_member_health))
         lost_ids = {
             member_id
             for member_id in {peer.member_id for peer in peers}
@@ -287,8 +284,8 @@ class Firewall(HostPart):
         """Return whether the census may still lack a peer that the last supervisor knew."""
         if clock.now() > self._started_at + STORED_PEERS_S:
             return False
-        key = fact_prefix(bytes.fromhex(peer.member_id)) + HOST_FACT_NAME
-        return not self._sync.is_initial_sync_complete or self._host.records.get(key) is None
+        fact = read_host_fact(self._host.records, bytes.fromhex(peer.member_id), HOST_FACT_NAME)
+        return not self._sync.is_initial_sync_complete or fact is None
 
     def _list_supervisor_ports(self) -> tuple[Port, ...]:
         """Return the gateway's port, and those of a ring that any local process could join."""

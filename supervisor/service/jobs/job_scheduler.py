@@ -33,6 +33,7 @@ from supervisor.model.lifecycle.job_runs import (
     Run,
 )
 from supervisor.model.spec.spec import JobMode, Topology
+from supervisor.ring import permits
 
 if TYPE_CHECKING:
     from supervisor.service.interfaces import ServicePort
@@ -217,6 +218,9 @@ class Scheduler:
             if not host.ring.had_peers:
                 return None
             leader, is_leader, no_leader_reason = "", False, "this host has left the ring"
+        elif spec.jobs is JobMode.ONCE and permits.lacks_permit(host.ring, str(group)):
+            leader, is_leader = "", False
+            no_leader_reason = permits.explain_missing_permit(host.ring, str(group))
         elif spec.jobs is JobMode.ONCE:
             leader = self._choose_runner() if host.sync.is_initial_sync_complete else ""
             is_leader = leader == own_id
@@ -256,9 +260,7 @@ class Scheduler:
         candidates = {host.sys.member_id} | {
             member.id.hex()
             for member, job in all_jobs(host.records, host.ring.members)
-            if (job.group, job.process) == (group, process)
-            and member.health in REACHABLE
-            and host.ring.lock.membership.may_run(member.announcement.public_key, str(group))
+            if (job.group, job.process) == (group, process) and member.health in REACHABLE
         }
         serving = {member.sys.member_id for member in host.census.serving_members(group)}
         return min(candidates & serving or candidates)

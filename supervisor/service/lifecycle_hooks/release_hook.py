@@ -28,6 +28,7 @@ from supervisor.model.groups.release_hooks import (
     hash_release,
 )
 from supervisor.model.spec.spec import Strategy
+from supervisor.ring import permits
 from supervisor.service.lifecycle_hooks.init_hook import InitHook
 from supervisor.service.run.hook_runner import HookOutcome
 
@@ -75,7 +76,14 @@ class ReleaseHook(InitHook):
     def progress(self) -> str:
         if self._awaited_host:
             return f"waiting for the release hook on {self._awaited_host}"
+        if self._step is HookState.WAITING and (reason := self._exclusion_reason):
+            return f"waiting to run the release hook: {reason}"
         return super().progress
+
+    @property
+    def _exclusion_reason(self) -> str:
+        service = self._service
+        return permits.explain_exclusion(service.host.ring, str(service.spec.service_group))
 
     @property
     def report(self) -> HookReport | None:
@@ -163,6 +171,10 @@ class ReleaseHook(InitHook):
 
         if service.spec.strategy is Strategy.ROLLING and host.ring.list_peers():
             self._publish_step(HookState.WAITING)
+            while self._exclusion_reason and not (
+                service.machine.stop_reason or self._is_done(release)
+            ):
+                await host.changed.wait_until(lambda: bool(service.machine.stop_reason), POLL_S)
             # Allow time for the requests of other members to arrive, so that all of them agree on
             # who goes first.
             await host.changed.wait_until(

@@ -15,6 +15,7 @@ from steadlib.errors import InputError, NotFoundError
 from supervisor.base import clock
 from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.model.groups import facts
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.jobs import read_host_jobs
 from supervisor.monitoring.fleet import overview
 from supervisor.monitoring.fleet.overview import HostLine, HostSummary
@@ -70,7 +71,7 @@ def get_host_line(host: Host, member_id: str) -> HostLine:
 
 
 def _read_host_fact(host: Host, read: Callable[[Record], T], member_id: str) -> T | None:
-    record = host.records.get(f"member/{member_id}/{facts.HOST_FACT_NAME}")
+    record = read_host_fact(host.records, bytes.fromhex(member_id), facts.HOST_FACT_NAME)
     with suppress(InputError):
         return read(record) if record is not None and record.body is not None else None
     return None

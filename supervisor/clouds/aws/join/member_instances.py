@@ -27,8 +27,8 @@ from supervisor.clouds.aws.join.core.instances import (
 from supervisor.clouds.aws.join.core.polling import compute_poll_interval_s
 from supervisor.gossip.discovery.source import BACKOFF, ErrorReporter, LogCallback, truncate
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.cloud import RingOfInstances
+from supervisor.model.groups.fact_view import read_host_fact
 
 FILTER_MAX: Final = 200  # AWS's limit on the number of values in one filter.
 
@@ -182,7 +182,7 @@ class InstanceTracker:
         return {member: instance for member, instance in instances.items() if instance is not None}
 
     def _get_member_instance(self, member: MemberId) -> MemberInstance | None:
-        record = self._ring.records.get(f"{fact_prefix(member)}{FACT}")
+        record = read_host_fact(self._ring.records, member, FACT)
         if record is None or record.body is None:
             return None
         return decode_record(record.body)

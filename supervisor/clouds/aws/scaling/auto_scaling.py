@@ -57,6 +57,7 @@ from supervisor.model.cloud import InstanceLifecycle
 from supervisor.model.groups import at_risk
 from supervisor.model.groups.at_risk import encode_risk_fact
 from supervisor.model.storage.announced_services import read_announced_services
+from supervisor.ring import permits
 
 if TYPE_CHECKING:
     from supervisor.base.journal.writer import Level
@@ -376,7 +377,9 @@ class AutoScaling(InstanceLifecycle):
         ]
         missing = read_announced_services(self._host.root.sup) - services.keys()
         return dict.fromkeys(missing, False) | {
-            service.name: service.serving and not service.registration.wait_reason
+            service.name: service.serving
+            and not service.registration.wait_reason
+            and not permits.lacks_permit(self._host.ring, str(service.spec.service_group))
             for service in expected
         }
 

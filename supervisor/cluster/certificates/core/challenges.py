@@ -13,16 +13,16 @@ from typing import Final
 from steadlib.errors import InputError
 from steadlib.limits import RING_FACT_MAX
 from steadlib.wire import decode_map
-from supervisor.cluster.certificates.core.documents import RecordReader
-from supervisor.gossip.record_types import fact_prefix
+from supervisor.gossip.records.records import Records
 from supervisor.model.groups.census import GroupMember
+from supervisor.model.groups.fact_view import read_group_fact
 
 FACT: Final = "certificates"
 
 
-def responds_to(records: RecordReader, member: GroupMember, tokens: Collection[str]) -> bool:
+def responds_to(records: Records, member: GroupMember, tokens: Collection[str]) -> bool:
     """Return whether a member's host has published all of these tokens."""
-    record = records.get(f"{fact_prefix(bytes.fromhex(member.sys.member_id))}{FACT}")
+    record = read_group_fact(records, bytes.fromhex(member.sys.member_id), FACT, str(member.group))
     if record is None or record.body is None:
         return False
     try:

@@ -66,6 +66,9 @@ SHORT_REASON_MAX: Final = 40
 ABSENT: Final = "absent"
 # The member was skipped while reachable. It keeps serving and is updated separately.
 SKIPPED: Final = "skipped"
+# The outcome of a host that has the service, but was never in the roster.
+LEFT_OUT: Final = "left out"
+LEFT_OUT_MAX: Final = 64  # The number of such hosts that a document names, in at most 8 KiB.
 
 
 class Mode(StrEnum):
@@ -156,6 +159,7 @@ class Rollout:
     quarantine: tuple[QuarantinedRelease, ...] = ()
     result: Result = Result.OPEN
     outcomes: tuple[RolloutOutcome, ...] = ()
+    left_out: tuple[RolloutOutcome, ...] = ()  # It is stored only if the result is DONE.
     author: str = ""  # The user or program that proposed the rollout.
     proposal_reason: str = ""
     proposed_at: float = 0.0
@@ -204,6 +208,10 @@ class Rollout:
     def size(self) -> int:
         """The number of members, including those that were skipped."""
         return len(self.roster) + len(self.skipped)
+
+    @property
+    def all_outcomes(self) -> tuple[RolloutOutcome, ...]:
+        return (*self.outcomes, *self.skipped, *self.left_out)
 
     def position_of(self, member: MemberId) -> int | None:
         if not self._positions:
@@ -311,7 +319,17 @@ class Rollout:
         by_command = [index for index, entry in enumerate(self.quarantine) if entry.by_command]
         if by_command:
             encoded["by_command"] = by_command
-        return encode(encoded) if self.size <= ROLLOUT_LEGACY_MEMBERS_MAX else pack(encoded)
+        return self._serialize(encoded)
+
+    def _serialize(self, encoded: dict[str, Any]) -> bytes:
+        serialize = encode if self.size <= ROLLOUT_LEGACY_MEMBERS_MAX else pack
+        left_out = self.left_out[:LEFT_OUT_MAX] if self.result is Result.DONE else ()
+        while left_out:  # Hosts outside the rollout must not make it too large to be closed.
+            body = serialize(encoded | {"left_out": _encode_outcomes(left_out)})
+            if len(body) <= RING_CONFIG_MAX:
+                return body
+            left_out = left_out[: len(left_out) // 2]
+        return serialize(encoded)
 
     # Building the next revision
 
@@ -428,6 +446,7 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         ),
         result=Result.FAILED if result is Result.ROLLED_BACK and base_never_served else result,
         outcomes=_parse_outcomes(fields.get("outcomes"), subject),
+        left_out=_parse_outcomes(fields.get("left_out", []), subject),
         author=one_line(texts["by"], GROUP_AUTHOR_MAX),
         proposal_reason=legacy_text.decode_rollout_reason(
             one_line(texts["why"], ROLLOUT_REASON_MAX)
@@ -487,7 +506,7 @@ def _encode_outcomes(outcomes: tuple[RolloutOutcome, ...]) -> list[list[Any]]:
     full_reasons_left = ROLLOUT_REASONS_KEPT
     for outcome in outcomes:
         is_failed = outcome.step in (RolloutStep.FAILED, RolloutStep.FAILED_AFTERWARDS)
-        is_skipped = outcome.step in (SKIPPED, ABSENT)
+        is_skipped = outcome.step in (SKIPPED, ABSENT, LEFT_OUT)
         # A member that reverted or withdrew keeps its reason only if no reason is stored yet.
         is_first_reason = full_reasons_left == ROLLOUT_REASONS_KEPT
         has_given_up = outcome.step in (RolloutStep.REVERTED, RolloutStep.WITHDRAWN)

@@ -45,7 +45,7 @@ class RosterObserver:
         self._version_of = version_of
         self._member_ids = {
             *(entry.id for entry in rollout.roster),
-            *(outcome.id for outcome in rollout.skipped),
+            *(outcome.id for outcome in (*rollout.skipped, *rollout.left_out)),
         }
         self._record_changes = ChangeReader[str]()
         self._member_changes = ChangeReader[MemberId]()

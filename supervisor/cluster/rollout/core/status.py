@@ -17,6 +17,7 @@ from msgspec import structs
 
 from steadlib.cli.duration import describe_duration
 from supervisor.base.control.progress import RolloutEvent, TrafficSummary
+from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout.core.decide import (
     MemberInputs,
     describe_capacity_shortage,
@@ -212,16 +213,25 @@ def _describe_result(rollout: Rollout) -> str:
         for skipped in rollout.skipped[:EXAMPLES_MAX]
     ]
     left_out = [outcome for outcome in rollout.outcomes if outcome.step == RolloutStep.WITHDRAWN]
+    left_out += [*rollout.skipped[EXAMPLES_MAX:], *rollout.left_out]
     if left_out and rollout.result is Result.DONE:
-        entries = [
-            f"{host.name} ({host.reason})" if host.reason else host.name for host in left_out
-        ]
-        parts.append(f"left out {_abbreviate_names(entries)}")
+        parts.append(_describe_left_out(left_out))
     if rollout.result is Result.ABORTED:
         parts.insert(0, rollout.command_reason)
     if rollout.result is Result.FAILED:
         parts.insert(0, NOT_ROLLED_BACK)
     return "; ".join(filter(None, parts))
+
+
+def _describe_left_out(outcomes: Iterable[RolloutOutcome]) -> str:
+    names_by_reason: dict[str, list[str]] = {}
+    for outcome in outcomes:
+        names_by_reason.setdefault(outcome.reason, []).append(outcome.name)
+    entries = [
+        f"{summarize_names(names)} ({reason})" if reason else summarize_names(names)
+        for reason, names in names_by_reason.items()
+    ]
+    return f"left out {_abbreviate_names(entries)}"
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:
@@ -264,7 +274,7 @@ def _assess_progress(progress: RolloutProgress) -> tuple[RolloutState, str, str]
         if progress.step(entry) is RolloutStep.PREPARED:
             reason, host = _explain_prepared_member(progress, position, entry)
             return RolloutState.ROLLING, f"{entry.name} is waiting: {reason}", host
-    reason = "all members have been updated" if rollout.roster else "waiting for a host to join"
+    reason = "the rollout is finishing" if rollout.roster else "waiting for a host to join"
     return RolloutState.ROLLING, reason, ""
 
 
@@ -335,7 +345,7 @@ def build_member_rows(rollout: Rollout, view: View) -> list[MemberProgress]:
             reason=outcome.reason,
             health=view.health.get(outcome.id),
         )
-        for outcome in rollout.skipped
+        for outcome in (*rollout.skipped, *rollout.left_out)
     ]
     return roster_rows + skipped_rows
 
@@ -467,9 +477,7 @@ def build_history(
         else:
             result = "open"
         reason = rollout.command_reason if rollout.open else _describe_result(rollout)
-        hosts = summarize_steps(
-            [(outcome.name, outcome.step) for outcome in (*rollout.outcomes, *rollout.skipped)]
-        )
+        hosts = summarize_steps([(outcome.name, outcome.step) for outcome in rollout.all_outcomes])
         if result == Result.SUPERSEDED:
             reason = f"by the rollout of {entries[-1].to}"
             hosts = replaced_steps
@@ -491,7 +499,7 @@ def build_history(
                 members=hosts,
                 hosts=[
                     HostOutcome(host=outcome.name, step=outcome.step, reason=outcome.reason)
-                    for outcome in (*rollout.outcomes, *rollout.skipped)
+                    for outcome in rollout.all_outcomes
                 ],
             )
         )

@@ -31,8 +31,8 @@ from steadlib.wire import decode_map, encode
 from supervisor.base.text import coerce_timestamp
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
+from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.monitoring.notifications.core.events import ONCE_PER_ROLLOUT, Event, EventKind
 
 # The number of sent events that a host publishes, at 20 bytes each. This is enough for the loss of
@@ -117,7 +117,7 @@ def collect_sender_reports(
         is_reachable = member.health <= MemberHealth.SUSPECT
         if is_reachable is not reachable:
             continue
-        record = records.get(f"{fact_prefix(member.id)}{name}")
+        record = read_host_fact(records, member.id, name)
         if record is None or record.body is None:
             continue
         report = SenderReport.parse(record.body)

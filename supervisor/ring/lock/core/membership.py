@@ -15,7 +15,7 @@ from hart.toml import loads
 from steadlib.errors import InputError
 from steadlib.limits import GROUP_CONFIG_MAX
 from supervisor.gossip.keys.identity import member_id
-from supervisor.gossip.messages import Record
+from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.record_types import fact_prefix, is_group_name
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups import config, facts, jobs
@@ -112,12 +112,21 @@ def iter_service_facts(records: Records, group: str = "") -> Iterator[tuple[Reco
                     yield fact, member
 
 
+def claims_group(records: Records, member: MemberId, group: str) -> bool:
+    """Return whether a member says that it has loaded a group's service, running or not."""
+    service = records.get(f"{fact_prefix(member)}{facts.SERVICE_FACT_PREFIX}{group}")
+    if service is not None and service.body is not None:
+        return True
+    idle = records.get(f"{fact_prefix(member)}{IDLE_FACT}")
+    return idle is not None and group.encode() in (idle.body or b"").split()
+
+
 def list_claimed_groups(records: Records) -> set[tuple[bytes, str]]:
     """Return the public key and the group of each service and job that a member has published."""
     claimed = {(fact.author, str(member.group)) for fact, member in iter_service_facts(records)}
     for member in records.find_members_with_fact(jobs.JOBS):
-        public_key = records.facts_of(member)[0].author
-        claimed |= {(public_key, str(job.group)) for job in jobs.read_host_jobs(records, member)}
+        if (fact := records.get(f"{fact_prefix(member)}{jobs.JOBS}")) is not None:
+            claimed |= {(fact.author, str(job.group)) for job in jobs.parse_fact(fact)}
     for member in records.find_members_with_fact(IDLE_FACT):
         if (fact := records.get(f"{fact_prefix(member)}{IDLE_FACT}")) is not None:
             groups = (fact.body or b"").decode(errors="replace").split()

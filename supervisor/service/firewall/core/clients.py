@@ -6,8 +6,8 @@ for the next run. A host without such clients does not publish this fact.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache
+from collections.abc import Iterable, Iterator
+from functools import lru_cache, partial
 from typing import Final
 
 import msgspec
@@ -16,9 +16,9 @@ from steadlib.errors import InputError
 from steadlib.limits import RING_FACT_MAX
 from steadlib.wire import decode, encode
 from supervisor.gossip.messages import MemberHealth, Record
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups.census_cache import HealthLookup
+from supervisor.model.groups.fact_view import read_group_rows
 from supervisor.service.firewall.core.peers import Peer, list_addresses
 from supervisor.service.firewall.core.ports import LocalService
 
@@ -50,20 +50,13 @@ def encode_clients(services: Iterable[LocalService], addresses: tuple[str, ...])
     return body
 
 
-def read_clients(
-    records: Records,
-    own_id: str,
-    get_health: HealthLookup,
-    may_run: Callable[[bytes, str], bool] | None = None,
-) -> Iterator[Peer]:
-    """Yield the clients on other hosts. In a locked ring, `may_run` checks a host's permit."""
+def read_clients(records: Records, own_id: str, get_health: HealthLookup) -> Iterator[Peer]:
+    """Yield the clients on other hosts."""
     for member in sorted(records.find_members_with_fact(CLIENTS_FACT)):
         if member.hex() == own_id or get_health(member) in (None, MemberHealth.DEPARTED):
             continue
-        if (record := records.get(fact_prefix(member) + CLIENTS_FACT)) is not None:
-            for peer in _parse_clients(record, member.hex()):
-                if may_run is None or may_run(record.author, peer.group):
-                    yield peer
+        parse = partial(_parse_clients, member_id=member.hex())
+        yield from read_group_rows(records, member, CLIENTS_FACT, parse)
 
 
 @lru_cache(maxsize=FACTS_CACHED)

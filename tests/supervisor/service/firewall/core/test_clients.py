@@ -1,6 +1,7 @@
 """The fact that lists a host's clients of isolated services."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -16,7 +17,9 @@ BODY = encode_clients([APP], ("10.0.0.2",))
 
 def read(body=BODY, author=PEER, health=MemberHealth.ALIVE, may_run=None):
     records = records_with([fact(author, CLIENTS_FACT, body)])
-    return list(read_clients(records, ME.id.hex(), lambda _: health, may_run))
+    if may_run is not None:
+        records.set_guard(SimpleNamespace(is_locked=True, may_run=may_run))
+    return list(read_clients(records, ME.id.hex(), lambda _: health))
 
 
 @pytest.mark.parametrize("health", [MemberHealth.ALIVE, MemberHealth.DEAD])

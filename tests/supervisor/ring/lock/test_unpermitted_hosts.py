@@ -1,0 +1,190 @@
+"""A host without a permit stays out of service, cannot disturb a group, and is never hidden."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from supervisor.cluster.rollout import proposer
+from supervisor.model.groups import release_hooks
+from supervisor.model.groups.release_hooks import HookReport, HookState
+from supervisor.model.spec.spec import ServiceGroup
+from supervisor.monitoring.core.document_entries import build_rollout_entries
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_aws import SECRET_RULES
+from tests.sim.test_concurrent_changes import GROUP, run, set_password, start_web
+from tests.supervisor.ring.lock.keys import People
+
+pytestmark = pytest.mark.simulation
+WEB = ServiceGroup.parse(GROUP)
+
+
+@pytest.fixture
+def people(tmp_path, monkeypatch):
+    return People(tmp_path / "people", monkeypatch)
+
+
+@pytest.fixture
+def fleet(tmp_path, people):
+    with simulated_fleet(tmp_path) as fleet:
+        yield fleet
+
+
+def lock(host, people):
+    """Lock the ring so that only permitted hosts may run the group."""
+    host.wait(2)
+    run(host, "ring", "lock", people.write_file("ann", extra="permitted-hosts *"))
+    host.wait(2)
+
+
+def test_a_release_hook_does_not_wait_for_a_host_without_a_permit(fleet, people, monkeypatch):
+    a, _ = start_web(fleet, "rolling")
+    outsider = fleet.add_host(load=False)
+    lock(a, people)
+    report = {
+        release_hooks.RELEASE_HOOKS: release_hooks.write({GROUP: HookReport(HookState.RUNNING)})
+    }
+    get_facts = outsider.inside.ring._get_facts
+    monkeypatch.setattr(outsider.inside.ring, "_get_facts", lambda: get_facts() | report)
+    fleet.publish("t/blog/1")
+    run(outsider, "svc", "load", "t/blog")
+    fleet.until("it has reported", lambda: a.inside.records.find_members_with_fact(*report))
+    release = fleet.publish("t/web/2", {"hooks/release": "#!/bin/sh\nexit 0\n"})
+    fleet.until("it is rolled out", lambda: a.serves(release=release))
+
+
+def load_unsigned(host, people, *options):
+    people.log_in("nobody")
+    run(host, "svc", "load", "t/web", "--no-wait", *options)
+    people.log_in("ann")
+
+
+def add_serving_outsider(fleet, people, *options):
+    """Add a host that starts the service before it can learn of the lock."""
+    host = fleet._create_host({"auto_scaling": False})
+    fleet.isolate(host)
+    host.power_on()
+    fleet.until("it is up", lambda: host.is_up)
+    load_unsigned(host, people, *options)
+    fleet.until("it serves", host.serves)
+    fleet.heal()
+    fleet.until("it is locked", lambda: host.inside.ring.lock.is_locked)
+    fleet.wait(30)
+    return host
+
+
+def read_steps(host):
+    status = json.loads(run(host, "rollout", "status", GROUP, "--json"))
+    return status["result"], {row["host"]: row["step"] for row in status["rows"]}
+
+
+def test_a_new_host_enters_service_only_with_a_permit(fleet, people):
+    a, _ = start_web(fleet, "rolling")
+    lock(a, people)
+    late = fleet.add_host(load=False)
+    load_unsigned(late, people, "--strategy", "rolling")
+    fleet.wait(120)
+    instance = fleet.aws.instances[late.name]
+    assert (late.process(), instance.lifecycle_state) == (None, "Pending:Wait")
+    assert f"stead --on h3 ring permit {GROUP}" in late.row("web")["because"]
+    run(a, "config", "apply", GROUP, "word=new")
+    assert read_steps(a) == ("done", {"h1": "done", "h2": "done", "h3": "left out"})
+    run(late, "ring", "permit", GROUP)
+    assert fleet.wait_for(lambda: late.serves(word="new"), 5)
+    fleet.until("it is in service", lambda: instance.lifecycle_state == "InService")
+
+
+def test_rules_admit_the_first_hosts_of_a_group(fleet, people, tmp_path):
+    """This is how a stack joins a locked ring by its fingerprint."""
+    fleet.publish("t/web/1")
+    admin = fleet.add_host(load=False)
+    lock(admin, people)
+    first = fleet.add_host(load=False)
+    load_unsigned(first, people, "--strategy", "rolling")
+    (tmp_path / "rules").write_text(SECRET_RULES)
+    run(admin, "config", "secret-readers", GROUP, "--rules", str(tmp_path / "rules"))
+    fleet.until("it is a member", lambda: admin.inside.census.serving_members(GROUP))
+
+
+def test_serving_hosts_without_permits_keep_serving_and_never_restart_together(fleet, people):
+    fleet.publish("t/web/1")
+    admin = fleet.add_host(load=False)
+    lock(admin, people)
+    set_password(admin, "old", "--for", "h1")
+    hosts = [add_serving_outsider(fleet, people, "--strategy", "rolling") for _ in range(2)]
+    run(admin, "config", "secret-readers", GROUP, "--add", "h2", "--add", "h3")
+    for host in hosts:
+        host.restart()
+    fleet.until("both serve", lambda: all(host.serves(password="old") for host in hosts))
+    fleet.wait(60)
+    result = admin.stead("config", "apply", "--secret", GROUP, "password", stdin="new")
+    assert "h2, h3" in result.stderr
+    fleet.wait(120)
+    assert all(host.serves(password="old") for host in hosts)
+    for host in hosts:
+        run(host, "ring", "permit", GROUP)
+    fleet.until("both restart", lambda: all(host.serves(password="new") for host in hosts))
+    first, second = sorted(host.process().started_at for host in hosts)
+    assert second - first >= hosts[0].inside.services["web"].spec.policy.min_healthy_s
+
+
+@pytest.mark.parametrize("step", ["left out", "skipped"])
+def test_a_rollout_finishes_without_an_unpermitted_host_and_names_it(
+    fleet, people, monkeypatch, step
+):
+    a, _ = start_web(fleet, "rolling")
+    lock(a, people)
+    outsider = add_serving_outsider(fleet, people, "--strategy", "rolling")
+    if step == "skipped":  # An older version puts its own host in the roster.
+        older = SimpleNamespace(lacks_permit=lambda *_: False, name_unpermitted=lambda *_: ())
+        monkeypatch.setattr(proposer, "permits", older)
+    result = outsider.stead("config", "apply", GROUP, "word=new")
+    assert result.returncode == 0
+    assert any("h3" in line for line in result.stderr.splitlines() if line.startswith("warning"))
+    fleet.wait(30)
+    assert read_steps(a) == ("done", {"h1": "done", "h2": "done", "h3": step})
+    assert "h3" in list(build_rollout_entries(a.inside.rollouts.get_rollout(WEB)))[-1].text
+    assert outsider.serves()
+    assert not outsider.serves(word="new")
+    run(outsider, "ring", "permit", GROUP)
+    fleet.until_serving(word="new")
+
+
+def test_a_rollout_in_an_unlocked_ring_names_stopped_members_but_no_former_ones(fleet):
+    a, b, c, d = start_web(fleet, "rolling", 4)
+    run(b, "svc", "stop", "web")
+    c.shut_down()
+    fleet.remove_host(d)
+    fleet.wait(10)
+    run(a, "config", "apply", GROUP, "word=new")
+    assert read_steps(a) == ("done", {"h1": "done", "h2": "left out", "h3": "left out"})
+
+
+def test_an_elector_without_a_permit_votes_but_does_not_lead(fleet, people):
+    fleet.publish("t/web/1")
+    a, b, c = fleet.add_hosts(3)
+    lock(a, people)
+    run(a, "lease", "electorate", GROUP, "h1", "h2", "h3")
+    for host in (b, c):
+        load_unsigned(host, people, "--topology", "leader")
+    fleet.wait(60)
+    assert a.inside.leases.leader(WEB) is None
+    run(a, "svc", "load", "t/web", "--topology", "leader")
+    fleet.until("h1 leads", lambda: a.inside.leases.token(WEB) and a.serves())
+
+
+def test_a_restore_tells_a_missing_permit_from_a_missing_secret(fleet, people, tmp_path):
+    (first,) = start_web(fleet, count=1)
+    run(first, "certificate", "authority", GROUP, "internal", "--for", "h1")
+    lock(first, people)
+    fleet.wait(60)
+    path = str(tmp_path / "saved")
+    run(first, "ring", "snapshot", "save", path)
+    fleet.lose_host(first)
+    new = fleet.add_host(load=False)
+    result = new.stead("ring", "snapshot", "restore", path, "--force", "--json")
+    reply = json.loads(result.stdout)
+    assert reply["unpermitted_secrets"] == reply["missing_secrets"] != []
+    assert f"stead ring permit {GROUP}" in result.stderr
+    run(new, "ring", "permit", GROUP)
+    run(new, "ring", "snapshot", "restore", path, "--force")

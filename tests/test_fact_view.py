@@ -1,0 +1,44 @@
+"""Code reads the members' facts only through supervisor/model/groups/fact_view.py."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from supervisor.model.groups.fact_view import read_host_fact
+from supervisor.model.groups.release_hooks import RELEASE_HOOKS
+from tests.supervisor.ring_records import PEER, records_with
+
+SOURCE = Path(__file__).parent.parent / "supervisor"
+# The ways to get at an unfiltered fact, or to check a permit separately.
+RAW_ACCESS = re.compile(
+    r'fact_prefix|fact_key\(|"member/|facts_of\(|iter_all\(|\.keys\(""\)|iter_service_facts|\.may_run\('
+)
+# Replication and the lock itself must see the claims of hosts without a permit.
+EXEMPT_DIRECTORIES = ("gossip/", "ring/lock/", "api/lock/")
+EXEMPT_FILES = {
+    "model/groups/fact_view.py",
+    "model/groups/census_cache.py",  # It passes each service fact to `Membership.screen`.
+    "model/groups/facts.py",  # It parses keys, and has no access to the records.
+    "ring/member.py",  # It keeps facts off the disk.
+    "ring/permit_secret.py",  # It gives out permits.
+    "ring/permits.py",  # It names the hosts without a permit.
+    "ring/status.py",  # It lists the raw records for an operator.
+}
+
+
+def test_no_other_module_reads_facts_past_the_view():
+    names = (path.relative_to(SOURCE).as_posix() for path in SOURCE.rglob("*.py"))
+    readers = {
+        name
+        for name in names
+        if not name.startswith(EXEMPT_DIRECTORIES)
+        and RAW_ACCESS.search((SOURCE / name).read_text())
+    }
+    assert readers == EXEMPT_FILES
+
+
+@pytest.mark.parametrize("name", [RELEASE_HOOKS, "change/web.default", "a-new-fact"])
+def test_a_fact_needs_a_permit_unless_it_is_declared_to_need_none(name):
+    with pytest.raises(AssertionError):
+        read_host_fact(records_with([]), PEER.id, name)
