@@ -39,6 +39,7 @@ from steadlib.text import decode_text
 from supervisor.cli.host_plan import DesiredHost, parse
 from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION, option_spec, with_options
 from supervisor.clouds.aws.permissions import load_permissions
+from supervisor.model.lock.operator_list import matches_any
 from supervisor.model.lock.operators_file import FILE_MAX, OPEN_GROUPS_KEYWORD, parse_operators
 
 TEMPLATE_OPTIONS: Final = {
@@ -538,7 +539,7 @@ def build_fleet(
 def render_operators(path: str, fleet: Fleet, desired: DesiredHost) -> str:
     """Return the operators file for the hosts, or raise UsageError if they could not start."""
     text = read_argument_text(path, limit=FILE_MAX)
-    parse_operators(text, path)
+    operators = parse_operators(text, path)
     if desired.config or desired.entries:
         raise UsageError(
             "--operators",
@@ -548,8 +549,19 @@ def render_operators(path: str, fleet: Fleet, desired: DesiredHost) -> str:
     lines = text.splitlines()
     # The first hosts of a new ring have nobody who could permit them.
     groups = sorted(str(spec.service_group) for spec in desired.services.values())
-    if groups and not fleet.fingerprint:
-        lines.append(f"{OPEN_GROUPS_KEYWORD} {' '.join(groups)}")
+    closed = [
+        group
+        for group in groups
+        if fleet.fingerprint or matches_any(group, operators.closed_groups or ())
+    ]
+    if opened := [group for group in groups if group not in closed]:
+        lines.append(f"{OPEN_GROUPS_KEYWORD} {' '.join(opened)}")
+    for group in closed:
+        if not matches_any(group, operators.open_groups):
+            warn(
+                f"new hosts enter service only if the reader rules of {group} name their role; "
+                f"next: stead config secret-readers {group} --rules FILE"
+            )
     return "".join(f"{line}\n" for line in lines)
 
 

@@ -108,6 +108,19 @@ def test_one_option_locks_the_ring_and_lets_the_first_hosts_run_their_services(t
     assert template(*options).returncode == 2
 
 
+@pytest.mark.parametrize(
+    ("line", "options"), [("permitted-hosts web.*", ()), ("", ("--ring-fingerprint", "0" * 32))]
+)
+def test_the_hosts_of_a_closed_group_can_get_permits_from_rules(tmp_path, line, options):
+    operators, file = tmp_path / "operators", tmp_path / "host.toml"
+    operators.write_text(f"{write_key(tmp_path, 'ann')}\n{line}\n")
+    file.write_text('[service.web]\nident = "acme/web"\n')
+    done = template("--file", str(file), "--operators", str(operators), *options)
+    assert "--aws-identity" in done.stdout
+    assert "any-host" not in done.stdout
+    assert "stead config secret-readers web.default --rules" in done.stderr
+
+
 def test_wrong_options_name_what_to_do():
     done = template("--vpc", "vpc-1")
     assert (done.returncode, "must be used together with --subnet" in done.stderr) == (2, True)
