@@ -65,6 +65,7 @@ async def granting_permits(host: Host, say: ProgressCallback) -> AsyncIterator[N
     previous, loaded_before = prover.permits, describe_loaded_groups(host).groups
     prover.store_permits({**previous, **granted})  # The service needs its permit to start.
     host.ring.publish()
+    host.sync.notify_services_soon()
     has_succeeded = False
     try:
         yield

@@ -51,6 +51,15 @@ def list_versions(host: FleetHost, name: str = "web") -> list[int]:
     return sorted(int(path.name) for path in (host.root.pkgs / "t" / name).glob("*"))
 
 
+def test_why_does_not_take_the_cleanup_for_an_unloaded_service(fleet: Fleet) -> None:
+    host = launch(fleet)
+    update(fleet, 2, 5)
+    assert "removed" in host.stead("why", "cleanup").stdout
+    assert "now:" not in host.stead("why", "cleanup").stdout
+    host.stead("svc", "unload", "web")
+    assert "now:" in host.stead("why", "web").stdout
+
+
 @pytest.mark.timeout(600)
 def test_100_rollouts_use_bounded_space_and_roll_back_without_the_depot(fleet: Fleet) -> None:
     host = launch(fleet, "rolling")

@@ -15,6 +15,7 @@ from supervisor.clouds.aws.scaling.core.notices import (
     TARGET_STATE_PATH,
 )
 from supervisor.model.storage.announced_services import announce
+from supervisor.ring import permits
 
 HOOKS = [
     {
@@ -36,7 +37,7 @@ def service(name):
     registration = SimpleNamespace(wait_reason="")
     return SimpleNamespace(
         name=name,
-        spec=SimpleNamespace(should_run=True),
+        spec=SimpleNamespace(should_run=True, service_group=f"{name}.default"),
         is_unloading=False,
         job=None,
         serving=True,
@@ -55,7 +56,8 @@ class Host:
             refused,
         )
         self.aws = SimpleNamespace(metadata=self, call=self.call)
-        self.ring, self.services = SimpleNamespace(depart=self.depart), {}
+        self.ring = SimpleNamespace(depart=self.depart, lock=SimpleNamespace(is_locked=False))
+        self.services = {}
         self.sync = SimpleNamespace(
             publish=lambda: self.done.append(f"publish {', '.join(self.scaling.facts())}")
         )
@@ -131,6 +133,16 @@ def test_a_spot_instance_that_is_only_stopped_stays_a_member():
     assert host.end() == [
         "stop: EC2 will interrupt this Spot Instance at 2026-01-01T00:00:00Z: stop"
     ]
+
+
+def test_a_service_that_started_before_its_host_knew_of_the_lock_is_not_ready(
+    tmp_path, monkeypatch
+):
+    host = Host()
+    host.root = SimpleNamespace(sup=tmp_path)
+    host.services = {name: service(name) for name in ("web", "agent")}
+    monkeypatch.setattr(permits, "lacks_permit", lambda _, group: group == "web.default")
+    assert host.scaling.get_readiness_by_service() == {"web": False, "agent": True}
 
 
 def test_services_that_are_still_being_loaded_are_not_ready(tmp_path):
