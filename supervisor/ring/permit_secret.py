@@ -7,6 +7,7 @@ from collections.abc import Collection
 
 from steadlib.errors import DeniedError, TrustError
 from supervisor.base import clock
+from supervisor.base.text import summarize_names
 from supervisor.model.lock.operators_file import OPEN_GROUPS_KEYWORD
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import get_removed_readers
@@ -20,6 +21,11 @@ from supervisor.ring.member import Ring
 def has_rules(ring: Ring, group: str) -> bool:
     record = ring.records.get(rules_key(group))
     return record is not None and record.body is not None
+
+
+def name_hosts(ring: Ring, public_keys: Collection[bytes]) -> str:
+    members = (member for member in ring.members if member.announcement.public_key in public_keys)
+    return summarize_names(sorted(member.display_name for member in members))
 
 
 def build_permit_secret(ring: Ring, group: str) -> sealed.SealedSecret | None:
@@ -76,7 +82,7 @@ def require_admission_kept(
     if sealed.get_stored_secret(records, group, PERMIT_SECRET) is None:
         return
     hosts = replacement_hosts.list_scaled_hosts(records, ring.lock.membership.may_run).get(
-        group, []
+        group, {}
     )
     admits_now = replacement_hosts.can_obtain_secret(hosts, has_rules=has_rules(ring, group))
     admits_without_rules = replacement_hosts.can_obtain_secret(hosts, has_rules=False)
@@ -85,4 +91,4 @@ def require_admission_kept(
             f'replace the rules instead, or first add "{OPEN_GROUPS_KEYWORD} {group}" to the '
             "operators file and run stead ring lock FILE"
         )
-        raise replacement_hosts.build_admission_error(group, remedy)
+        raise replacement_hosts.build_admission_error(group, name_hosts(ring, hosts), remedy)

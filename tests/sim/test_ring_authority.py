@@ -161,6 +161,16 @@ def test_a_group_that_is_stopped_during_the_lock_still_follows_its_channel(fleet
     fleet.until_serving(release=fleet.publish("t/web/3"))
 
 
+def test_one_host_does_not_end_the_approval_that_the_others_require(fleet, people):
+    a, b = start_web(fleet, "rolling")
+    lock(a, people)
+    assert get_authority(a).follows_channel
+    run(a, "svc", "load", "t/web", "--force", "--strategy", "rolling", "--approve")
+    fleet.wait(5)
+    run(b, "ring", "permit", GROUP)
+    assert get_authority(b).follows_channel is False
+
+
 def test_a_release_that_the_lock_holds_back_is_an_incident_with_a_remedy(fleet, people):
     (a,) = start_web(fleet, "rolling", 1)
     fleet.until_serving(release=fleet.publish("t/web/2"))

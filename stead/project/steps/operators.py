@@ -73,8 +73,11 @@ def require_key_for_group(status: LockStatus, group: str, subject: str) -> None:
 
 def list_warnings(hosts: Hosts) -> list[str]:
     wanted = hosts.project.operators
-    if wanted is None or (lock := read_lock(hosts)) is None or not list_changes(lock[0], wanted):
+    if wanted is None or (lock := read_lock(hosts)) is None:
         return []
+    with suppress(ConflictError):  # `stead up` explains why the setting cannot be applied.
+        if not list_changes(lock[0], wanted):
+            return []
     next_step = f"git pull, then {hosts.project.format_command('up')}"
     return [f"the ring's lock differs from the operators in {PROJECT_FILE}; next: {next_step}"]
 
@@ -87,6 +90,7 @@ def pin_on_new_hosts(hosts: Hosts, member: Host, new_hosts: list[Host]) -> None:
     status = member.send(GetLock())
     if status.locked and not list_changes(status, wanted):
         pin = replace(wanted, generation=max(0, status.generation - 1))  # This excludes old lists.
+        pin = replace(pin, open_groups=tuple(status.open_groups))
         for host in new_hosts:
             host.send(PinOperators(pin))
 

@@ -12,7 +12,6 @@ general rules in table.py apply.
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from typing import Final
 
 from steadlib.errors import FormatError, LimitError, SteadError, UnavailableError, UsageError
@@ -22,6 +21,7 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.api.lock import permits
 from supervisor.base import clock
+from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.gossip.discovery.names import resolve
 from supervisor.gossip.discovery.source import parse_peer
@@ -235,8 +235,10 @@ async def depart(host: Host, request: DepartRing, say: ProgressCallback) -> Memb
     )
     permits.announce_withdrawal(host, member.id, member.display_name, say)
     if member is ring.members.me:
-        with suppress(SteadError):  # A host can always leave, and cannot publish afterward.
+        try:  # A host can always leave, and cannot publish afterward.
             await permits.withdraw_permits(host, member.id)
+        except SteadError as error:
+            say(progress.warning(f"the host keeps its permits: {error}"))
         await _leave_ring(host, address, reason, say)
     else:
         await _remove_member(host, member, reason, say)

@@ -6,6 +6,7 @@ carry. The general rules in commands/table.py apply.
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from typing import Final
 
@@ -221,6 +222,9 @@ async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockSt
     documents = list_proposed_documents(host, operators) if operators.is_locked else []
     await ring.adopt(list_documents.build_list_record(operators))
     with reporting_published("the operator list has been published", say):
+        # The list takes effect with its last page, and must not do so without its revocations.
+        for record in reversed(documents):
+            await asyncio.to_thread(ring.store.write, record)
         for record in documents:
             await ring.adopt(record)
         if ring.lock.operators != operators:

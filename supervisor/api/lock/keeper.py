@@ -111,7 +111,8 @@ class LockKeeper(HostPart):
         if (hold_reason := lock_notices.explain_hold(ring)) != self._hold_reason:
             self._hold_reason = hold_reason
             host.sync.rerender_services()
-        await self._discard_replaced_shards()
+        if ring.lock.is_locked:
+            await self._discard_replaced_shards()
         if clock.now() >= self._prune_at:
             self._prune_at = math.inf
             await self._discard_invalid()
@@ -137,17 +138,15 @@ class LockKeeper(HostPart):
     async def _discard_replaced_shards(self) -> None:
         ring, records = self._host.ring, self._host.records
         keys = set(filter(tables.is_shard, records.document_keys("")))
-        changed_tables = {key.rpartition("/")[0] for key in keys - self._shard_keys}
-        for table_key in sorted(changed_tables):
-            for shard in tables.list_shards(records, table_key):
-                await asyncio.sleep(0)
-                replacement = tables.find_replacement(records, shard)
-                if replacement is None or not ring.lock.accepts(replacement):
-                    continue
-                # A crash or a full disk must not leave this host with neither of the two.
-                with suppress(StorageError):
-                    await asyncio.to_thread(ring.store.write, replacement)
-                    if records.get(shard.key) == shard:
+        for key in sorted(keys - self._shard_keys):
+            await asyncio.sleep(0)
+            if (new := records.get(key)) is None or not ring.lock.accepts(new):
+                continue
+            # A crash or a full disk must not leave this host with neither of two shards.
+            with suppress(StorageError):
+                await asyncio.to_thread(ring.store.write, new)
+                for shard in tables.list_shards(records, key.rpartition("/")[0]):
+                    if tables.replaces(new, shard):
                         records.discard(shard)
         self._shard_keys = keys
 

@@ -16,13 +16,12 @@ from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberId
 from supervisor.gossip.record_types import departed_key
 from supervisor.ring.lock.core.authority import list_recorded_groups, read_authority
+from supervisor.ring.lock.core.handover import list_update_settings
 from supervisor.ring.lock.core.loaded_groups import (
     LoadedGroups,
     Updates,
     decide_delegation,
-    read_loaded_groups,
 )
-from supervisor.ring.lock.core.membership import list_claimed_groups
 from supervisor.ring.lock.sessions import get_signer
 from supervisor.service.instance import Service
 
@@ -87,10 +86,14 @@ async def _record_permit(
 ) -> None:
     ring = host.ring
     stored = read_authority(ring.lock.trust, host.records, group)
-    follows_channel = decide_delegation([updates])
-    if updates is Updates.OPERATOR:  # One such host does not end the delegation of the others.
-        is_undecided = stored.follows_channel is None and not _may_others_follow(host, group)
-        follows_channel = False if is_undecided else None
+    settings = list_update_settings(ring.lock.trust, host.records).get(group, {})
+    follows_channel = decide_delegation(
+        {**settings, ring.identity.key.public_key: updates}.values()
+    )
+    # Only the spec that the operator has named can change a decision.
+    deciding_setting = Updates.CHANNEL if follows_channel else Updates.APPROVAL
+    if stored.follows_channel is not None and updates is not deciding_setting:
+        follows_channel = None
     changed = stored.change(
         add=[ring.identity.key.public_key],
         remove=list_departed_keys(host) - {ring.identity.key.public_key},
@@ -100,22 +103,14 @@ async def _record_permit(
     # The grant of an older client does not cover the table. The next operator list completes it.
     if changed == stored or ring.prover.find_signer(key) is None:
         return
-    if stored.follows_channel and not changed.follows_channel:
-        say(f"the hosts of {group} may no longer roll out releases without an operator")
+    if stored.follows_channel not in (None, changed.follows_channel):
+        verb = "may" if changed.follows_channel else "may no longer"
+        say(f"after its next signed rollout, {group} {verb} follow its channel without an operator")
     try:
         await ring.put(key, body, expect=None)
     except SteadError as error:
         message = f"this host may run {group}, but the ring has not stored the permit: {error}"
         say(progress.warning(f"{message}; next: stead ring permit {group}"))
-
-
-def _may_others_follow(host: Host, group: str) -> bool:
-    loaded = read_loaded_groups(host.records)
-    return any(
-        key not in loaded or loaded[key].groups.get(group) is Updates.CHANNEL
-        for key, name in list_claimed_groups(host.records)
-        if name == group and key != host.ring.identity.key.public_key
-    )
 
 
 def draft_withdrawals(host: Host, member: MemberId) -> dict[str, tuple[str, bytes]]:

@@ -55,12 +55,14 @@ def build_proposal(host: Host, wanted: OperatorList) -> Proposal:
     lock, proposal = host.ring.lock, Proposal(wanted)
     proposal.removals += _describe_removed_operators(lock.operators, wanted)
     _revoke_tokens(host, proposal)
-    _close_groups(host, proposal)
+    _describe_closed_groups(host, proposal)
+    _prepare_secrets(host, proposal)
     _check_admission(host, proposal)
     authorities = _store_authorities(host, proposal)
     carried = handover.list_carried(lock.trust, host.records, authorities)
     carried |= handover.list_new_digests(proposal.documents)
-    proposal.pages = list_documents.build_pages(carried, lock.read_inherited())
+    inherited = lock.read_inherited() - handover.list_recorded_digests(authorities.values())
+    proposal.pages = list_documents.build_pages(carried, inherited)
     return proposal
 
 
@@ -112,19 +114,32 @@ def _revoke_tokens(host: Host, proposal: Proposal) -> None:
         proposal.removals += [f"revoke the {token.description}" for token in ended]
         rows = {token.revocation_id: b"" for token in ended}
         proposal.add_document(host, *tables.add_rows(host.records, tables.REVOKED_KEY, rows))
-    unsigned = [token.description for token in valid if not token.issuer and token not in ended]
+    # Any member can rewrite the issuer of a join token, which has no user, when it records a use.
+    remaining = (token for token in valid if token not in ended)
+    unsigned = [token.description for token in remaining if not (token.issuer and token.user)]
     if unsigned and any(wanted.find_operator(entry.key) is None for entry in previous.operators):
         proposal.warnings.append(
-            f"it is not known who created the {summarize_names(unsigned)}; next: if a removed "
+            f"it is not certain who created the {', '.join(unsigned)}; next: if a removed "
             "operator has one, run stead sup token revoke ID or stead ring token revoke ID"
         )
 
 
-def _close_groups(host: Host, proposal: Proposal) -> None:
-    """Prepare the secrets that new hosts need once a group is no longer open."""
+def _describe_closed_groups(host: Host, proposal: Proposal) -> None:
     ring, open_groups = host.ring, proposal.wanted.open_groups
     closed = [name for name in ring.lock.operators.open_groups if name not in open_groups]
     proposal.removals += [f"close {name} to the hosts that do not run it now" for name in closed]
+    absent = ring.absent_members.by_id.values()
+    unseen = sorted(row.name for row in absent if not host.records.facts_of(row.id))
+    if unseen and (closed or not ring.lock.is_locked or ring.lock.needs_migration):
+        proposal.warnings.append(
+            f"the services of {summarize_names(unseen)} are unknown after a long absence; next: "
+            "if such a host returns, stead ring operators shows the permits that it lacks"
+        )
+
+
+def _prepare_secrets(host: Host, proposal: Proposal) -> None:
+    """Prepare the secrets that new hosts need once a group is no longer open."""
+    ring, open_groups = host.ring, proposal.wanted.open_groups
     secrets, unreadable = ({}, []) if ring.lock.is_locked else permit_secret.add_verifiers(ring)
     proposal.warnings += [
         f"an older version of Stead has stored secrets of {group}, which hosts cannot pass on to "
@@ -139,13 +154,6 @@ def _close_groups(host: Host, proposal: Proposal) -> None:
             secrets[sealed.record_key(group, PERMIT_SECRET)] = secret
     for key, secret in secrets.items():
         proposal.add_document(host, key, secret.encode_body())
-    absent = ring.absent_members.by_id.values()
-    unseen = sorted(row.name for row in absent if not host.records.facts_of(row.id))
-    if unseen and (closed or not ring.lock.is_locked or ring.lock.needs_migration):
-        proposal.warnings.append(
-            f"the services of {summarize_names(unseen)} are unknown after a long absence; next: "
-            "if such a host returns, stead ring operators shows the permits that it lacks"
-        )
 
 
 def _check_admission(host: Host, proposal: Proposal) -> None:
@@ -163,13 +171,15 @@ def _check_admission(host: Host, proposal: Proposal) -> None:
             has_secret and replacement_hosts.can_obtain_secret(hosts, has_rules=has_rules)
         ):
             continue
+        names = permit_secret.name_hosts(host.ring, hosts)
         use_rules = f"run stead config secret-readers {group} --rules FILE"
         remedy = "start its hosts with --aws-identity" if has_rules else use_rules
         if matches_any(group, lock.operators.open_groups):
-            raise replacement_hosts.build_admission_error(group, f"first {remedy}")
+            raise replacement_hosts.build_admission_error(group, names, f"first {remedy}")
         if is_first and not matches_any(group, wanted.closed_groups or ()):
             raise replacement_hosts.build_admission_error(
                 group,
+                names,
                 f'add the line "{OPEN_GROUPS_KEYWORD} {group}" to the operators; or add '
                 f'"{CLOSED_GROUPS_KEYWORD} {group}", lock the ring, and then {remedy}',
             )

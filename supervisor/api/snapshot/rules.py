@@ -157,7 +157,7 @@ def find_newer(snapshot: Snapshot, records: Records) -> list[Record]:
         for record in snapshot.records
         if (current := records.get(record.key)) is None
         or get_sort_key(record) > get_sort_key(current)
-        if tables.find_replacement(records, record) is None
+        if not any(tables.iter_replacements(records, record))
     ]
     # The lineage record comes first, and then the lock, on which the other records depend.
     # Rollouts, whose keys end in `/change`, come last, because they refer to configurations.

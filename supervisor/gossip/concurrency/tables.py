@@ -10,7 +10,7 @@ forget one that adds nothing to another. This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import Final
 
@@ -19,6 +19,7 @@ from steadlib.limits import RING_GENERATION_MAX
 from steadlib.messages import from_plain
 from steadlib.wire import encode
 from supervisor.gossip.concurrency.lineage import Counter, decode_fields
+from supervisor.gossip.keys.identity import PUBLIC_KEY_SIZE
 from supervisor.gossip.messages import SIGNATURE_SIZE, Record
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records
@@ -34,7 +35,7 @@ PERMITS: Final = "permits"
 CAPACITIES: Final = {"revoked": 3000, "deletions": 128, REMOVED_READERS: 1000, PERMITS: 2500}
 WITHDRAWN: Final = b"-"  # The data of a row that only cancels an earlier one.
 WITHDRAWN_MAX: Final = 256
-# A shard whose name has this prefix can only withdraw rows, so a grant for it can add none.
+# A shard whose name has this prefix can only withdraw hosts, so a grant for it permits nothing.
 WITHDRAWAL_PREFIX: Final = "withdrawn-"
 
 
@@ -65,8 +66,9 @@ def read_table(record: Record | None) -> Table:
         rows = from_plain(fields.get("rows"), dict[bytes, tuple[Counter, bytes]], thing="table")
     except InputError:
         return {}
-    is_withdrawal = record.key.rpartition("/")[2].startswith(WITHDRAWAL_PREFIX)
-    return select_withdrawn(rows) if is_withdrawal else rows
+    if not record.key.rpartition("/")[2].startswith(WITHDRAWAL_PREFIX):
+        return rows
+    return {key: row for key, row in select_withdrawn(rows).items() if len(key) == PUBLIC_KEY_SIZE}
 
 
 def select_withdrawn(table: Table) -> Table:
@@ -75,14 +77,13 @@ def select_withdrawn(table: Table) -> Table:
 
 def encode_table(key: str, *tables: Table) -> bytes:
     """Merge tables and encode the result. The same rows always give the same bytes."""
-    return encode({"rows": _evict_oldest(key, unite(tables))})
+    rows = unite(tables)
+    kept = _list_newest_first(rows)[: CAPACITIES[key.rpartition("/")[2]]]
+    return encode({"rows": {row_id: rows[row_id] for _, row_id in kept}})
 
 
-def _evict_oldest(key: str, table: Table) -> Table:
-    rows = dict(sorted(table.items(), key=lambda item: (item[1][0], item[0]), reverse=True))
-    for row_id in list(select_withdrawn(rows))[WITHDRAWN_MAX:]:
-        del rows[row_id]
-    return dict(list(rows.items())[: CAPACITIES[key.rpartition("/")[2]]])
+def _list_newest_first(table: Table) -> list[tuple[int, bytes]]:
+    return sorted(((sequence, row_id) for row_id, (sequence, _) in table.items()), reverse=True)
 
 
 def unite(tables: Iterable[Table]) -> Table:
@@ -102,7 +103,10 @@ def extend(table: Table, rows: Mapping[bytes, bytes]) -> Table:
 
 def build_shard(records: Records, key: str, table: Table, prefix: str = "") -> tuple[str, bytes]:
     """Return the key and the body of a new shard."""
-    body = encode_table(key, table)
+    expired = {row_id for _, row_id in _list_newest_first(select_withdrawn(table))[WITHDRAWN_MAX:]}
+    for stored in map(read_table, list_shards(records, key)):
+        expired -= stored.keys() - select_withdrawn(stored)  # These rows still need cancelling.
+    body = encode_table(key, {row_id: table[row_id] for row_id in table.keys() - expired})
     return f"{key}/{prefix}{hash16(records.writer_id, body).hex()[:16]}", body
 
 
@@ -114,19 +118,36 @@ def add_rows(records: Records, key: str, rows: Mapping[bytes, bytes]) -> tuple[s
     return key, encode_table(key, table)
 
 
-def find_replacement(records: Records, shard: Record) -> Record | None:
-    """Return a stored shard to which this one adds nothing, or None for any other record."""
-    if not records.is_locked or not is_shard(shard.key):
-        return None
-    key, rows = shard.key.rpartition("/")[0], read_table(shard)
-    for other in list_shards(records, key):
-        other_rows = read_table(other)
-        if rows == other_rows:
-            if other.key < shard.key:
-                return other
-        elif other.key != shard.key and _evict_oldest(key, unite([rows, other_rows])) == other_rows:
-            return other
-    return None
+def iter_replacements(records: Records, record: Record) -> Iterator[Record]:
+    """Yield the stored shards that replace a record, if it is a shard in a locked ring."""
+    if records.is_locked and is_shard(record.key):
+        shards = list_shards(records, record.key.rpartition("/")[0])
+        yield from (shard for shard in shards if replaces(shard, record))
+
+
+def replaces(shard: Record, other: Record) -> bool:
+    """Return whether another shard of the same table adds nothing. Their keys break a tie."""
+    if shard.key == other.key or not _contains(shard, other):
+        return False
+    return shard.key < other.key or not _contains(other, shard)
+
+
+def _contains(shard: Record, other: Record) -> bool:
+    """Return whether a shard has, has overwritten or would evict each of the other's rows."""
+    rows, capacity = read_table(shard), CAPACITIES[shard.key.split("/")[-2]]
+    oldest = _find_oldest_kept(rows, capacity)
+    oldest_withdrawn = max(oldest, _find_oldest_kept(select_withdrawn(rows), WITHDRAWN_MAX))
+    return all(
+        (sequence, data) <= rows[row_id]
+        if row_id in rows
+        else (sequence, row_id) < (oldest_withdrawn if data == WITHDRAWN else oldest)
+        for row_id, (sequence, data) in read_table(other).items()
+    )
+
+
+def _find_oldest_kept(rows: Table, capacity: int) -> tuple[int, bytes]:
+    """Return the sequence number and ID below which a full table evicts rows."""
+    return _list_newest_first(rows)[capacity - 1] if len(rows) >= capacity else (0, b"")
 
 
 def identify_revocation(key: str, element_id: object) -> bytes:

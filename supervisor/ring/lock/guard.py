@@ -81,7 +81,11 @@ class RingLock:
         return not self.is_locked or self.membership.may_run(public_key, group)
 
     def list_outranked(self, versions: Sequence[Record]) -> list[Record]:
-        replaced = [entry for entry in versions if tables.find_replacement(self._records, entry)]
+        replaced = [
+            entry
+            for entry in versions
+            if any(map(self.accepts, tables.iter_replacements(self._records, entry)))
+        ]
         return replaced or progress.list_outranked(versions)
 
     def confirm_termination(self, member: MemberId) -> None:

@@ -10,10 +10,12 @@ from msgspec.structs import replace
 from steadlib.errors import ConflictError, TrustError
 from supervisor.base import clock
 from supervisor.base.control.messages import Reply, Request
+from supervisor.gossip.records.digest import hash16
 from supervisor.model.lock.operator_list import OperatorList
 from supervisor.model.lock.operators_file import resolve_open_groups
 from supervisor.model.messages.lock import ApplyLock, DraftLock, LockDraft, LockStatus
 from supervisor.ring.lock.client import sign_list
+from supervisor.ring.lock.core.list_documents import SEPARATOR_PAGE
 
 ATTEMPTS: Final = 3  # The ring may change while the operator enters a passphrase.
 
@@ -35,9 +37,9 @@ def replace_operators(
         nonlocal reviewed
         draft = send(DraftLock(wanted))
         successor, keys = _build_successor(draft, wanted)
-        if draft.removals != reviewed:
-            review(draft.removals)
-            reviewed = draft.removals
+        if (effects := _describe_effects(draft, successor, wanted)) != reviewed:
+            review(effects)
+            reviewed = effects
         return send(ApplyLock(sign_list(successor, keys)))
 
     for _ in range(ATTEMPTS - 1):
@@ -47,6 +49,20 @@ def replace_operators(
             if not error.data.get("stale"):
                 raise
     return attempt()
+
+
+def _describe_effects(draft: LockDraft, successor: OperatorList, wanted: OperatorList) -> list[str]:
+    """Describe what a list takes away, and what it contains only because the host says so."""
+    effects = list(draft.removals)
+    if successor.is_locked:
+        inherited = (group for group in successor.open_groups if group not in wanted.open_groups)
+        effects += [f"keep {group} open to any host" for group in inherited]
+        if hash16(SEPARATOR_PAGE) not in successor.pages:
+            effects.append(
+                "revoke no tokens, and may drop the permits of hosts that are down, because this "
+                "host runs an older version of Stead"
+            )
+    return effects
 
 
 def _build_successor(draft: LockDraft, wanted: OperatorList) -> tuple[OperatorList, list[str]]:

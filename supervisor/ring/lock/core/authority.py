@@ -19,7 +19,7 @@ from supervisor.ring.lock.core.trust import Trust
 
 CHANNEL_ROW: Final = b"channel"
 GRANTED: Final = b"+"
-DENIED: Final = b"no"
+DENIED: Final = b"!"  # It loses a tie, so that no row can stop a group's updates for good.
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,8 +11,8 @@ from supervisor.model.lock.operator_list import matches_any
 from supervisor.model.lock.scopes import PERMIT_PREFIX, get_key_group
 from supervisor.ring.lock.core import list_documents, progress
 from supervisor.ring.lock.core.authority import Authority, list_recorded_groups, read_authority
-from supervisor.ring.lock.core.loaded_groups import decide_delegation, read_loaded_groups
-from supervisor.ring.lock.core.membership import Membership, list_claimed_groups
+from supervisor.ring.lock.core.loaded_groups import Updates, decide_delegation, read_loaded_groups
+from supervisor.ring.lock.core.membership import Membership, iter_service_facts, list_claimed_groups
 from supervisor.ring.lock.core.proofs import Intent, Proof, parse_canonical
 from supervisor.ring.lock.core.trust import Trust, build_permit, build_precedence
 
@@ -25,8 +25,7 @@ def complete_authorities(
     That is the stored authority, without the hosts that have left the ring. The members of a group
     that is being closed are added, and so is what older versions and pins have not stored.
     """
-    claims, loaded = list_claimed_groups(records), read_loaded_groups(records)
-    membership = Membership(trust, records)
+    claims = list_claimed_groups(records)
     permits = set(_list_presented_permits(trust, records))
     permits |= {
         (key, group)
@@ -34,22 +33,39 @@ def complete_authorities(
         if build_permit(group, key).digest in trust.carried
         or (trust.is_open(group) and not matches_any(group, open_groups))
     }
-    members = {claim for claim in claims if membership.may_run(*claim)}
+    updates = list_update_settings(trust, records)
     authorities = {}
-    for group in sorted(list_recorded_groups(records) | {group for _, group in permits | members}):
+    for group in sorted(
+        list_recorded_groups(records) | {group for _, group in permits} | updates.keys()
+    ):
         stored = read_authority(trust, records, group)
         is_decided = trust.operators.is_locked and stored.follows_channel is not None
-        settings = [
-            loaded[key].groups.get(group) if key in loaded else None
-            for key, name in members
-            if name == group and key not in departed
-        ]
         authorities[group] = stored.change(
             add=[key for key, name in permits if name == group],
             remove=departed,
-            follows_channel=None if is_decided else decide_delegation(settings),
+            follows_channel=None
+            if is_decided
+            else decide_delegation(updates.get(group, {}).values()),
         )
     return authorities
+
+
+def list_update_settings(trust: Trust, records: Records) -> dict[str, dict[bytes, Updates | None]]:
+    """Return how each permitted member is updated, or None if unknown, by group and public key."""
+    known = {
+        (key, group): updates
+        for key, loaded in read_loaded_groups(records).items()
+        for group, updates in loaded.groups.items()
+    }
+    for fact, member in iter_service_facts(records):  # Older versions publish only these.
+        if member.policy is not None and member.policy.approve:
+            known.setdefault((fact.author, str(member.group)), Updates.APPROVAL)
+    membership = Membership(trust, records)
+    settings: dict[str, dict[bytes, Updates | None]] = {}
+    for key, group in list_claimed_groups(records):
+        if membership.may_run(key, group):
+            settings.setdefault(group, {})[key] = known.get((key, group))
+    return settings
 
 
 def _list_presented_permits(trust: Trust, records: Records) -> Iterator[tuple[bytes, str]]:
@@ -67,6 +83,11 @@ def _list_presented_permits(trust: Trust, records: Records) -> Iterator[tuple[by
 
 def list_permit_digests(authorities: Iterable[Authority]) -> set[bytes]:
     return {build_permit(entry.group, key).digest for entry in authorities for key in entry.hosts}
+
+
+def list_recorded_digests(authorities: Iterable[Authority]) -> set[bytes]:
+    """Return the permits that the tables grant or withdraw, and that no list needs to inherit."""
+    return {build_permit(entry.group, key).digest for entry in authorities for key in entry.rows}
 
 
 def list_carried(

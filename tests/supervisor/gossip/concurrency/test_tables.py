@@ -23,7 +23,7 @@ def create_replica():
 def receive(records, record):
     records.merge(record)
     for shard in tables.list_shards(records, KEY):
-        if tables.find_replacement(records, shard):
+        if any(tables.iter_replacements(records, shard)):
             records.discard(shard)
     return record
 
@@ -49,21 +49,35 @@ def test_replicas_keep_the_same_shards_in_any_order(seed):
     assert len({records.digest for records in replicas}) == 1
 
 
-def test_withdrawn_rows_are_evicted_before_older_ones():
+def test_withdrawn_rows_are_evicted_once_no_shard_has_what_they_cancel():
     records = create_replica()
-    write(records, *tables.add_rows(records, KEY, {b"old": b"+"}))
-    for batch in range(3):
-        rows = {bytes([batch, number]): tables.WITHDRAWN for number in range(200)}
-        write(records, *tables.add_rows(records, KEY, rows))
-    assert len(records) == 1
-    assert len(tables.read_rows(records, KEY)) == tables.WITHDRAWN_MAX + 1
-    assert b"old" in tables.read_rows(records, KEY)
+    hosts = [number.to_bytes(32) for number in range(300)]
+    write(records, *tables.add_rows(records, KEY, dict.fromkeys([b"old", *hosts], b"+")))
+    for batch in (hosts[:200], hosts[200:]):
+        rows = tables.extend(tables.read_rows(records, KEY), dict.fromkeys(batch, tables.WITHDRAWN))
+        withdrawn = tables.select_withdrawn(rows)
+        write(records, *tables.build_shard(records, KEY, withdrawn, tables.WITHDRAWAL_PREFIX))
+    for row_id in (b"one", b"two"):
+        write(records, *tables.add_rows(records, KEY, {row_id: b"+"}))
+    rows = tables.read_rows(records, KEY)
+    assert rows.keys() - tables.select_withdrawn(rows) == {b"old", b"one", b"two"}
+    assert (len(records), len(rows)) == (1, tables.WITHDRAWN_MAX + 3)
 
 
-def test_a_withdrawal_shard_adds_no_row():
-    records, rows = create_replica(), {b"a": (1, b"+"), b"b": (1, tables.WITHDRAWN)}
+def test_a_full_table_replaces_the_shard_whose_oldest_row_it_has_evicted():
+    records, key = create_replica(), tables.DELETIONS_KEY
+    rows = {bytes([number]): b"" for number in range(tables.CAPACITIES["deletions"])}
+    first = write(records, *tables.add_rows(records, key, rows))
+    second = write(records, *tables.add_rows(records, key, {b"new": b""}))
+    assert tables.replaces(second, first)
+    assert not tables.replaces(first, second)
+
+
+def test_a_withdrawal_shard_only_withdraws_hosts():
+    records, withdrawn = create_replica(), (1, tables.WITHDRAWN)
+    rows = {b"a" * 32: (1, b"+"), b"b" * 32: withdrawn, b"channel": withdrawn}
     write(records, *tables.build_shard(records, KEY, rows, tables.WITHDRAWAL_PREFIX))
-    assert list(tables.read_rows(records, KEY)) == [b"b"]
+    assert list(tables.read_rows(records, KEY)) == [b"b" * 32]
 
 
 def test_the_highest_sequence_number_does_not_block_later_rows():
