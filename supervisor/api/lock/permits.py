@@ -57,10 +57,11 @@ def list_departed_keys(host: Host) -> set[bytes]:
 @asynccontextmanager
 async def granting_permits(host: Host, say: ProgressCallback) -> AsyncIterator[None]:
     """Give this host the permits in a command's grant, unless it fails and loads nothing."""
-    prover, signer = host.ring.prover, get_signer()
-    if signer is None or not (granted := prover.approve_permits(signer)):
+    signer = get_signer()
+    if signer is None or not (granted := host.ring.prover.approve_permits(signer)):
         yield
         return
+    prover = host.ring.prover
     previous, loaded_before = prover.permits, describe_loaded_groups(host).groups
     prover.store_permits({**previous, **granted})  # The service needs its permit to start.
     host.ring.publish()
