@@ -1,0 +1,41 @@
+"""The hosts that a rollout has left out reach every reader of its result."""
+
+from dataclasses import replace
+
+import pytest
+
+from steadlib.limits import ROLLOUT_LEGACY_MEMBERS_MAX
+from supervisor.base.control.progress import warning
+from supervisor.cli.rollout_progress import show_progress
+from supervisor.cluster.rollout.core import document
+from supervisor.cluster.rollout.core.document import Result, Rollout, RolloutOutcome, RosterEntry
+from supervisor.cluster.rollout.core.target import ANY_STATE
+from supervisor.model.spec.spec import ServiceGroup
+from tests.supervisor.ring_records import PEER, fact
+
+GROUP = ServiceGroup("web", "default")
+
+
+def store(rollout):
+    return document.read(fact(PEER, "any", rollout.body()), GROUP)
+
+
+@pytest.mark.parametrize("size", [1, ROLLOUT_LEGACY_MEMBERS_MAX + 1])
+def test_only_a_finished_rollout_stores_them_and_their_number_is_limited(size):
+    ids = [number.to_bytes(16) for number in range(size + 100)]
+    left_out = tuple(
+        RolloutOutcome(key, "idle", document.LEFT_OUT, "stopped") for key in ids[size:]
+    )
+    roster = tuple(RosterEntry(key, "member") for key in ids[:size])
+    rollout = Rollout(
+        group=GROUP, id="1", target=ANY_STATE, base=ANY_STATE, roster=roster, left_out=left_out
+    )
+    assert store(rollout).left_out == ()
+    assert store(replace(rollout, result=Result.DONE)).left_out == left_out[: document.LEFT_OUT_MAX]
+
+
+def test_a_project_command_shows_them_although_it_hides_other_messages(capsys):
+    with show_progress() as show:
+        show(warning("web2"))
+        show(warning("web3", left_out=("web3",)))
+    assert capsys.readouterr().err == "warning: web3\n"
