@@ -16,7 +16,7 @@ wire/codec.py.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 Address = tuple[str, int]  # An IP address, such as "192.0.2.7" or "2001:db8::7", and a port.
 MemberId = bytes  # The 16-byte fingerprint of a member's public key.
@@ -58,6 +58,11 @@ class Announcement(NamedTuple):
     name: str  # The host name.
     departing: bool  # True if the member is leaving.
     signature: bytes  # A 64-byte signature over the fields above and the ring ID.
+
+
+# In a sync, a claim with this generation says for how many more seconds the sender remembers the
+# subject, in place of an incarnation. No member has this generation, so older versions ignore it.
+RETENTION_CLAIM: Final = 0
 
 
 class MemberClaim(NamedTuple):

@@ -14,6 +14,8 @@ refutes a claim. The rules follow SWIM and Lifeguard:
   generation, the state directory has been cloned. A process that has run for INCUMBENT_PERIODS
   periods keeps the identity by moving to a higher generation, which it does only once. Any other
   process loses the identity.
+- A new host forgets an absent member when its peers do. If it started the retention time anew, a
+  ring in which hosts keep arriving would never forget anyone.
 - Every transition is reported with a reason that names its source.
 
 See members.py for the precedence of states, suspicion.py for suspicion timeouts and
@@ -22,6 +24,7 @@ failure_detector.py for the choice of probe targets.
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from typing import Final
 
@@ -39,6 +42,7 @@ from supervisor.gossip.membership.members import Members, MemberStanding, RingMe
 from supervisor.gossip.membership.packet_sender import PacketSender
 from supervisor.gossip.membership.suspicion_timer import Suspicions
 from supervisor.gossip.messages import (
+    RETENTION_CLAIM,
     Announcement,
     IdentityContested,
     IdentityLost,
@@ -218,6 +222,11 @@ class MemberStates:
         `is_new_member` is True if the member itself was only just learned from the same peer.
         """
         _, subject, generation, incarnation, accuser = claim
+        if generation == RETENTION_CLAIM:
+            if is_new_member and (absent := self.members.get(subject)) is not None:
+                absent.forget_at = now + incarnation
+                self._broadcasts.drop(subject)  # Gossip would spread it without the deadline.
+            return
         if subject == self._key.id:
             self._refute(claim, self.describe_member(accuser))
             return
@@ -404,6 +413,15 @@ class MemberStates:
             reason = f"no response to {names}, and no packets received for {elapsed_s:.1f} s"
             self._mark_dead(member, self._key.id, member.standing.incarnation, now, reason)
 
+    def get_retention_s(self, now: float, subject_id: MemberId) -> float:
+        """Return the time until a member is forgotten, which is infinite unless it is absent."""
+        member = self.members.by_id[subject_id]
+        retention_s = {
+            MemberHealth.DEAD: self._preset.forget_s,
+            MemberHealth.DEPARTED: self._preset.forget_departed_s,
+        }.get(member.health, math.inf)
+        return min(retention_s - (now - member.health_changed_at), member.forget_at - now)
+
     def forget_old(self, now: float) -> list[MemberId]:
         """Remove dead and departed members after their retention time, and return their IDs.
 
@@ -411,19 +429,17 @@ class MemberStates:
         departed members is applied to as many dead members as necessary, oldest first.
         """
         preset = self._preset
-        expired: list[RingMember] = []
-        for member in self.members:
-            retention_s = {
-                MemberHealth.DEAD: preset.forget_s,
-                MemberHealth.DEPARTED: preset.forget_departed_s,
-            }.get(member.health)
-            if retention_s is not None and now - member.health_changed_at >= retention_s:
-                expired.append(member)
+        expired = [
+            member
+            for member in self.members
+            if member.health > MemberHealth.SUSPECT and self.get_retention_s(now, member.id) <= 0
+        ]
         if (excess := len(self.members) - len(expired) - EVICTION_THRESHOLD) > 0:
             evictable = (
                 candidate
                 for candidate in self.members.dead
-                if preset.forget_departed_s <= now - candidate.health_changed_at < preset.forget_s
+                if preset.forget_departed_s <= now - candidate.health_changed_at
+                and self.get_retention_s(now, candidate.id) > 0
             )
             oldest_first = sorted(
                 evictable, key=lambda candidate: (candidate.health_changed_at, candidate.id)

@@ -20,6 +20,7 @@ suspicion.py for timeouts.
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final, NamedTuple
@@ -65,12 +66,14 @@ class RingMember:
     """An entry in the member table.
 
     Only `Members` modifies an entry, except that engine/core/node.py sets `last_packet_at` and
-    `replay_window`, and suspicion_timer.py and member_state.py set `suspicion`.
+    `replay_window`, suspicion_timer.py sets `suspicion`, and member_state.py sets `suspicion` and
+    `forget_at`.
     """
 
     __slots__ = (
         "announcement",
         "claimed_incarnation",
+        "forget_at",
         "generation",
         "health",
         "health_changed_at",
@@ -95,6 +98,8 @@ class RingMember:
         self.claimed_incarnation = -1  # -1 means that there is no claim in this generation.
         self.health = health
         self.health_changed_at = now  # The time of the last health change.
+        # When the peer from which this host learned of an absent member forgets that member.
+        self.forget_at = math.inf
         self.last_packet_at = -1.0  # The arrival time of the member's last packet, or -1 if none.
         # The index in `Members.live_peers` or `Members.dead`, or -1 if in neither.
         self.list_index = -1
@@ -246,6 +251,7 @@ class Members:
         # The member's hash covers the fields that change here, so remove it first and add it again.
         self._set_digest.remove(bucket_of(member.id), _hash_member(member))
         member.announcement = announcement
+        member.forget_at = math.inf
         if announcement.generation != member.generation:
             self.changes.record(member.id)
             member.generation = announcement.generation

@@ -35,6 +35,7 @@ scheduling, and wire/codec.py and engine/driver.py for the transport.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum, auto
 from itertools import chain
@@ -42,7 +43,14 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from steadlib.limits import MIB, RING_FETCH_KEYS
 from supervisor.gossip.keys.keyring import Refused
-from supervisor.gossip.messages import Announcement, MemberClaim, MemberHealth, MemberId, Record
+from supervisor.gossip.messages import (
+    RETENTION_CLAIM,
+    Announcement,
+    MemberClaim,
+    MemberHealth,
+    MemberId,
+    Record,
+)
 from supervisor.gossip.record_types import departed_key
 from supervisor.gossip.records import stream_messages
 from supervisor.gossip.records.chunks import ChunkReader
@@ -144,6 +152,7 @@ class SyncConversation:
 
     By default, the opener starts a sync. If `want` is given, it fetches the records for those keys
     instead, up to RING_FETCH_KEYS. If `ping` is given, it checks whether that member is reachable.
+    `get_retention_s` returns the time until this host forgets a member.
     """
 
     def __init__(
@@ -154,6 +163,7 @@ class SyncConversation:
         opener: bool,
         want: Iterable[str] | None = None,
         ping: MemberId | None = None,
+        get_retention_s: Callable[[MemberId], float] = lambda _: math.inf,
     ) -> None:
         assert opener or (want is None and ping is None)
         self.is_opener = opener
@@ -162,6 +172,7 @@ class SyncConversation:
         self._records = records
         self._keys_to_fetch = want
         self._ping_target = ping
+        self._get_retention_s = get_retention_s
         self._bytes_received = 0
         self._frames_received = 0
         # The buckets that were received in full, as (is a record bucket, bucket number).
@@ -385,6 +396,14 @@ class SyncConversation:
         """Queue the items to send, ordered as announcements, claims and then records."""
         self._state_after_give = next_state
         entries = [member for member in map(self._members.get, members) if member is not None]
+        retentions = {member.id: self._get_retention_s(member.id) for member in entries}
+        entries = [member for member in entries if retentions[member.id] > 0]
+        own_id = self._members.me.id
+        retention_claims = (
+            MemberClaim(int(MemberHealth.DEAD), subject, RETENTION_CLAIM, int(seconds), own_id)
+            for subject, seconds in retentions.items()
+            if 0 < seconds < math.inf
+        )
         announcements = (member.announcement for member in entries)
         dead_claims = (
             self._build_dead_claim(member)
@@ -397,7 +416,9 @@ class SyncConversation:
             if member.health is MemberHealth.DEPARTED
             and (departure := self._records.get(departed_key(member.id)))
         )
-        items: Iterator[Item] = chain(announcements, dead_claims, departure_records, records)
+        items: Iterator[Item] = chain(
+            announcements, dead_claims, retention_claims, departure_records, records
+        )
         self._outgoing_items = ChunkReader(items, stream_messages.size_of, RING_SYNC_BYTES)
 
     def _build_dead_claim(self, member: MemberView) -> MemberClaim:

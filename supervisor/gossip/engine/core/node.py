@@ -148,7 +148,9 @@ class Node:
         )
         self._relays = Relays(preset, packet_sender)
         self._rounds = GossipRounds(preset, members, self.broadcasts, packet_sender, rng)
-        self._streams = Streams(members, records, codec, packet_sender, rng, self._counts)
+        self._streams = Streams(
+            members, records, codec, packet_sender, rng, self._counts, states.get_retention_s
+        )
         self._record_exchange = RecordExchange(
             key, ring, members, records, self.broadcasts, states, packet_sender, generation
         )

@@ -14,8 +14,9 @@ the encoding and driver.py for the sockets.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from enum import StrEnum
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -100,7 +101,9 @@ class Streams:
         packet_sender: PacketSender,
         rng: Random,
         counters: defaultdict[str, int],
+        get_retention_s: Callable[[float, MemberId], float],
     ) -> None:
+        self._get_retention_s = get_retention_s
         self._members = members
         self._records = records
         self._codec = codec
@@ -125,7 +128,12 @@ class Streams:
             for stream in self._open.values()
         ):
             return False
-        conversation = SyncConversation(self._members, self._records, opener=True)
+        conversation = SyncConversation(
+            self._members,
+            self._records,
+            opener=True,
+            get_retention_s=partial(self._get_retention_s, now),
+        )
         return self._open_outgoing(Purpose.SYNC, member, conversation, now) is not None
 
     def fetch(self, member: RingMember, keys: Iterable[str], now: float) -> bool:
@@ -176,7 +184,12 @@ class Streams:
             self._counters["refused streams"] += 1
             return REFUSED_STREAM
         self._incoming_count += 1
-        sync = SyncConversation(self._members, self._records, opener=False)
+        sync = SyncConversation(
+            self._members,
+            self._records,
+            opener=False,
+            get_retention_s=partial(self._get_retention_s, now),
+        )
         source_host, _ = source
         stream = self._add(
             Purpose.INCOMING, sync, member=None, peer_label=f"a stream from {source_host}", now=now
