@@ -92,7 +92,7 @@ from supervisor.ring.own_address import HostAddress, bind_gossip_sockets
 from supervisor.ring.revocations import build_confirmation
 from supervisor.ring.sources import NO_RING, create_sources
 from supervisor.ring.status import NO_ADDRESS, explain_no_response
-from supervisor.ring.terminated_readers import TerminatedReaders
+from supervisor.ring.terminated_hosts import TerminatedHosts
 from supervisor.ring.write_retry import retry_on_stale_write
 
 # The number of gossip rounds that an update, such as the news that a service is stopping, needs to
@@ -204,7 +204,7 @@ class Ring:
         self.absent_members = AbsentMembers(settings.ring_state_dir / "absent")
         if not is_being_replaced_manually(keyring, records):
             self.absent_members.add_saved_peers(saved.announcements, keyring.primary_id)
-        self.terminated_readers = TerminatedReaders(settings.ring_state_dir / "terminated")
+        self.terminated_hosts = TerminatedHosts(settings.ring_state_dir / "terminated")
         # The reason for each member's latest health change.
         self.health_change_reasons: dict[MemberId, str] = {}
         # Set when a member first responds after startup, or when the wait times out.
@@ -822,7 +822,7 @@ class Ring:
             if not has_first_peer and clock.now() - self._saved_at < save_interval_s:
                 continue
             self._saved_at = clock.now()
-            for hosts in (self.absent_members, self.terminated_readers):
+            for hosts in (self.absent_members, self.terminated_hosts):
                 if hosts.update(self.members, self.records):
                     disk_error = await asyncio.to_thread(capture_storage_error, hosts.save)
                     self._record_disk_result(disk_error)

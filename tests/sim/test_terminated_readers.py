@@ -4,6 +4,7 @@ import pytest
 
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.secrets import sealed
+from supervisor.ring.lock.core.authority import read_authority
 from tests.sim.fleet import simulated_fleet
 from tests.sim.fleet_service import WRONG_PASSWORD
 from tests.sim.test_concurrent_changes import GROUP, list_conflicts, run, set_password, start_web
@@ -57,8 +58,10 @@ def test_new_hosts_take_the_place_of_terminated_readers_without_a_restart(fleet)
 def test_a_new_value_leaves_out_terminated_hosts_and_can_still_be_rolled_back(fleet):
     a, b, c = fleet.hosts
     fleet.remove_host(b)
-    fleet.remove_host(c)
-    fleet.wait(30)
+    c.shut_down()  # This is how EC2 terminates an instance without a lifecycle hook.
+    fleet.until("the host is off", lambda: not c.is_powered)
+    fleet.lose_host(c)
+    fleet.wait(180)
     a.restart()  # The departures are not saved.
     fleet.until_serving(password="old")
     fleet.wait(60)
@@ -100,6 +103,21 @@ def test_another_members_word_does_not_terminate_a_reader(fleet):
     assert get_password(a).readers.keys() == keys
 
 
+@pytest.mark.parametrize("fleet", ["locked"], indirect=True)
+def test_a_permit_ends_even_if_the_ring_has_forgotten_the_termination(fleet):
+    a, b, c = fleet.hosts
+    fleet.publish("t/db/1")
+    run(b, "svc", "load", "t/db")
+    fleet.remove_host(c)
+    run(a, "config", "secret-readers", GROUP, "--remove", "h2")
+    fleet.remove_host(b)
+    fleet.wait(40)
+    a.restart()
+    run(a, "svc", "load", "t/db")
+    authority = read_authority(a.inside.ring.lock.trust, a.inside.records, "db.default")
+    assert authority.hosts == get_keys(a)
+
+
 def test_a_secret_that_an_older_version_has_filled_admits_hosts_again(fleet):
     a, *_ = fleet.hosts
     ring = a.inside.ring
@@ -112,3 +130,24 @@ def test_a_secret_that_an_older_version_has_filled_admits_hosts_again(fleet):
     new = fleet.add_host()
     fleet.until_serving(password="old")
     assert get_password(new).readers.keys() == get_keys(*fleet.hosts)
+
+
+@pytest.mark.parametrize("mode", ["unlocked", "locked"])
+def test_readers_do_not_pile_up_when_all_hosts_vanish(tmp_path, monkeypatch, mode):
+    people = People(tmp_path / "people", monkeypatch)
+    with simulated_fleet(tmp_path, snapshot=True) as fleet:
+        first, _ = start_web(fleet)
+        author = get_keys(first)
+        set_password(first, "old", "--for", "h1,h2")
+        if mode == "locked":
+            lock(first, people)
+        allow_new_hosts(first, tmp_path)
+        for _ in range(3):
+            fleet.wait(15)
+            for host in list(fleet.hosts):
+                fleet.lose_host(host)
+            fleet.add_hosts(2)
+            fleet.until_serving(password="old")
+        fleet.wait(15)
+        for *_, secret in sealed.iter_secrets(fleet.hosts[0].inside.records):
+            assert secret.readers.keys() - author == get_keys(*fleet.hosts)

@@ -51,7 +51,7 @@ def list_departed_keys(host: Host) -> set[bytes]:
         member.announcement.public_key
         for member in host.ring.members
         if has_left(host.records.get(departed_key(member.id)), member.generation)
-    }
+    } | host.ring.terminated_hosts.find(host.ring.members, host.records)
 
 
 @asynccontextmanager

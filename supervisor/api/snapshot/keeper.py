@@ -367,7 +367,9 @@ class SnapshotKeeper(HostPart):
         self._restored = (stored, count, 0)
         self._may_be_outdated = False
         if plan.restores_releases:
-            await transfer.restore_releases(host, stored)
+            await transfer.restore_releases(
+                host, stored, removes_former_hosts=plan.removes_former_hosts
+            )
             self._has_restored_releases = True
         if not plan.restores_secrets:
             return

@@ -161,13 +161,17 @@ async def restore_secrets(
     return count
 
 
-async def restore_releases(host: Host, snapshot: Snapshot) -> None:
+async def restore_releases(
+    host: Host, snapshot: Snapshot, *, removes_former_hosts: bool = False
+) -> None:
     """Set the desired release of groups that have no hosts.
 
     Also leave any rollout that has lost all of its hosts to the group's next members.
     """
     if host.records.is_locked:
-        await restore_secrets(host, snapshot, only=PERMIT_SECRET)
+        await restore_secrets(
+            host, snapshot, removes_former_hosts=removes_former_hosts, only=PERMIT_SECRET
+        )
     members = {member.id for member in host.ring.members}
     for name in snapshot.groups:
         group = ServiceGroup.parse(name)

@@ -255,8 +255,15 @@ class ObservedRollouts:
                 version = read_version(record)
             except InputError:
                 version = None
-            self._decoded_by_key[key] = (record, version)
+            self._cache(record, version)
         return version
+
+    def _cache(self, record: Record, decoded: object) -> None:
+        """Keep a decoded fact, and occasionally drop those of the members that are forgotten."""
+        records, cache = self.host.records, self._decoded_by_key
+        if len(cache) >= len(records):
+            self._decoded_by_key = {key: cache[key] for key in cache if records.get(key)}
+        self._decoded_by_key[record.key] = (record, decoded)
 
     def view(self, group: ServiceGroup) -> View:
         """Return the observed state of the rollout's current and former members."""
@@ -344,7 +351,7 @@ class ObservedRollouts:
                 report = MemberReport.parse(record.body, key)
             except InputError:
                 report = None  # An invalid report counts as missing, so the other members wait.
-            self._decoded_by_key[key] = (record, report)
+            self._cache(record, report)
         return report
 
     def revisions(self, group: ServiceGroup) -> list[Rollout]:

@@ -90,7 +90,7 @@ def keeps_readers_in_rollback(records: Records, group: str, secret: sealed.Seale
 
 def find_terminated_readers(ring: Ring, group: str) -> frozenset[sealed.PublicKey]:
     """Return the terminated hosts that the next version of a group's secret can leave out."""
-    terminated = ring.terminated_readers.find(ring.members, ring.records)
+    terminated = ring.terminated_hosts.find(ring.members, ring.records)
     return terminated - _find_required_readers(ring.records, group)
 
 

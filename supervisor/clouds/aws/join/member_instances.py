@@ -26,11 +26,16 @@ from supervisor.clouds.aws.join.core.instances import (
 )
 from supervisor.clouds.aws.join.core.polling import compute_poll_interval_s
 from supervisor.gossip.discovery.source import BACKOFF, ErrorReporter, LogCallback, truncate
+from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.gossip.record_types import departed_key
 from supervisor.model.cloud import RingOfInstances
 from supervisor.model.groups.fact_view import read_host_fact
 
 FILTER_MAX: Final = 200  # AWS's limit on the number of values in one filter.
+# EC2 shuts an instance down before it terminates it. A reboot is over after this time.
+REBOOT_S: Final = 120.0
 
 
 class InstanceTracker:
@@ -163,6 +168,7 @@ class InstanceTracker:
         members = self._ring.members
         unreachable = [
             *members.dead,
+            *filter(self._has_stayed_off, members),
             *(member for member in members.live_peers if member.health is MemberHealth.SUSPECT),
         ]
         pairs = ((member, self._get_member_instance(member.id)) for member in unreachable)
@@ -172,6 +178,13 @@ class InstanceTracker:
             for member, instance in pairs
             if instance is not None and instance.account == account
         ]
+
+    def _has_stayed_off(self, member: RingMember) -> bool:
+        return (
+            member.health is MemberHealth.DEPARTED
+            and clock.now() - member.health_changed_at >= REBOOT_S
+            and not has_left(self._ring.records.get(departed_key(member.id)), member.generation)
+        )
 
     def _get_live_members(self) -> dict[MemberId, MemberInstance]:
         instances = {

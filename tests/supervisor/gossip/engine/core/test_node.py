@@ -797,6 +797,24 @@ def test_the_dead_are_forgotten_with_their_facts_and_do_not_come_back() -> None:
     assert company.views() == {"a": "z+"}
 
 
+@pytest.mark.parametrize("returns", [False, True])
+def test_a_new_member_forgets_the_dead_when_its_peers_do(returns: bool) -> None:
+    """The inherited deadline ends if the dead member returns."""
+    company = Company("a", "b", preset=replace(LAN, forget_s=150.0))
+    del company.nodes["b"]
+    company.run(130)
+    company.act(company.add("c"), company["c"].join([address_of("a")], company.now))
+    company.run(2)
+    assert company.views()["c"] == "a+ b!"
+    if returns:
+        node = company.add("b", node_of("b", generation=2))
+        company.act(node, node.join([address_of("a")], company.now))
+        company.run(2)
+        del company.nodes["b"]
+    company.run(70)
+    assert company.views()["c"] == ("a+ b!" if returns else "a+")
+
+
 def test_a_crowded_table_forgets_those_early_that_are_dead_the_longest(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

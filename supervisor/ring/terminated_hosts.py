@@ -1,25 +1,29 @@
-"""Remember the readers of secrets whose machines no longer exist.
+"""Remember the readers of secrets and the permitted hosts whose machines no longer exist.
 
 The ring forgets a departure after an hour, but a secret loses a reader only with its next write.
 A write for that purpose alone could displace a concurrent rollback or a renewed certificate.
+Likewise, a permit can be withdrawn only when an operator next signs a command.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 from steadlib.errors import SteadError
 from steadlib.messages import from_plain
+from supervisor.gossip.concurrency import tables
 from supervisor.gossip.engine.core.record_exchange import is_terminated
 from supervisor.gossip.membership.members import Members
 from supervisor.gossip.records import checksummed_file
 from supervisor.gossip.records.records import Records
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.sealed import PublicKey
+from supervisor.ring.lock.core.authority import Authority, list_recorded_groups, make_table_key
 
 
-class TerminatedReaders:
-    """The public keys of terminated hosts, each for as long as a secret names it."""
+class TerminatedHosts:
+    """The public keys of terminated hosts, each for as long as a secret or a permit names it."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -37,11 +41,8 @@ class TerminatedReaders:
 
     def update(self, members: Members, records: Records) -> bool:
         """Take note of the departures, and return whether there is something to save."""
-        keys, readers = self.find(members, records), set[PublicKey]()
-        if keys:
-            for _, _, _, secret in sealed.iter_secrets(records):
-                readers.update(secret.readers, secret.fallback.readers if secret.fallback else ())
-        self._keys = keys & readers
+        keys = self.find(members, records)
+        self._keys = keys.intersection(_iter_named_hosts(records)) if keys else keys
         return self._keys != self._saved
 
     def save(self) -> None:
@@ -49,3 +50,10 @@ class TerminatedReaders:
         keys = self._keys
         checksummed_file.write(self._path, sorted(keys))
         self._saved = keys
+
+
+def _iter_named_hosts(records: Records) -> Iterator[PublicKey]:
+    for _, _, _, secret in sealed.iter_secrets(records):
+        yield from (*secret.readers, *secret.list_dropped())
+    for group in list_recorded_groups(records):
+        yield from Authority(group, tables.read_rows(records, make_table_key(group))).hosts

@@ -1,0 +1,223 @@
+"""Nothing in a ring grows with the number of hosts that have ever existed.
+
+A complete supervisor sets the ring up. After that, each host is only a `Ring` with its admission to
+secrets. It has no timers and no datagrams: the test decides when two hosts synchronize. One host
+stays, makes the changes, and stores the documents on disk.
+"""
+
+import asyncio
+import os
+import shutil
+from collections import deque
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from hart.keys.cache import KeyCache
+from hart.root import Root
+from steadlib.wire import encode
+from supervisor import daemon
+from supervisor.api.commands import config_secret
+from supervisor.base import clock
+from supervisor.gossip.concurrency.conflicts import list_open_conflicts
+from supervisor.gossip.concurrency.lineage import decode_fields
+from supervisor.gossip.keys.identity import MemberKey
+from supervisor.gossip.messages import CloseStream, OpenStream, SendDatagram, WriteFrame
+from supervisor.gossip.records.disk_store import Identity, RingStore, SavedState
+from supervisor.gossip.records.records import quota_size
+from supervisor.model.cloud import Clouds
+from supervisor.model.messages.config import ApplySecret, GetSecretRecipients
+from supervisor.model.secrets import forgotten_readers, sealed
+from supervisor.ring import absent_members, member
+from supervisor.ring.admission import secret_permits
+from supervisor.ring.lock.core.trust import PERMIT_SECRET
+from supervisor.ring.lock.sessions import Challenges, acting_as
+from tests.sim.fleet import simulated_fleet
+from tests.sim.test_concurrent_changes import GROUP, set_password, start_web
+from tests.sim.test_ring_lock import allow_new_hosts, lock
+from tests.supervisor.ring.lock.keys import People
+
+pytestmark = [pytest.mark.simulation, pytest.mark.long, pytest.mark.timeout(1800)]
+REPLACEMENTS = 2000
+PERIOD = 100  # The histories and the capped lists are full after this many replacements.
+INTERVAL_S = 1500.0
+
+
+def ignore(*_, **__): ...
+
+
+class NoDisk:
+    load, write = SavedState, ignore
+
+    def allocate_identity(self):
+        return Identity(key=MemberKey(os.urandom(32)), generation=1)
+
+
+class BareHost:
+    """A member of the ring, which is also its ring's driver and the host of its commands."""
+
+    census = SimpleNamespace(reachable_members=lambda _: [])
+    journal = SimpleNamespace(write=ignore)
+    sync = SimpleNamespace(notify_services_soon=ignore)
+    sys = SimpleNamespace(hostname="h1")
+
+    def __init__(self, settings, store, keyring, clouds):
+        self.records, saved = daemon.load_ring_records(store, keyring.ring_id)
+        options = {"cache": KeyCache.choose(settings.root, {}), "tasks": None, "say": ignore}
+        ring = member.Ring(settings, keyring, store, saved, self.records, clouds=clouds, **options)
+        self.ring, self.node, self.frames = ring, ring.node, deque()
+        self.permits = secret_permits.SecretPermits(
+            ring, clouds, self, sends_proof=True, say=ignore
+        )
+        ring.driver, ring._get_facts = self, self.permits.facts
+        ring.publish()
+
+    def list_ring_secrets(self):
+        return {(GROUP, "password"), (GROUP, PERMIT_SECRET)}
+
+    def execute_effects(self, effects):
+        for effect in effects:
+            if isinstance(effect, OpenStream):
+                self.stream = effect.stream
+            elif isinstance(effect, WriteFrame):
+                self.frames.append(effect.data)
+            elif not isinstance(effect, SendDatagram | CloseStream):
+                self.ring._on_effect(effect)
+
+    def sync_with(self, peer):
+        """Run a push/pull sync, and return the number of bytes sent."""
+        now, size = clock.now(), 0
+        self.node._states.receive_announcement(peer.node.own_announcement, now, "a join")
+        self.ring.sync_with([peer.ring.identity.key.id])
+        peer.stream, _ = peer.node.accept_stream(self.ring.address, now)
+        self.execute_effects(self.node.on_stream_opened(self.stream, now))
+        while self.frames or peer.frames:
+            sender, receiver = (self, peer) if self.frames else (peer, self)
+            frame = sender.frames.popleft()
+            size += len(frame)
+            receiver.execute_effects(receiver.node.receive_frame(receiver.stream, frame, now))
+        self.ring.follow_lock()
+        return size
+
+    def save(self):
+        for record in self.ring._write_queue.take_all():
+            self.ring.store.write(record)
+        for hosts in (self.ring.absent_members, self.ring.terminated_hosts):
+            if hosts.update(self.ring.members, self.records):
+                hosts.save()
+
+
+async def admit(host, reader):
+    size = host.sync_with(reader)
+    await host.permits._request_secrets()
+    size += host.sync_with(reader)
+    await reader.permits._handle_requests(GROUP)
+    return size
+
+
+async def terminate(host, peers, number):
+    """Terminate a host without notice, as Auto Scaling does, or without any evidence."""
+    member_id = host.ring.identity.key.id
+    if number % 4 == 1:
+        host.ring.departure_reason = "scale-in"
+        await host.ring.remove_member(member_id, "scale-in", is_final=True)
+    if number % 4:
+        host.execute_effects(host.node.depart(clock.now()))
+    peers[0].sync_with(host)
+    if number % 4 == 0:
+        for peer in peers:
+            await peer.ring.remove_terminated(member_id, "EC2 says so")
+
+
+async def change(host, number):
+    value = f"value-{number:04}"
+    if number % 2:
+        key = f"group/{GROUP}/config"
+        body = encode({**decode_fields(host.records.get(key).body), "text": f'word = "{value}"'})
+        await host.ring.put(key, body, expect=None, requested=True)
+        return
+    name = {"group": GROUP, "key": "password"}
+    recipients = await config_secret.get_recipients(host, GetSecretRecipients(**name), ignore)
+    secret = sealed.seal(GROUP, "password", value, list(map(bytes.fromhex, recipients.readers)))
+    request = ApplySecret(**name, body=secret.encode_body(), has_default_readers=True)
+    await config_secret.store_value(host, request, allows_rollback=True)
+
+
+def measure(admin, host):
+    paths = list(admin.ring.store.path.rglob("*"))
+    return {
+        "readers": max(len(row[-1].readers) for row in sealed.iter_secrets(host.records)),
+        "members": len(host.ring.members),
+        "ring bytes": sum(map(quota_size, host.records.iter_all())),
+        "files": len(paths),
+        "disk bytes": sum(path.stat().st_size for path in paths if path.is_file()),
+    }
+
+
+async def replace_hosts(settings, keyring, signer, scratch):
+    clouds, first = Clouds({}), None
+    admin = previous = BareHost(settings, RingStore(settings.ring_state_dir), keyring, clouds)
+    settings = replace(settings, root=Root(scratch))
+    for number in range(REPLACEMENTS + 1):
+        shutil.rmtree(scratch, ignore_errors=True)
+        host = BareHost(settings, NoDisk(), keyring, clouds)
+        join_bytes = await admit(host, previous)
+        if previous is not admin:
+            await terminate(previous, [host, admin], number)
+        host.sync_with(admin)
+        with acting_as(signer):
+            await change(admin, number)
+        host.sync_with(admin)
+        admin.save()
+        password = sealed.read(host.records, host.ring.identity.key, f"{GROUP}/password")
+        assert password == f"value-{number - number % 2:04}"
+        if number and number % PERIOD == 0:
+            sizes = {**measure(admin, host), "bytes to join": join_bytes}
+            print(number, sizes)
+            first = first or sizes
+            assert [name for name in sizes if sizes[name] > 1.1 * first[name]] == []
+            assert host.ring.prover.find_permit(GROUP) is not None
+            assert host.records.is_locked == (signer is not None)
+            assert not list_open_conflicts(host.records)
+        await asyncio.sleep(INTERVAL_S)
+        for survivor in (admin, host):
+            survivor.node._sweep_members(clock.now())
+        previous = host
+
+
+@pytest.mark.parametrize("mode", ["unlocked", "locked"])
+def test_the_ring_levels_off_while_hosts_are_replaced(tmp_path, monkeypatch, mode):
+    people = People(tmp_path / "people", monkeypatch)
+    signers, redeem = [None], Challenges.redeem
+
+    def keep_signer(*arguments):
+        signers.append(redeem(*arguments))
+        return signers[-1]
+
+    monkeypatch.setattr(Challenges, "redeem", keep_signer)
+    monkeypatch.setattr(absent_members, "ABSENT_MAX", 20)
+    monkeypatch.setattr(forgotten_readers, "FORGOTTEN_KEPT", 4)
+    monkeypatch.setattr(secret_permits, "TAKEOVER_DELAY_S", 0)
+    monkeypatch.setattr(os, "fsync", ignore)
+    with simulated_fleet(tmp_path) as fleet:
+        (admin,) = start_web(fleet, count=1)
+        set_password(admin, "first")
+        allow_new_hosts(admin, tmp_path)
+        if mode == "locked":
+            lock(admin, people)
+            allow_new_hosts(admin, tmp_path)
+            set_password(admin, "signed")  # Its grant covers the secret and the configuration.
+        keyring = admin.inside.ring.keyring
+        admin.power_off()
+
+        async def supervise(settings):
+            await replace_hosts(settings, keyring, signers[-1], tmp_path / "scratch")
+            raise daemon.EndError(0, "all hosts have been replaced")
+
+        sockets = SimpleNamespace(address=admin.address)
+        monkeypatch.setattr(member, "bind_gossip_sockets", lambda *_: sockets)
+        monkeypatch.setattr(daemon, "supervise", supervise)
+        admin.power_on()
+        fleet.wait(2 * REPLACEMENTS * INTERVAL_S)
+        assert not admin.is_powered
