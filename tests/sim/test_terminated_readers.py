@@ -78,6 +78,8 @@ def test_hosts_that_may_return_remain_readers(fleet):
     pooled, departed = fleet.add_hosts(2)
     fleet.until_serving(password="old")
     keys = get_keys(*fleet.hosts)
+    fleet.publish("t/db/1")
+    run(pooled, "svc", "load", "t/db")
     crashed.power_off()
     stopped.shut_down()
     fleet.aws.instances[stopped.name].state = "stopped"
@@ -90,6 +92,10 @@ def test_hosts_that_may_return_remain_readers(fleet):
     fleet.until("the new host serves", lambda: new.serves(password="old"))
     set_password(a, "new")
     assert get_password(a).readers.keys() == keys | get_keys(new)
+    if a.inside.records.is_locked:
+        run(a, "svc", "load", "t/db")
+        authority = read_authority(a.inside.ring.lock.trust, a.inside.records, "db.default")
+        assert authority.hosts == get_keys(a, pooled)
 
 
 @pytest.mark.parametrize("fleet", ["locked"], indirect=True)

@@ -21,7 +21,7 @@ from supervisor.api.commands.fleet.revocation import (
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.api.lock.keeper import LockKeeper
-from supervisor.api.lock.permits import list_departed_keys
+from supervisor.api.lock.permits import list_terminated_keys
 from supervisor.api.lock.proposal import Proposal, build_proposal, require_proposed
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
@@ -250,7 +250,9 @@ def list_proposed_documents(host: Host, operators: OperatorList) -> list[Record]
     successor = Trust(operators.ring, operators, carried, operators)
     if any(records.get(key) != record for key, record in proposal.replaced.items()):
         raise build_stale_error()
-    if not handover.is_complete(successor, host.ring.lock.trust, records, list_departed_keys(host)):
+    if not handover.is_complete(
+        successor, host.ring.lock.trust, records, list_terminated_keys(host)
+    ):
         raise build_stale_error()
     pages = [list_documents.build_page_record(operators.ring, page) for page in proposal.pages]
     return [*pages, *proposal.documents]

@@ -11,10 +11,8 @@ from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout.channel_poller import can_follow_channel, has_depot
-from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberId
-from supervisor.gossip.record_types import departed_key
 from supervisor.ring.lock.core.authority import list_recorded_groups, read_authority
 from supervisor.ring.lock.core.handover import list_update_settings
 from supervisor.ring.lock.core.loaded_groups import (
@@ -45,13 +43,8 @@ def _classify_updates(host: Host, service: Service) -> Updates:
     return Updates.CHANNEL if is_following else Updates.OPERATOR
 
 
-def list_departed_keys(host: Host) -> set[bytes]:
-    """Return the public keys of the members that have left the ring, rather than shut down."""
-    return {
-        member.announcement.public_key
-        for member in host.ring.members
-        if has_left(host.records.get(departed_key(member.id)), member.generation)
-    } | host.ring.terminated_hosts.find(host.ring.members, host.records)
+def list_terminated_keys(host: Host) -> frozenset[bytes]:
+    return host.ring.terminated_hosts.find(host.ring.members, host.records)
 
 
 @asynccontextmanager
@@ -97,7 +90,7 @@ async def _record_permit(
         follows_channel = None
     changed = stored.change(
         add=[ring.identity.key.public_key],
-        remove=list_departed_keys(host) - {ring.identity.key.public_key},
+        remove=list_terminated_keys(host) - {ring.identity.key.public_key},
         follows_channel=follows_channel,
     )
     key, body = changed.build_shard(host.records)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from steadlib.errors import ConflictError
 from supervisor.api.host import Host
 from supervisor.api.lock import tokens
-from supervisor.api.lock.permits import list_departed_keys
+from supervisor.api.lock.permits import list_terminated_keys
 from supervisor.base.text import summarize_names
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.concurrency.writes import draft_write
@@ -191,16 +191,20 @@ def _check_admission(host: Host, proposal: Proposal) -> None:
 def _store_authorities(host: Host, proposal: Proposal) -> dict[str, Authority]:
     trust, records = host.ring.lock.trust, host.records
     authorities = handover.complete_authorities(
-        trust, records, proposal.wanted.open_groups, list_departed_keys(host)
+        trust, records, proposal.wanted.open_groups, list_terminated_keys(host)
     )
     for group, authority in authorities.items():
         stored = read_authority(trust, records, group)
         if authority != stored:
             proposal.add_document(host, *authority.build_shard(records))
-        departed = (host.ring.members.get(member_id(key)) for key in stored.hosts - authority.hosts)
-        if names := sorted(member.display_name for member in departed if member is not None):
+        terminated = {
+            key: host.ring.members.get(key)
+            for key in map(member_id, stored.hosts - authority.hosts)
+        }
+        if names := sorted(
+            member.display_name if member else key.hex()[:8] for key, member in terminated.items()
+        ):
             proposal.removals.append(
-                f"withdraw the permits for {group} of hosts that have left the ring: "
-                f"{summarize_names(names)}"
+                f"withdraw the permits for {group} of terminated hosts: {summarize_names(names)}"
             )
     return authorities

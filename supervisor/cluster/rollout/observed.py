@@ -255,15 +255,17 @@ class ObservedRollouts:
                 version = read_version(record)
             except InputError:
                 version = None
-            self._cache(record, version)
+            self._cache(key, record, version)
         return version
 
-    def _cache(self, record: Record, decoded: object) -> None:
+    def _cache(self, key: str, record: Record, decoded: object) -> None:
         """Keep a decoded fact, and occasionally drop those of the members that are forgotten."""
         records, cache = self.host.records, self._decoded_by_key
         if len(cache) >= len(records):
-            self._decoded_by_key = {key: cache[key] for key in cache if records.get(key)}
-        self._decoded_by_key[record.key] = (record, decoded)
+            self._decoded_by_key = {
+                name: entry for name, entry in cache.items() if records.get(entry[0].key)
+            }
+        self._decoded_by_key[key] = (record, decoded)
 
     def view(self, group: ServiceGroup) -> View:
         """Return the observed state of the rollout's current and former members."""
@@ -351,7 +353,7 @@ class ObservedRollouts:
                 report = MemberReport.parse(record.body, key)
             except InputError:
                 report = None  # An invalid report counts as missing, so the other members wait.
-            self._cache(record, report)
+            self._cache(key, record, report)
         return report
 
     def revisions(self, group: ServiceGroup) -> list[Rollout]:

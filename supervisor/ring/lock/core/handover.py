@@ -22,8 +22,8 @@ def complete_authorities(
 ) -> dict[str, Authority]:
     """Return each group's authority under a list that leaves `open_groups` open.
 
-    That is the stored authority, without the hosts that have left the ring. The members of a group
-    that is being closed are added, and so is what older versions and pins have not stored.
+    That is the stored authority, without the terminated hosts in `departed`. The members of a
+    group that is being closed are added, and so is what older versions and pins have not stored.
     """
     claims = list_claimed_groups(records)
     permits = set(_list_presented_permits(trust, records))
@@ -40,8 +40,10 @@ def complete_authorities(
     ):
         stored = read_authority(trust, records, group)
         is_decided = trust.operators.is_locked and stored.follows_channel is not None
+        # The facts of a host that has left still show the permit that was withdrawn.
+        recorded = () if trust.is_open(group) else stored.rows
         authorities[group] = stored.change(
-            add=[key for key, name in permits if name == group],
+            add=[key for key, name in permits if name == group and key not in recorded],
             remove=departed,
             follows_channel=None
             if is_decided
