@@ -24,9 +24,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from hart.keys.cache import KeyCache, generate_ring_key
+from hart.keys.cache import KeyCache, generate_ring_key, parse_key
 from hart.root import Root
+from supervisor.base.control.signed import Sign
+from supervisor.model.lock.operator_list import OperatorList
 from supervisor.model.settings import GOSSIP_PORT, HttpSettings, RingSettings, Settings
+from supervisor.ring.lock.files import apply_launch_setting
 from tests.sim import fleet_aws, fleet_balancer
 from tests.sim.fleet_balancer import Balancer
 from tests.sim.fleet_host import FleetHost
@@ -66,6 +69,7 @@ class Fleet:
         self.on_stop: list[Callable[[Process], None]] = []
         self.trace = Trace()
         self.log: list[str] = []
+        self.sign: Sign | None = None  # If set, `ask` responds to the challenges of a locked ring.
         self.is_closed = False
         self._directory, self._settings = directory, settings
         self._machines: dict[str, FleetHost] = {}  # This includes the removed hosts.
@@ -99,18 +103,30 @@ class Fleet:
 
     # --- Hosts
 
-    def add_host(self, *, load: bool = True, **settings: Any) -> FleetHost:
+    def add_host(
+        self, *, load: bool = True, operators: OperatorList | None = None, **settings: Any
+    ) -> FleetHost:
         """Launch a host, wait for its supervisor, and load the fleet's services if `load` is set.
 
-        Hosts are named h1, h2 and so on. `settings` overrides fields of `Settings`.
+        Hosts are named h1, h2 and so on. `settings` overrides fields of `Settings`, and `operators`
+        stands for `--operators`.
         """
         host = self._create_host(settings)
+        if operators is not None:
+            apply_launch_setting(host.settings.ring_state_dir, operators)
         host.power_on()
         self.step_until(f"{host.name} is up", lambda: host.is_up)
         if load:
-            for ident, options in self._services.items():
-                host.load(ident, wait_s=0, **options)
+            self.load_services(host)
         return host
+
+    def load_services(self, host: FleetHost) -> None:
+        for ident, options in self._services.items():
+            host.load(ident, wait_s=0, **options)
+
+    def store_ring_key(self, text: str) -> None:
+        """Replace the key that new hosts get."""
+        self._ring_key = parse_key(text.encode(), thing="ring key")
 
     def add_hosts(self, count: int, **options: Any) -> list[FleetHost]:
         return [self.add_host(**options) for _ in range(count)]

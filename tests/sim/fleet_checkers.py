@@ -6,7 +6,8 @@ The checkers see the holders, the load balancer, the services' files and the res
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from enum import StrEnum
 from typing import Any, Final
@@ -42,6 +43,12 @@ class Rule(StrEnum):
     PACKAGES = "packages"
     ROLLBACK = "rollback"
     REST = "rest"
+    PERMITS = "permits"
+    ADMISSION = "admission"
+    CHANNEL = "channel"
+    COVERAGE = "coverage"
+    FAILED_COMMAND = "failed command"
+    OPERATORS = "operators"
 
 
 class ViolationError(AssertionError):
@@ -63,9 +70,17 @@ class BudgetChecker:
         self.most_unavailable = 0
         self._fleet, self._max_unavailable = fleet, max_unavailable
         self._taken_out: dict[FleetHost, int] = {}  # Each host's boot count at that time.
+        self._is_suspended = False
         fleet.on_stop.append(self._observe_stop)
         fleet.balancer.on_deregister.append(self._take_out)
         self._poll()
+
+    @contextmanager
+    def suspend(self) -> Iterator[None]:
+        """Ignore the members that stop in this context, because an operator stops them."""
+        self._is_suspended = True
+        yield
+        self._is_suspended = False
 
     def _poll(self) -> None:
         self._forget_recovered()
@@ -80,7 +95,7 @@ class BudgetChecker:
         host = next(host for host in self._fleet.hosts if host.name == name)
         if host.is_shutting_down or name not in self._fleet.balancer.healthy:
             return
-        if self._names_unreachable_host(host):
+        if self._is_suspended or self._names_unreachable_host(host):
             return
         self._taken_out[host] = host.boot_count
         self.most_unavailable = max(self.most_unavailable, len(self._taken_out))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from steadlib.errors import UnavailableError
 from supervisor import daemon
 from supervisor.api.host import Host
+from supervisor.base.control.signed import send_signed
 from supervisor.base.exit_watchdog import get_first_exception
 from supervisor.model.settings import Settings
 from tests.sim.fleet_service import Process, RecordingHolder
@@ -55,6 +56,13 @@ class FleetHost(SimulatedHost):
 
     def __repr__(self) -> str:
         return self.name
+
+    def ask(self, command: str, **fields: Any) -> Any:
+        ask = super().ask
+        if self.fleet.sign is None:
+            return ask(command, **fields)
+        request = {"command": command, **fields}
+        return send_signed(request, lambda signed: ask(**signed), self.fleet.sign)
 
     # --- Observations
 

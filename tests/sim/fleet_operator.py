@@ -72,14 +72,15 @@ class FleetOperator:
     def require_success(self, kind: Kind) -> None:
         self.latest[kind] = replace(self.latest[kind], may_fail=False)
 
-    def publish_release(self, *, is_bad: bool = False) -> None:
+    def publish_release(self, *, is_bad: bool = False) -> str:
         number = next(self._numbers)
         self._fleet.note("operator", f"makes release {number}{' (bad)' if is_bad else ''}")
         library = self._fleet.publish(f"t/lib/{number // 2}", LIBRARY)
-        self._fleet.publish(
+        release = self._fleet.publish(
             f"t/web/{number}", {"TDEPS": library, **(CRASHES if is_bad else self._files)}
         )
         self.latest[Kind.RELEASE] = Change(Kind.RELEASE, number, format_now(), is_bad)
+        return release
 
     def configure(self, host: FleetHost, *, is_bad: bool = False) -> None:
         def send(value: str) -> None:

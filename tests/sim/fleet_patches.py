@@ -10,6 +10,7 @@ import os
 import secrets
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from hashlib import blake2b
 from pathlib import Path
 from random import Random
@@ -25,6 +26,7 @@ from supervisor.base.journal.writer import Journal
 from supervisor.base.part import HostPart
 from supervisor.clouds.aws import cloud
 from supervisor.gossip.keys import identity
+from supervisor.gossip.presets import PRESETS
 from supervisor.holder.client.connection import HolderClient
 from supervisor.monitoring.incidents.host_watch import HostWatch
 from supervisor.monitoring.metrics.sampler import Sampler
@@ -95,6 +97,14 @@ def seal_box(message: bytes, public_key: bytes) -> bytes:
     ephemeral_public_key = crypto_scalarmult_base(ephemeral_key)
     nonce = blake2b(ephemeral_public_key + public_key, digest_size=crypto_box_NONCEBYTES).digest()
     return ephemeral_public_key + crypto_box(message, nonce, public_key, ephemeral_key)
+
+
+@contextmanager
+def forget_stopped_hosts(after_s: float) -> Iterator[None]:
+    """Shorten the memory of new supervisors, because an idle hour costs more than a history."""
+    presets = {name: replace(preset, forget_departed_s=after_s) for name, preset in PRESETS.items()}
+    with patch.dict(PRESETS, presets):
+        yield
 
 
 @contextmanager

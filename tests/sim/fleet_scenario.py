@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from supervisor.model.spec.spec import ServiceGroup
 from tests.sim.fleet import BALANCER, Fleet
@@ -100,6 +100,8 @@ class Setup:
 class Scenario:
     """One history. `chance` is not the world's, so that a change in Stead does not alter it."""
 
+    depot_url: str | None = None
+
     def __init__(self, fleet: Fleet, setup: Setup, chance: Random) -> None:
         self.fleet, self.setup, self.chance = fleet, setup, chance
         self.operator = FleetOperator(
@@ -113,16 +115,7 @@ class Scenario:
     def run(self) -> None:
         self.fleet.note("scenario", str(self.setup))
         self._create_fleet()
-        faults = self._list_faults()
-        for _ in range(self.chance.randint(*EPISODES)):
-            fault = self.chance.choice(faults)
-            self.fleet.note("scenario", fault.__name__.replace("_", " ").strip())
-            fault()
-            if self.chance.random() < 0.5:
-                self._converge()
-            else:
-                self._await_replication()
-        self._converge()
+        self._run_episodes()
         if self.setup.has_wrong_secret:
             self._set_wrong_secret()
         if self.setup.has_concurrent_changes:
@@ -132,6 +125,20 @@ class Scenario:
         elif self.setup.lasting_fault == "broken member":
             self._break_member()
         check_rest(self.fleet, self.operator.latest)
+
+    def _run_episodes(self) -> None:
+        faults = self._list_faults()
+        for _ in range(self.chance.randint(*EPISODES)):
+            self._begin(self.chance.choice(faults))
+            if self.chance.random() < 0.5:
+                self._converge()
+            else:
+                self._await_replication()
+        self._converge()
+
+    def _begin(self, episode: Callable[[], None]) -> None:
+        self.fleet.note("scenario", episode.__name__.replace("_", " ").strip())
+        episode()
 
     def _list_faults(self) -> list[Callable[[], None]]:
         faults = [
@@ -165,6 +172,7 @@ class Scenario:
         policy = {"max_unavailable": setup.max_unavailable, "min_healthy_time": "2s"}
         fleet.load(
             "t/web",
+            url=self.depot_url,
             strategy=setup.strategy,
             topology="leader" if setup.has_leader else "standalone",
             **({"policy": policy} if setup.is_rolling else {}),
@@ -203,9 +211,12 @@ class Scenario:
         if not self.setup.is_rolling and self.operator.latest[Kind.RELEASE].is_bad:
             self.operator.publish_release()  # Only a rollout tells a new host which release works.
         # Histories are short, so every other host cleans up as early as it can.
-        host = self.fleet.add_host(keep_latest_packages=None if len(self.fleet.hosts) % 2 else 0)
+        host = self._launch(keep_latest_packages=None if len(self.fleet.hosts) % 2 else 0)
         host.disk_s = (self.setup.disk_s / 10, self.setup.disk_s)
         return host
+
+    def _launch(self, **settings: Any) -> FleetHost:
+        return self.fleet.add_host(**settings)
 
     def _choose_host(self) -> FleetHost:
         return self.chance.choice(self.fleet.hosts)
@@ -237,7 +248,7 @@ class Scenario:
     ) -> None:
         """Make one or two changes through one host, and let them take effect in part."""
         host, operator = host or self._choose_host(), self.operator
-        changes: list[Callable[[], None]] = [
+        changes: list[Callable[[], object]] = [
             *[operator.publish_release, partial(operator.configure, host)] * 2,
             partial(operator.publish_release, is_bad=True),
             partial(operator.configure, host, is_bad=True),

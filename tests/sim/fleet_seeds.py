@@ -16,9 +16,13 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+import pytest
+
 from tests.sim import seedrun
 from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_lock_scenario import LockScenario, LockSetup
 from tests.sim.fleet_scenario import Scenario, Setup
+from tests.supervisor.ring.lock.keys import People
 
 MODULE: Final = "tests.sim.fleet_seeds"
 MEMORY_DIRECTORY: Final = Path("/dev/shm")
@@ -49,18 +53,31 @@ class Outcome:
         )
 
 
-def run_seed(seed: int, *, is_varied: bool = True) -> Outcome:
-    """Run one history. Unless `is_varied` is set, it has a rolling group and temporary faults."""
+def run_seed(seed: int, *, is_varied: bool = True, may_lock: bool = True) -> Outcome:
+    """Run one history.
+
+    Unless `is_varied` is set, it has a rolling group, temporary faults and an unlocked ring.
+    """
     chance = Random(f"scenario {seed}")
     setup = Setup.choose(chance)
     if is_varied:
         setup = setup.vary(Random(f"variation {seed}"))
+    lock = LockSetup.choose(Random(f"lock {seed}")) if is_varied and may_lock else None
+    if lock is not None:
+        setup = lock.adapt(setup)
     parent = MEMORY_DIRECTORY if os.access(MEMORY_DIRECTORY, os.W_OK) else None
     error = None
-    with tempfile.TemporaryDirectory(prefix="stead-fleet-", dir=parent) as directory:
+    with (
+        tempfile.TemporaryDirectory(prefix="stead-fleet-", dir=parent) as directory,
+        pytest.MonkeyPatch.context() as monkeypatch,
+    ):
         try:
             with simulated_fleet(Path(directory), seed=seed, snapshot=setup.has_snapshot) as fleet:
-                scenario = Scenario(fleet, setup, chance)
+                if lock is None:
+                    scenario = Scenario(fleet, setup, chance)
+                else:
+                    people = People(Path(directory, "people"), monkeypatch)
+                    scenario = LockScenario(fleet, setup, chance, lock, people)
                 scenario.run()
         except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
             error = failure
@@ -84,11 +101,12 @@ def main(arguments: list[str]) -> int:
     parser = seedrun.arguments(MODULE, "Simulate fleets with random changes and faults.")
     parser.add_argument("--log", action="store_true", help="with --seed, print all journals")
     parser.add_argument("--plain", action="store_true", help="with --seed, do not vary the setup")
+    parser.add_argument("--unlocked", action="store_true", help="with --seed, never lock the ring")
     options = parser.parse_args(arguments)
     gc.freeze()  # The imported modules would slow down every full collection.
     if options.seed is None:
         return seedrun.run_many(options, describe_failure)
-    outcome = run_seed(options.seed, is_varied=not options.plain)
+    outcome = run_seed(options.seed, is_varied=not options.plain, may_lock=not options.unlocked)
     if options.log:
         print("\n".join(outcome.log))
     print(outcome.describe())

@@ -57,5 +57,5 @@ def test_a_seed_always_produces_the_same_trace() -> None:
     ],
 )
 def test_every_change_settles(seed: int) -> None:
-    outcome = run_seed(seed)
+    outcome = run_seed(seed, may_lock=False)
     assert outcome.error is None, outcome.describe()
