@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from supervisor.api import file_watch
 from supervisor.api.conflicts.settler import ConflictSettler
 from supervisor.api.lock.keeper import LockKeeper
+from supervisor.api.lock.state_marker import mark_locked_state
 from supervisor.api.package_cleanup import PackageCleaner
 from supervisor.api.restore.driver import RestoreDriver
 from supervisor.api.restore.recorder import HistoryRecorder
@@ -80,6 +81,7 @@ def create_parts(host: Host, gateway: Gateway | None) -> Iterator[HostPart]:
     yield stale_target_cleaner
     yield TargetHealth(host, stale_target_cleaner)
     yield FunctionPart("log compressor", partial(compress_periodically, host))
+    yield FunctionPart("state format", partial(mark_locked_state, host))
     yield Sampler(host)
     yield host.secrets
     yield SecretPermits(

@@ -90,7 +90,7 @@ def _format_version(version: str, build: str) -> str:
 async def switch_version(root: Root, program: str, *, wait_s: float) -> VersionChange:
     """Make the holder exec another Python interpreter, and wait for the new supervisor.
 
-    Raise ServiceError if the holder rejects the new version, in which case nothing has changed.
+    Raise ServiceError or FormatError if the holder rejects the new version, which changes nothing.
     Raise ConflictError if the new version is not ready within `wait_s` seconds.
     """
     settings = Settings(root=root)

@@ -49,7 +49,8 @@ The requests and their replies are:
         exits with 0.
     replace {program} -> {version}
         Exec `program`, a Python interpreter with Stead installed, right after replying. If
-        that version cannot take over, the request is refused and nothing changes.
+        that version cannot take over, the request is refused and nothing changes. The refusal
+        has `newer_format: true` if that version cannot read a locked ring's state.
 
 The exit of a process that was adopted from a crashed holder is reported with `unknown: true`,
 because init collects its status.

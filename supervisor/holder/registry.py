@@ -44,6 +44,7 @@ from supervisor.holder.protocol import (
     require_valid,
     to_dict,
 )
+from supervisor.holder.state_format import MARKER_NAME, STATE_FORMAT
 
 RECORD_FORMAT = 1
 # Matches the file names created by `_quarantine()`, such as "web.json.corrupt-1".
@@ -110,17 +111,21 @@ def encode_record(record: ProcessRecord) -> bytes:
     return json.dumps(data).encode() + b"\n"
 
 
+def _check_format(stored: object, supported: int) -> None:
+    require_valid(type(stored) is int, "format")
+    if isinstance(stored, int) and stored > supported:
+        raise NewerRecordError(
+            f"has format {stored}, but this holder supports only format {supported}"
+        )
+
+
 def decode_record(data: bytes) -> ProcessRecord:
     """Parse a record.
 
     Raise ValueError if it is invalid, or NewerRecordError if it has a newer format.
     """
     value = decode(data)
-    require_valid(type(value.get("format")) is int, "format")
-    if value["format"] > RECORD_FORMAT:
-        raise NewerRecordError(
-            f"has format {value['format']}, but this holder supports only format {RECORD_FORMAT}"
-        )
+    _check_format(value.get("format"), RECORD_FORMAT)
     log, argv = value.get("log"), value.get("argv")
     require_valid(
         (log is None or isinstance(log, str))
@@ -171,12 +176,13 @@ class Registry:
 
     def load(self) -> tuple[dict[str, ProcessRecord], list[str]]:
         """Return the records by service name, and a warning for each unreadable record."""
+        self._check_file(MARKER_NAME)
         records, warnings = {}, []
         _remove_old_corrupt_records(self._directory)
         _remove_old_corrupt_records(os.path.dirname(self._supervisor_path))  # noqa: PTH120
         for name in sorted(os.listdir(self._directory)):  # noqa: PTH208
             service = name.removesuffix(".json")
-            if service == name or not SERVICE_NAME.match(service):
+            if name in (service, MARKER_NAME) or not SERVICE_NAME.match(service):
                 continue
             record, warning = self._load_service_record(service)
             if record is not None:
@@ -203,11 +209,16 @@ class Registry:
     def check_formats(self) -> None:
         """Raise NewerRecordError if any record has an unsupported format. Nothing is modified."""
         for name in os.listdir(self._directory):  # noqa: PTH208
-            with (
-                suppress(ValueError, FileNotFoundError),
-                open(f"{self._directory}/{name}", "rb") as file,
-            ):
-                decode_record(file.read())
+            self._check_file(name)
+
+    def _check_file(self, name: str) -> None:
+        # A crash can leave a temporary file, whose name contains that of the marker.
+        supported = STATE_FORMAT if MARKER_NAME in name else RECORD_FORMAT
+        with (
+            suppress(ValueError, FileNotFoundError),
+            open(f"{self._directory}/{name}", "rb") as file,
+        ):
+            _check_format(decode(file.read()).get("format"), supported)
 
     def load_supervisor(self) -> tuple[ProcessRecord | None, str]:
         return self._load(self._supervisor_path)

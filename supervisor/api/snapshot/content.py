@@ -23,6 +23,8 @@ from supervisor.gossip.messages import Record, RecordVersion
 from supervisor.gossip.records.records import Records
 
 FORMAT: Final = 1
+# This format has the same layout. It stops version 0.1.0, which would drop the records with proofs.
+LOCKED_FORMAT: Final = 2
 # Each secret is stored twice, as a record and as a decrypted value.
 SIZE_MAX: Final = 2 * RING_DOCUMENTS_BYTES
 # This document is written once, so all snapshots of a ring have at least one record in common.
@@ -52,6 +54,7 @@ class Snapshot:
     data_keys: Mapping[bytes, bytes] = field(default_factory=dict, repr=False)
     releases: Mapping[str, str] = field(default_factory=dict)
     hosts: frozenset[bytes] = frozenset()
+    format: int = FORMAT
 
     @property
     def groups(self) -> list[str]:
@@ -69,7 +72,7 @@ def select_records(records: Records) -> frozenset[Record]:
 def encrypt(snapshot: Snapshot, keyring: Keyring, nonce: bytes) -> bytes:
     assert keyring.primary is not None
     content = {
-        "format": FORMAT,
+        "format": snapshot.format,
         "records": list(snapshot.records),
         "values": dict(snapshot.values),
         "data_keys": dict(snapshot.data_keys),
@@ -100,7 +103,7 @@ def decrypt(data: bytes, keyring: Keyring, *, thing: str) -> Snapshot:
         raise FormatError(
             thing, "is corrupt or is not a ring snapshot", next="use another file or version"
         ) from None
-    if content["format"] > FORMAT:
+    if content["format"] > LOCKED_FORMAT:
         raise FormatError(
             thing, "was saved by a newer version of Stead", next="upgrade Stead on this host"
         )
@@ -113,4 +116,5 @@ def decrypt(data: bytes, keyring: Keyring, *, thing: str) -> Snapshot:
         data_keys=content.get("data_keys", {}),
         releases=content["releases"],
         hosts=frozenset(content["hosts"]),
+        format=content["format"],
     )

@@ -193,6 +193,7 @@ class SnapshotKeeper(HostPart):
         return (
             transfer.view_ring(self._host),
             transfer.list_releases(self._host),
+            transfer.choose_format(self._host),
             self._host.ring.keyring.primary_id,
         )
 

@@ -12,17 +12,20 @@ from typing import TYPE_CHECKING
 from hart.ident import Ident
 from steadlib.errors import ConflictError, DeniedError, SteadError, TrustError
 from supervisor.api.snapshot import rules
-from supervisor.api.snapshot.content import Snapshot, select_records
+from supervisor.api.snapshot.content import FORMAT, LOCKED_FORMAT, Snapshot, select_records
 from supervisor.base import clock
 from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
 from supervisor.gossip.keys.identity import member_id
+from supervisor.model.groups.facts import LOCK_FEATURE, LOCKED_SNAPSHOTS_FEATURE
+from supervisor.model.lock.operator_list import NEVER_LOCKED
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import get_removed_readers
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.ring.admission.secret_permits import rules_key
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
+from supervisor.ring.older_members import read_features
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
@@ -92,7 +95,19 @@ def take_snapshot(host: Host, previous: Snapshot) -> Snapshot:
         hosts=frozenset(
             key for key in previous.hosts if key in readers or host.ring.members.get(member_id(key))
         ),
+        format=choose_format(host),
     )
+
+
+def choose_format(host: Host) -> int:
+    """Return the format for this ring's snapshots, which all its members must be able to read."""
+    if host.ring.lock.operators == NEVER_LOCKED:
+        return FORMAT
+    for member in host.ring.members:
+        features = read_features(host.records, member.id) or ()
+        if LOCK_FEATURE in features and LOCKED_SNAPSHOTS_FEATURE not in features:
+            return FORMAT
+    return LOCKED_FORMAT
 
 
 def list_missing_secrets(host: Host, snapshot: Snapshot) -> list[str]:

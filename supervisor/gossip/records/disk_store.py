@@ -315,6 +315,7 @@ class RingStore:
     def _load_documents(self, saved: SavedState) -> None:
         size = 0
         for directory in self._list_directory(self.path / "documents"):
+            _recover_proven_documents(directory)
             for file in self._list_directory(directory, saved.warnings):
                 if size > RING_DOCUMENTS_BYTES:
                     saved.warnings.append(
@@ -399,6 +400,17 @@ def find_obsolete_versions(names: Iterable[str], kept: int) -> list[str]:
             keep_count = min(kept, index + 1)
             break
     return files[max(2, keep_count) :]
+
+
+def _recover_proven_documents(directory: Path) -> None:
+    """Put back the records with proofs, which version 0.1.0 sets aside as corrupt.
+
+    Its `sup run IDENT` does that before it refuses the format of the state directory.
+    """
+    for file in directory.glob("*.damaged"):
+        with suppress(Damaged, StorageError, OSError):
+            if _parse_document(checksummed_file.read(file, most=RING_STATE_MAX), file).proof:
+                file.rename(file.with_suffix(""))
 
 
 def _file_contains(file: Path, value: Any) -> bool:

@@ -25,7 +25,7 @@ from typing import Final, Unpack
 from msgspec import Struct, ValidationError, convert, field
 
 from steadlib import legacy_text
-from steadlib.errors import ServiceError, UnavailableError
+from steadlib.errors import FormatError, ServiceError, UnavailableError
 from steadlib.limits import HOLDER_REPLY_S
 from steadlib.linux import procfs
 from steadlib.local_socket import short_address
@@ -284,8 +284,8 @@ class HolderClient:
     async def upgrade_holder(self, program: str) -> str:
         """Ask the holder to re-execute itself with another Python interpreter.
 
-        Return the new version, after which the connection closes. If ServiceError is raised, the
-        holder keeps running unchanged.
+        Return the new version, after which the connection closes. If ServiceError or FormatError is
+        raised, the holder keeps running unchanged.
         """
         try:
             reply = await self._request("replace", program=program)
@@ -319,6 +319,10 @@ class HolderClient:
         self, kind: str, **fields: Unpack[protocol.RequestFields]
     ) -> dict[str, object]:
         message = await self._connection.request(kind, fields)
+        if message.get("newer_format"):
+            raise FormatError(
+                "holder", str(message.get("error")), next="nothing was changed; use a newer version"
+            )
         if message.get("ok") is not True:
             raise ServiceError(
                 str(fields.get("service", "holder")),

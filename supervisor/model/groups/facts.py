@@ -78,6 +78,7 @@ INTEGRITY_FEATURE: Final = "integrity"
 LOCK_FEATURE: Final = "lock"  # The host can enforce the ring lock.
 # The host respects the restriction of a certificate to certain hosts.
 CERTIFICATE_HOSTS_FEATURE: Final = "certificate hosts"
+LOCKED_SNAPSHOTS_FEATURE: Final = "snapshot 2"  # The host reads that format.
 SUPPORTED_FEATURES: Final = (
     *NEWER_SETTINGS,
     LARGE_ROLLOUTS_FEATURE,
@@ -85,6 +86,7 @@ SUPPORTED_FEATURES: Final = (
     INTEGRITY_FEATURE,
     LOCK_FEATURE,
     CERTIFICATE_HOSTS_FEATURE,
+    LOCKED_SNAPSHOTS_FEATURE,
 )
 TIMESTAMP_MAX: Final = 1 << 36  # A Unix time in the year 4147.
 

@@ -24,6 +24,7 @@ from supervisor.holder.registry import (
     encode_record,
     rename_record,
 )
+from supervisor.holder.state_format import MARKER_CONTENT, MARKER_NAME
 
 HELD = HeldProcess(
     service="web", start_id="ab", pid=7, boot_id="b", start_time=9, started_at=1.5, running=True
@@ -217,6 +218,17 @@ def test_arbitrary_bytes_are_a_record_or_one_of_two_errors(data: bytes) -> None:
     except (ValueError, NewerRecordError):
         return
     assert data.strip() == encode_record(RECORD).strip()
+
+
+def test_the_marker_of_a_locked_ring_is_accepted_and_a_newer_one_is_refused(tmp_path: Path) -> None:
+    registry, marker = Registry(str(tmp_path)), tmp_path / "held" / MARKER_NAME
+    marker.write_bytes(MARKER_CONTENT)
+    registry.check_formats()
+    assert registry.load() == ({}, [])
+    marker.write_text('{"format": 3}')
+    for read in (registry.check_formats, registry.load):
+        with pytest.raises(NewerRecordError):
+            read()
 
 
 def test_an_end_without_code_and_signal_is_unknown() -> None:

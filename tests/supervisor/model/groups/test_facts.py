@@ -200,6 +200,7 @@ def test_a_host_tells_of_itself_and_of_each_service() -> None:
             "integrity",
             "lock",
             "certificate hosts",
+            "snapshot 2",
         ],
     }
     assert host.publish_errors == {}
