@@ -88,6 +88,14 @@ def test_concurrent_permits_are_all_stored_and_a_departure_withdraws_one(fleet, 
     assert len(b.inside.records.document_keys(f"group/{GROUP}/permits")) == 1
 
 
+def test_an_expelled_host_is_not_proposed_for_a_permit(fleet, people):
+    a, _ = start_web(fleet)
+    lock(a, people)
+    run(a, "ring", "expel", "h2", "--no-rotate")
+    lock(a, people, "ann", "bob")
+    assert a.ask("ring operators")["unpermitted"] == []
+
+
 def test_a_load_that_fails_grants_nothing(fleet, people):
     (a,) = fleet.add_hosts(1)
     lock(a, people)

@@ -77,6 +77,7 @@ def build_status(host: Host) -> LockStatus:
         for public_key, group in list_claimed_groups(host.records)
         if not ring.lock.membership.may_run(public_key, group)
         and (member := ring.members.get(member_id(public_key))) is not None
+        and not has_left(host.records.get(departed_key(member.id)), member.generation)
     ]
     rows = [
         OperatorRow(
