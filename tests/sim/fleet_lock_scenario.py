@@ -65,9 +65,6 @@ class LockSetup:
 class LockScenario(Scenario):
     """A history in which about half of the episodes concern the lock."""
 
-    # Without a URL, a group counts as following its channel only after its first poll.
-    depot_url = "https://depot.test"
-
     def __init__(
         self, fleet: Fleet, setup: Setup, chance: Random, lock: LockSetup, people: People
     ) -> None:

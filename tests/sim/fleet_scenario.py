@@ -100,8 +100,6 @@ class Setup:
 class Scenario:
     """One history. `chance` is not the world's, so that a change in Stead does not alter it."""
 
-    depot_url: str | None = None
-
     def __init__(self, fleet: Fleet, setup: Setup, chance: Random) -> None:
         self.fleet, self.setup, self.chance = fleet, setup, chance
         self.operator = FleetOperator(
@@ -172,7 +170,6 @@ class Scenario:
         policy = {"max_unavailable": setup.max_unavailable, "min_healthy_time": "2s"}
         fleet.load(
             "t/web",
-            url=self.depot_url,
             strategy=setup.strategy,
             topology="leader" if setup.has_leader else "standalone",
             **({"policy": policy} if setup.is_rolling else {}),

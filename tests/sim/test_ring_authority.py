@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from steadlib.errors import ConflictError, DeniedError
+from steadlib.errors import ConflictError, DeniedError, StorageError
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.ring.lock import files
 from supervisor.ring.lock.core.authority import read_authority
@@ -94,6 +94,41 @@ def test_an_expelled_host_is_not_proposed_for_a_permit(fleet, people):
     run(a, "ring", "expel", "h2", "--no-rotate")
     lock(a, people, "ann", "bob")
     assert a.ask("ring operators")["unpermitted"] == []
+
+
+def test_a_host_that_has_rejoined_keeps_its_permit_when_an_operator_is_added(fleet, people):
+    a, b = start_web(fleet)
+    lock(a, people)
+    run(b, "ring", "depart")
+    fleet.wait(30)
+    run(b, "ring", "join", a.inside.sys.ip)
+    fleet.wait(30)
+    lock(a, people, "ann", "bob")
+    fleet.wait(90)
+    assert list_members(a) == ["h1", "h2"]
+
+
+def test_a_list_that_a_full_disk_has_interrupted_can_be_repeated(fleet, people, monkeypatch):
+    a, b = start_web(fleet)
+    lock(a, people, "ann", "bob")
+    token = json.loads(run(a, "sup", "token", "create", "--name", "bob", "--json"))
+    write = a.inside.ring.store.write
+
+    def fail_for_revocations(record):
+        if record.key.startswith("ring/revoked"):
+            raise StorageError("the disk", "is full")
+        write(record)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(a.inside.ring.store, "write", fail_for_revocations)
+        result = a.stead("ring", "lock", people.write_file("ann"))
+    assert result.returncode == StorageError.exit_code
+    assert "has been published" in result.stderr
+    run(a, "config", "apply", GROUP, "word=meanwhile")
+    lock(a, people)
+    fleet.wait(90)
+    assert not b.inside.remote.is_operator(token["token"])
+    assert b.serves(word="meanwhile")
 
 
 def test_a_load_that_fails_grants_nothing(fleet, people):

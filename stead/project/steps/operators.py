@@ -90,7 +90,6 @@ def pin_on_new_hosts(hosts: Hosts, member: Host, new_hosts: list[Host]) -> None:
     status = member.send(GetLock())
     if status.locked and not list_changes(status, wanted):
         pin = replace(wanted, generation=max(0, status.generation - 1))  # This excludes old lists.
-        pin = replace(pin, open_groups=tuple(status.open_groups))
         for host in new_hosts:
             host.send(PinOperators(pin))
 

@@ -238,7 +238,8 @@ async def depart(host: Host, request: DepartRing, say: ProgressCallback) -> Memb
         try:  # A host can always leave, and cannot publish afterward.
             await permits.withdraw_permits(host, member.id)
         except SteadError as error:
-            say(progress.warning(f"the host keeps its permits: {error}"))
+            remedy = f"on another host, run stead ring depart {member.announcement.name}"
+            say(progress.warning(f"the host keeps its permits: {error}; next: {remedy}"))
         await _leave_ring(host, address, reason, say)
     else:
         await _remove_member(host, member, reason, say)

@@ -132,6 +132,7 @@ async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDr
     # The list also replaces those of members that have accepted a concurrent change.
     others = {lock_notices.get_list_id(ring, member) for member in list_others(host)}
     forks = sorted(list_id for list_id in others if len(list_id) == HASH_SIZE)[:FORKS_MAX]
+    forks.append(ring.lock.trust.latest.id)  # An interrupted command leaves a list without pages.
     stored = list_documents.read_stored_lists(host.records)
     earlier = [entry.id for entry in sorted(stored, key=lambda entry: -entry.generation)]
     ancestors = dict.fromkeys([current.id, *forks, *current.ancestors, *earlier])

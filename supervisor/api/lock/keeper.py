@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Final
 
 from hart.config.secret_reference import RING, SecretReference
@@ -143,11 +142,14 @@ class LockKeeper(HostPart):
             if (new := records.get(key)) is None or not ring.lock.accepts(new):
                 continue
             # A crash or a full disk must not leave this host with neither of two shards.
-            with suppress(StorageError):
+            try:
                 await asyncio.to_thread(ring.store.write, new)
-                for shard in tables.list_shards(records, key.rpartition("/")[0]):
-                    if tables.replaces(new, shard):
-                        records.discard(shard)
+            except StorageError:
+                keys.remove(key)  # It is tried again.
+                continue
+            for shard in tables.list_shards(records, key.rpartition("/")[0]):
+                if tables.replaces(new, shard) and ring.lock.accepts(new):
+                    records.discard(shard)
         self._shard_keys = keys
 
     def _request_permits(self) -> None:

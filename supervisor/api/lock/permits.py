@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from steadlib.errors import SteadError
+from steadlib.files import is_absent
 from supervisor.api.host import Host
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
@@ -21,6 +22,7 @@ from supervisor.ring.lock.core.loaded_groups import (
     decide_delegation,
 )
 from supervisor.ring.lock.sessions import get_signer
+from supervisor.ring.permit_secret import name_hosts
 from supervisor.service.instance import Service
 
 
@@ -39,7 +41,10 @@ def describe_loaded_groups(host: Host) -> LoadedGroups:
 def _classify_updates(host: Host, service: Service) -> Updates:
     if service.spec.policy.approve:
         return Updates.APPROVAL
-    is_following = can_follow_channel(service) and has_depot(host, service)
+    # `stead up` names each release, so its hosts do not depend on the default depot.
+    is_following = can_follow_channel(service) and (
+        has_depot(host, service) or is_absent(host.settings.root.path / "projects")
+    )
     return Updates.CHANNEL if is_following else Updates.OPERATOR
 
 
@@ -84,6 +89,9 @@ async def _record_permit(
     follows_channel = decide_delegation(
         {**settings, ring.identity.key.public_key: updates}.values()
     )
+    if updates is Updates.CHANNEL and not follows_channel and not stored.follows_channel:
+        names = name_hosts(ring, [key for key in settings if settings[key] is Updates.APPROVAL])
+        say(f"{group} will not follow its channel while {names} requires approval")
     # Only the spec that the operator has named can change a decision.
     deciding_setting = Updates.CHANNEL if follows_channel else Updates.APPROVAL
     if stored.follows_channel is not None and updates is not deciding_setting:

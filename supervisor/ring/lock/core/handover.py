@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import Record
-from supervisor.gossip.record_types import DEPARTED_KEY_PREFIX, is_group_name
+from supervisor.gossip.record_types import DEPARTED_KEY_PREFIX, departed_key, is_group_name
 from supervisor.gossip.records.records import Records, content_hash
 from supervisor.model.lock.operator_list import matches_any
 from supervisor.model.lock.scopes import PERMIT_PREFIX, get_key_group
@@ -18,11 +20,11 @@ from supervisor.ring.lock.core.trust import Trust, build_permit, build_precedenc
 
 
 def complete_authorities(
-    trust: Trust, records: Records, open_groups: Collection[str], departed: Collection[bytes] = ()
+    trust: Trust, records: Records, open_groups: Collection[str], terminated: Collection[bytes] = ()
 ) -> dict[str, Authority]:
     """Return each group's authority under a list that leaves `open_groups` open.
 
-    That is the stored authority, without the terminated hosts in `departed`. The members of a
+    That is the stored authority, without the `terminated` hosts. The members of a
     group that is being closed are added, and so is what older versions and pins have not stored.
     """
     claims = list_claimed_groups(records)
@@ -40,11 +42,9 @@ def complete_authorities(
     ):
         stored = read_authority(trust, records, group)
         is_decided = trust.operators.is_locked and stored.follows_channel is not None
-        # The facts of a host that has left still show the permit that was withdrawn.
-        recorded = () if trust.is_open(group) else stored.rows
         authorities[group] = stored.change(
-            add=[key for key, name in permits if name == group and key not in recorded],
-            remove=departed,
+            add=[key for key, name in permits if name == group and not _has_left(records, key)],
+            remove=terminated,
             follows_channel=None
             if is_decided
             else decide_delegation(updates.get(group, {}).values()),
@@ -65,9 +65,18 @@ def list_update_settings(trust: Trust, records: Records) -> dict[str, dict[bytes
     membership = Membership(trust, records)
     settings: dict[str, dict[bytes, Updates | None]] = {}
     for key, group in list_claimed_groups(records):
-        if membership.may_run(key, group):
+        if membership.may_run(key, group) and not _has_left(records, key):
             settings.setdefault(group, {})[key] = known.get((key, group))
     return settings
+
+
+def _has_left(records: Records, public_key: bytes) -> bool:
+    """Return whether a member has left the ring since it published its facts."""
+    member = member_id(public_key)
+    departure = records.get(departed_key(member))
+    return departure is not None and all(
+        has_left(departure, fact.version.major) for fact in records.facts_of(member)
+    )
 
 
 def _list_presented_permits(trust: Trust, records: Records) -> Iterator[tuple[bytes, str]]:
@@ -116,10 +125,10 @@ def list_new_digests(documents: Iterable[Record]) -> set[bytes]:
 
 
 def is_complete(
-    successor: Trust, trust: Trust, records: Records, departed: Collection[bytes]
+    successor: Trust, trust: Trust, records: Records, terminated: Collection[bytes]
 ) -> bool:
     """Return whether everything that is valid now stays valid under the successor."""
-    authorities = complete_authorities(trust, records, successor.operators.open_groups, departed)
+    authorities = complete_authorities(trust, records, successor.operators.open_groups, terminated)
     return list_permit_digests(authorities.values()) <= successor.carried and all(
         successor.accepts(record, records) for record in _list_documents(trust, records)
     )
