@@ -28,28 +28,37 @@ class TerminatedHosts:
     def __init__(self, path: Path) -> None:
         self._path = path
         try:
-            rows = from_plain(checksummed_file.read(path) or [], list[bytes], thing=str(path))
+            rows = from_plain(checksummed_file.read(path) or {}, dict[bytes, int], thing=str(path))
         except (checksummed_file.Damaged, SteadError):
-            rows = []
-        self._keys = self._saved = frozenset(rows)
+            rows = {}
+        self._generations = self._saved = rows
 
     def find(self, members: Members, records: Records) -> frozenset[PublicKey]:
         """Return the hosts that are known to be terminated, and that have not returned anyway."""
-        recent = (member for member in members if is_terminated(records, member))
-        keys = self._keys.union(member.announcement.public_key for member in recent)
-        return keys - {member.announcement.public_key for member in members.list_live_members()}
+        return frozenset(self._find_generations(members, records))
+
+    def _find_generations(self, members: Members, records: Records) -> dict[PublicKey, int]:
+        generations = dict(self._generations)
+        for member in members:
+            key = member.announcement.public_key
+            if member is not members.me and is_terminated(records, member):
+                generations[key] = member.generation
+            elif key in generations and member.generation > generations[key]:
+                del generations[key]  # The host's disk has moved to another machine.
+        return generations
 
     def update(self, members: Members, records: Records) -> bool:
         """Take note of the departures, and return whether there is something to save."""
-        keys = self.find(members, records)
-        self._keys = keys.intersection(_iter_named_hosts(records)) if keys else keys
-        return self._keys != self._saved
+        generations = self._find_generations(members, records)
+        named = _iter_named_hosts(records) if generations else ()
+        self._generations = {key: generations[key] for key in named if key in generations}
+        return self._generations != self._saved
 
     def save(self) -> None:
-        """Write the keys to disk. This method blocks, and raises StorageError on failure."""
-        keys = self._keys
-        checksummed_file.write(self._path, sorted(keys))
-        self._saved = keys
+        """Write the hosts to disk. This method blocks, and raises StorageError on failure."""
+        generations = self._generations
+        checksummed_file.write(self._path, generations)
+        self._saved = generations
 
 
 def _iter_named_hosts(records: Records) -> Iterator[PublicKey]:

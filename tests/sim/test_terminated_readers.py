@@ -124,6 +124,17 @@ def test_a_permit_ends_even_if_the_ring_has_forgotten_the_termination(fleet):
     assert authority.hosts == get_keys(a)
 
 
+def test_a_reader_counts_as_admitted_by_rules_until_an_operator_names_it(fleet):
+    a, new = fleet.hosts[0], fleet.add_host()
+    fleet.until_serving(password="old")
+    fleet.wait(5)
+    run(a, "config", "apply", "--secret", GROUP, "word", "--no-wait", stdin="another secret")
+    word = sealed.get_stored_secret(a.inside.records, GROUP, "word")
+    assert set(word.list_admitted()) == get_keys(new)
+    run(a, "config", "secret-readers", GROUP, "--add", new.name)
+    assert get_password(a).list_admitted() == []
+
+
 def test_a_secret_that_an_older_version_has_filled_admits_hosts_again(fleet):
     a, *_ = fleet.hosts
     ring = a.inside.ring

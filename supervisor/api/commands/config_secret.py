@@ -127,6 +127,17 @@ def find_public_keys(host: Host, hosts: Iterable[str]) -> list[sealed.PublicKey]
     return [find_member(host.ring, name).announcement.public_key for name in hosts]
 
 
+def _list_shared_secrets(host: Host, group: str) -> list[sealed.SealedSecret]:
+    """Return the secrets from which a new one may take its readers."""
+    return [
+        secret
+        for secret_name in sealed.list_secret_names(host.records, group)
+        if secret_name != PERMIT_SECRET
+        and get_allowed_readers(host.records, group, secret_name) is None
+        and (secret := sealed.get_stored_secret(host.records, group, secret_name)) is not None
+    ]
+
+
 @handler()
 async def get_recipients(
     host: Host, request: GetSecretRecipients, _: ProgressCallback
@@ -136,17 +147,10 @@ async def get_recipients(
     if name == ACCOUNT_SECRET and not request.hosts:
         # This raises DeniedError if the readers differ from those that an operator chose.
         account.load_trusted_account(host, group)
-    group_secrets = [
-        secret
-        for secret_name in sealed.list_secret_names(host.records, group)
-        if secret_name != PERMIT_SECRET
-        and get_allowed_readers(host.records, group, secret_name) is None
-        and (secret := sealed.get_stored_secret(host.records, group, secret_name)) is not None
-    ]
     readers = sealed.choose_readers(
         find_public_keys(host, request.hosts),
         sealed.get_stored_secret(host.records, group, name),
-        group_secrets,
+        _list_shared_secrets(host, group),
     )
     if not request.hosts:
         if (allowed := get_allowed_readers(host.records, group, name)) is not None:
@@ -195,7 +199,9 @@ async def store_value(
         secret = dataclasses.replace(secret, at=clock.wall())  # The client's clock may be wrong.
     gone = find_terminated_readers(host.ring, group)
     with suppress(InputError):
-        previous = sealed.get_stored_secret(host.records, group, name)
+        previous = sealed.get_stored_secret(host.records, group, name) or max(
+            _list_shared_secrets(host, group), key=lambda other: other.at, default=None
+        )
         if previous is not None and request.has_default_readers:
             secret = secret.with_admitted(previous.list_admitted())
             gone |= previous.list_dropped()
@@ -479,7 +485,11 @@ async def _update_readers(
             if set(remove) & secret.readers.keys():
                 exposed.append(name)
                 updated = dataclasses.replace(updated, is_exposed=True)
-            if updated.readers.keys() != secret.readers.keys():
+            updated = updated.with_admitted(key for key in secret.list_admitted() if key not in add)
+            if (updated.readers.keys(), updated.admitted) != (
+                secret.readers.keys(),
+                secret.admitted,
+            ):
                 changed[name] = updated
             secret = updated
         rows.append(

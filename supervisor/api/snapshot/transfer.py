@@ -158,6 +158,8 @@ async def restore_secrets(
         readers = {own_key, *secret.readers, *(snapshot.hosts & alive_host_keys)} - removed
         if removes_former_hosts:
             former_hosts = snapshot.hosts - alive_host_keys - {own_key}
+            if name == PERMIT_SECRET:  # A member that is rebooting needs its permit at once.
+                former_hosts -= {member.announcement.public_key for member in host.ring.members}
             readers -= former_hosts
         role_rules = host.records.get(rules_key(group))
         if role_rules and role_rules.author in secret.readers:

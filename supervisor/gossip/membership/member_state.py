@@ -420,7 +420,9 @@ class MemberStates:
             MemberHealth.DEAD: self._preset.forget_s,
             MemberHealth.DEPARTED: self._preset.forget_departed_s,
         }.get(member.health, math.inf)
-        return min(retention_s - (now - member.health_changed_at), member.forget_at - now)
+        # A peer's deadline does not count for a member from which this host has had a packet.
+        forget_at = member.forget_at if member.replay_window is None else math.inf
+        return min(retention_s - (now - member.health_changed_at), forget_at - now)
 
     def forget_old(self, now: float) -> list[MemberId]:
         """Remove dead and departed members after their retention time, and return their IDs.

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from supervisor.model.secrets.sealed import PublicKey, SealedSecret
+from steadlib.limits import RING_FILE_MAX
+from steadlib.wire import encode
+from supervisor.model.secrets.sealed import SPARE_BYTES, PublicKey, SealedSecret
 
 # This many remain readers, so that a warm pool can start while no other reader is running.
 FORGOTTEN_KEPT: Final = 64
-# With more readers, a record has no room for a fallback, and twice as many fill it.
-CROWDED_READERS: Final = 512
 
 
 def select_surplus(secret: SealedSecret, known_hosts: AbstractSet[PublicKey]) -> set[PublicKey]:
@@ -23,6 +23,10 @@ def select_surplus(secret: SealedSecret, known_hosts: AbstractSet[PublicKey]) ->
     surplus = set(admitted[:-FORGOTTEN_KEPT])
     # Older versions have not recorded which readers the rules admitted.
     others = secret.readers.keys() - known_hosts - set(admitted)
-    if len(secret.readers) > CROWDED_READERS and len(others) > FORGOTTEN_KEPT:
+    if len(others) > FORGOTTEN_KEPT and _is_full(secret):
         surplus |= others
     return surplus
+
+
+def _is_full(secret: SealedSecret) -> bool:
+    return len(encode(secret.without_history().to_fields())) > RING_FILE_MAX - SPARE_BYTES

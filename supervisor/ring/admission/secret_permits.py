@@ -32,6 +32,7 @@ from steadlib.wire import decode_map, encode
 from supervisor.base import clock
 from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
+from supervisor.base.text import summarize_names
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.records import Records
@@ -353,6 +354,9 @@ class SecretPermits(HostPart):
                 except ConflictError:  # Another reader or an operator changed the secret first.
                     self._last_tried_at.pop((group, str(proof.get("signature"))), None)
                     return
+                if dropped := secret.get_reader_ids() - shared.get_reader_ids():
+                    hosts = summarize_names(sorted(reader.hex()[:8] for reader in dropped))
+                    self._log(group, f"dropped former hosts from the readers of {name}: {hosts}")
         self._log(
             group,
             f"granted {member.display_name} access to the group's secrets: {identity.description}",

@@ -116,7 +116,9 @@ class InstanceTracker:
         """Ask AWS about unreachable members, and remove those whose instance was terminated."""
         unreachable = self._list_unreachable()
         previously_checked = self._checked_members
-        self._checked_members = frozenset(member for member, _, _ in unreachable)
+        # A member that has shut down is not urgent, so it waits for the next regular check.
+        stopped = {member.id for member in self._ring.members if self._has_stayed_off(member)}
+        self._checked_members = frozenset(member for member, _, _ in unreachable) - stopped
         if not unreachable or self._own_record is None:
             return
         # In a locked ring, no member relies on another member's check.
@@ -180,9 +182,10 @@ class InstanceTracker:
         ]
 
     def _has_stayed_off(self, member: RingMember) -> bool:
+        delay_s = REBOOT_S + self._ring.members.own_index  # The members ask a second apart.
         return (
             member.health is MemberHealth.DEPARTED
-            and clock.now() - member.health_changed_at >= REBOOT_S
+            and clock.now() - member.health_changed_at >= delay_s
             and not has_left(self._ring.records.get(departed_key(member.id)), member.generation)
         )
 
