@@ -38,13 +38,12 @@ from supervisor.api.commands.config import (
 )
 from supervisor.api.commands.config_change import ConfigEdit
 from supervisor.api.commands.deploy_view import resolve_config_group
-from supervisor.api.commands.fleet.revocation import reporting_published
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.control.progress import warning
+from supervisor.base.control.progress import reporting_published, warning
 from supervisor.base.text import summarize_names
 from supervisor.cluster.certificates import account
 from supervisor.cluster.certificates.core.documents import (

@@ -16,13 +16,13 @@ from typing import Final
 
 from steadlib.errors import FormatError, LimitError, SteadError, UnavailableError, UsageError
 from steadlib.limits import DEPARTURE_REASON_MAX, RING_JOINS_MAX
-from supervisor.api.commands.fleet.revocation import reporting_published
+from supervisor.api import permits
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
-from supervisor.api.lock import permits
 from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
+from supervisor.base.control.progress import reporting_published
 from supervisor.gossip.discovery.names import resolve
 from supervisor.gossip.discovery.source import parse_peer
 from supervisor.gossip.engine.core.record_exchange import has_left

@@ -16,16 +16,17 @@ from typing import Final
 from hart.keys.cache import generate_ring_key
 from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import ConflictError, LimitError, NotFoundError
+from supervisor.api import permits
 from supervisor.api.backing_services.sharing import get_backing_group
 from supervisor.api.commands import ring_key, ring_token, sup_token
 from supervisor.api.commands.config import format_author
-from supervisor.api.commands.fleet.revocation import reporting_published, wait_for_members
+from supervisor.api.commands.fleet.revocation import wait_for_members
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
-from supervisor.api.lock import permits
 from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
+from supervisor.base.control.progress import reporting_published
 from supervisor.base.text import summarize_names
 from supervisor.cluster.certificates.core import documents
 from supervisor.gossip.engine.core.record_exchange import has_left

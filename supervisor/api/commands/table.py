@@ -24,7 +24,7 @@ from supervisor.api.commands import name_suggestions
 from supervisor.api.commands.fleet import events
 from supervisor.api.commands.handlers import HANDLERS, Handler, find_handler
 from supervisor.api.host import Host
-from supervisor.api.lock.permits import granting_permits
+from supervisor.api.permits import granting_permits
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.lock.grants import LOCAL_TARGET

@@ -15,16 +15,16 @@ from msgspec.structs import replace
 from steadlib.errors import ConflictError, TrustError
 from supervisor.api.commands.fleet.revocation import (
     CONFIRMATION_WAIT_S,
-    reporting_published,
     wait_for_members,
 )
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.api.lock.keeper import LockKeeper
-from supervisor.api.lock.permits import list_terminated_keys
 from supervisor.api.lock.proposal import Proposal, build_proposal, require_proposed
+from supervisor.api.permits import list_terminated_keys
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
+from supervisor.base.control.progress import reporting_published
 from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout import queued_request
 from supervisor.gossip.engine.core.record_exchange import has_left
@@ -244,7 +244,7 @@ async def apply(host: Host, request: ApplyLock, say: ProgressCallback) -> LockSt
 
 def list_proposed_documents(host: Host, operators: OperatorList) -> list[Record]:
     """Return the pages and documents that follow a list, or raise ConflictError if outdated."""
-    proposal, records = host.parts[LockKeeper].proposal, host.records
+    proposal, records = host.parts[LockKeeper].get_proposal(), host.records
     if proposal is None or tuple(map(hash16, proposal.pages)) != operators.pages:
         raise build_stale_error()
     require_proposed(host, proposal, operators)

@@ -12,8 +12,8 @@ from steadlib.errors import StorageError
 from steadlib.messages import to_plain
 from steadlib.wire import encode
 from supervisor.api.host import Host
-from supervisor.api.lock.permits import describe_loaded_groups
 from supervisor.api.lock.proposal import Proposal
+from supervisor.api.permits import describe_loaded_groups
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
@@ -55,7 +55,7 @@ class LockKeeper(HostPart):
         self._fact_inputs: object = None
         self._loaded: LoadedGroups | None = None  # As it was last published.
         self._shard_keys: set[str] = set()  # The shards that have been compared with each other.
-        self.proposal: Proposal | None = None  # The draft that an operator is signing.
+        self._proposal: Proposal | None = None  # The draft that an operator is signing.
 
     def facts(self) -> Mapping[str, bytes]:
         idle_groups = " ".join(
@@ -84,7 +84,10 @@ class LockKeeper(HostPart):
         return self._facts
 
     def keep_proposal(self, proposal: Proposal) -> None:
-        self.proposal = proposal
+        self._proposal = proposal
+
+    def get_proposal(self) -> Proposal | None:
+        return self._proposal
 
     async def run(self) -> None:
         host = self._host

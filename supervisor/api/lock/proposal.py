@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from steadlib.errors import ConflictError
 from supervisor.api.host import Host
 from supervisor.api.lock import tokens
-from supervisor.api.lock.permits import list_terminated_keys
+from supervisor.api.permits import list_terminated_keys
 from supervisor.base.text import summarize_names
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.concurrency.writes import draft_write

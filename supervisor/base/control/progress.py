@@ -6,13 +6,14 @@ with an event is still a `str`, so code that only prints or forwards messages ne
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import Self
 
 from msgspec import Struct, ValidationError, convert, field
 
 from steadlib import legacy_text
+from steadlib.errors import SteadError
 from steadlib.messages import to_plain
 
 
@@ -125,3 +126,13 @@ def _decode_event(value: object) -> ProgressEvent | None:
     with suppress(ValidationError):
         event = convert(value, ProgressEvent)
     return event
+
+
+@contextmanager
+def reporting_published(description: str, say: Callable[[str], None]) -> Iterator[None]:
+    """Say what a command has already done if one of its remaining steps fails."""
+    try:
+        yield
+    except SteadError:
+        say(warning(f"{description}, but a later step of the command has failed"))
+        raise

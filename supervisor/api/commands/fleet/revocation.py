@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from steadlib.errors import SteadError
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control import progress
@@ -26,16 +24,6 @@ SYNCS_MAX: Final = 4  # The number of members that are asked in each interval.
 async def record_revocation(host: Host, key: str, token_ids: Iterable[object]) -> None:
     """Record that tokens must never return to the document `key`."""
     await host.ring.add_rows(tables.REVOKED_KEY, tables.build_revocations(key, token_ids))
-
-
-@contextmanager
-def reporting_published(description: str, say: ProgressCallback) -> Iterator[None]:
-    """Say what a command has already done if one of its remaining steps fails."""
-    try:
-        yield
-    except SteadError:
-        say(progress.warning(f"{description}, but a later step of the command has failed"))
-        raise
 
 
 async def wait_for_members(

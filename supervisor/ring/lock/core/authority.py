@@ -17,6 +17,7 @@ from supervisor.gossip.records.records import Records
 from supervisor.model.lock.scopes import get_key_group
 from supervisor.ring.lock.core.trust import Trust
 
+CAPACITY: Final = tables.CAPACITIES[tables.PERMITS]
 CHANNEL_ROW: Final = b"channel"
 GRANTED: Final = b"+"
 DENIED: Final = b"!"  # It loses a tie, so that no row can stop a group's updates for good.
@@ -53,6 +54,8 @@ class Authority:
         rows |= dict.fromkeys(self.hosts.intersection(remove), tables.WITHDRAWN)
         if follows_channel not in (None, self.follows_channel):
             rows[CHANNEL_ROW] = GRANTED if follows_channel else DENIED
+        elif rows and CHANNEL_ROW in self.rows and len(self.rows) + len(rows) > CAPACITY:
+            rows[CHANNEL_ROW] = self.rows[CHANNEL_ROW][1]  # A full table evicts its oldest rows.
         return Authority(self.group, tables.extend(self.rows, rows))
 
     def build_shard(self, records: Records) -> tuple[str, bytes]:

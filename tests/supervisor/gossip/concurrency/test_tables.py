@@ -9,6 +9,7 @@ from steadlib.limits import RING_GENERATION_MAX
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.gossip.records.records import Records
+from supervisor.ring.lock.core.authority import CAPACITY, Authority
 
 KEY = "group/web.default/permits"
 AUTHOR = MemberKey(bytes(32))
@@ -85,3 +86,11 @@ def test_the_highest_sequence_number_does_not_block_later_rows():
     write(records, *tables.build_shard(records, KEY, {b"a": (RING_GENERATION_MAX, b"+")}))
     write(records, *tables.add_rows(records, KEY, {b"b": b"+"}))
     assert set(tables.read_rows(records, KEY)) == {b"a", b"b"}
+
+
+def test_a_full_table_of_permits_fits_and_keeps_its_delegation():
+    records = create_replica()
+    authority = Authority("web.default", {}).change(follows_channel=False)
+    authority = authority.change(add=[number.to_bytes(32) for number in range(CAPACITY - 1)])
+    write(records, *authority.change(add=[b"n" * 32]).build_shard(records))
+    assert Authority("web.default", tables.read_rows(records, KEY)).follows_channel is False
