@@ -48,7 +48,7 @@ def warn_about_unpermitted(host: Host, group: str, say: ProgressCallback) -> Non
     if names := permits.name_unpermitted(host.ring, group):
         text = (
             f"the change may not take effect on hosts without a permit: {summarize_names(names)}; "
-            f"next: {permits.suggest_permit(names[0], group)}"
+            f"next: {permits.suggest_permits(group)}"
         )
         say(warning(text, left_out=names))
 

@@ -23,8 +23,6 @@ from supervisor.service.interfaces import ServicePart, ServicePort
 POLL_S: Final = 0.5  # The interval between decisions while this member wants or holds a turn.
 # A reservation must last until the shutdown reaches the service. It expires if no reboot follows.
 RESERVATION_S: Final = STOP_ALL_TIMEOUT_S + 30.0
-# Hosts that get their permits together must see each other before one of them takes a turn.
-PERMIT_SPREAD_S: Final = 15.0
 REBOOT_CAUSE: Final = "the host is about to reboot"
 
 
@@ -211,7 +209,7 @@ class Turn(ServicePart):
         service = self._service
         if reason := permits.explain_exclusion(service.host.ring, str(service.spec.service_group)):
             self._excluded_at = clock.now()
-        elif clock.now() < self._excluded_at + PERMIT_SPREAD_S:
+        elif clock.now() < self._excluded_at + permits.PERMIT_SPREAD_S:
             return "this host has only just received its permit"
         return reason
 

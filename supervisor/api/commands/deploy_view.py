@@ -21,7 +21,7 @@ from steadlib.errors import NotFoundError
 from steadlib.limits import GROUP_REASON_MAX
 from supervisor.api.commands import update_view
 from supervisor.api.host import Host
-from supervisor.api.waiter import wait_for_change
+from supervisor.api.waiter import wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import Progress, warning
@@ -318,6 +318,8 @@ def warn_about_left_out(host: Host, group: ServiceGroup, say: ProgressCallback) 
     if names:
         reason = get_situation(host, rollout).reason or summarize_names(names)
         say(warning(f"not every host was updated: {reason}", left_out=names))
+    if set(permits.name_unpermitted(host.ring, str(group))).difference(names):
+        warn_about_unpermitted(host, str(group), say)  # An older version has closed the rollout.
 
 
 def observe_rollout(
@@ -352,7 +354,7 @@ def observe_rollout(
             return build_outcome(
                 ChangeState.UNCONFIRMED,
                 reason=f"stays open until a host has a permit: {summarize_names(names)}",
-                next_step=permits.suggest_permit(names[0], str(group)),
+                next_step=permits.suggest_permits(str(group)),
             )
         return build_outcome(
             ChangeState.UNCONFIRMED,

@@ -12,6 +12,7 @@ from supervisor.model.groups.census import Census
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.facts import HOST_FACT_NAME
 from supervisor.ring import permits
+from supervisor.ring.lock_notices import list_differing_peers
 
 if TYPE_CHECKING:
     from supervisor.ring.member import Ring
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 NO_PERMIT: Final = "no permit; see stead ring operators"
 # A member's permit can arrive later than its other facts. This allows for a full synchronization.
 PERMIT_WAIT_S: Final = 60.0
+# The wait for a member with another operator list, which may contain its permit.
+LIST_WAIT_S: Final = 300.0
 
 
 def list_left_out(
@@ -72,4 +75,9 @@ class PermitWatch:
             and not permits.is_permitted(ring, member, group)
             and read_host_fact(ring.records, member.id, HOST_FACT_NAME) is not None
         }
-        return [member for member, since in self._since.items() if now - since >= PERMIT_WAIT_S]
+        differing = {peer.id for peer in list_differing_peers(ring)} if self._since else set()
+        return [
+            member
+            for member, since in self._since.items()
+            if now - since >= (LIST_WAIT_S if member in differing else PERMIT_WAIT_S)
+        ]

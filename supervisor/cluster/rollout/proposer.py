@@ -551,9 +551,8 @@ class Proposer:
                     running_state=RolloutTarget(service.release, service.records.current.pin),
                 )
             )
-        if permits.lacks_permit(
-            self.host.ring, str(group)
-        ):  # The others would not see its reports.
+        if permits.lacks_permit(self.host.ring, str(group)):
+            # The other members would not see this host's reports.
             return [member for member in candidates if member.id != self.own_member_id]
         return candidates
 
@@ -586,7 +585,7 @@ class Proposer:
             raise ConflictError(
                 f"group {group}",
                 f"cannot be updated, because it has no permit on {summarize_names(names)}",
-                next=permits.suggest_permit(names[0], str(group)),
+                next=permits.suggest_permits(str(group)),
             )
 
     def ignore_lost_members(self, group: ServiceGroup, member_ids: Iterable[str]) -> None:

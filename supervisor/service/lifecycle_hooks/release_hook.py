@@ -171,6 +171,7 @@ class ReleaseHook(InitHook):
 
         if service.spec.strategy is Strategy.ROLLING and host.ring.list_peers():
             self._publish_step(HookState.WAITING)
+            spread_s = permits.PERMIT_SPREAD_S if self._exclusion_reason else 0.0
             while self._exclusion_reason and not (
                 service.machine.stop_reason or self._is_done(release)
             ):
@@ -178,7 +179,7 @@ class ReleaseHook(InitHook):
             # Allow time for the requests of other members to arrive, so that all of them agree on
             # who goes first.
             await host.changed.wait_until(
-                lambda: bool(service.machine.stop_reason), host.ring.propagation_s
+                lambda: bool(service.machine.stop_reason), host.ring.propagation_s + spread_s
             )
             while True:
                 blocker = find_blocking_member(own_id, self._read_peer_reports())

@@ -160,6 +160,7 @@ class Rollout:
     result: Result = Result.OPEN
     outcomes: tuple[RolloutOutcome, ...] = ()
     left_out: tuple[RolloutOutcome, ...] = ()  # It is stored only if the result is DONE.
+    unnamed_count: int = 0  # The number of further such hosts, which did not fit.
     author: str = ""  # The user or program that proposed the rollout.
     proposal_reason: str = ""
     proposed_at: float = 0.0
@@ -324,6 +325,8 @@ class Rollout:
     def _serialize(self, encoded: dict[str, Any]) -> bytes:
         serialize = encode if self.size <= ROLLOUT_LEGACY_MEMBERS_MAX else pack
         left_out = self.left_out[:LEFT_OUT_MAX] if self.result is Result.DONE else ()
+        if self.result is Result.DONE and (count := len(self.left_out) + self.unnamed_count):
+            encoded["left_out_count"] = count
         while left_out:  # Hosts outside the rollout must not make it too large to be closed.
             body = serialize(encoded | {"left_out": _encode_outcomes(left_out)})
             if len(body) <= RING_CONFIG_MAX:
@@ -427,6 +430,8 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
             next="upgrade Stead on this host if it is older than on the other hosts",
         ) from None
     roster = _parse_roster(fields.get("roster"), subject)
+    left_out = _parse_outcomes(fields.get("left_out", []), subject)
+    count = fields.get("left_out_count")
     base_never_served = fields.get("base_never_served") is True
     return Rollout(
         group=group,
@@ -446,7 +451,8 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         ),
         result=Result.FAILED if result is Result.ROLLED_BACK and base_never_served else result,
         outcomes=_parse_outcomes(fields.get("outcomes"), subject),
-        left_out=_parse_outcomes(fields.get("left_out", []), subject),
+        left_out=left_out,
+        unnamed_count=max(0, count - len(left_out)) if type(count) is int else 0,
         author=one_line(texts["by"], GROUP_AUTHOR_MAX),
         proposal_reason=legacy_text.decode_rollout_reason(
             one_line(texts["why"], ROLLOUT_REASON_MAX)

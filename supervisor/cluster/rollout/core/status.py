@@ -216,6 +216,8 @@ def _describe_result(rollout: Rollout) -> str:
     left_out += [*rollout.skipped[EXAMPLES_MAX:], *rollout.left_out]
     if left_out and rollout.result is Result.DONE:
         parts.append(_describe_left_out(left_out))
+    if rollout.unnamed_count:
+        parts.append(f"hosts that were left out and are not listed: {rollout.unnamed_count}")
     if rollout.result is Result.ABORTED:
         parts.insert(0, rollout.command_reason)
     if rollout.result is Result.FAILED:

@@ -31,6 +31,7 @@ def test_only_a_finished_rollout_stores_them_and_their_number_is_limited(size):
         group=GROUP, id="1", target=ANY_STATE, base=ANY_STATE, roster=roster, left_out=left_out
     )
     assert store(rollout).left_out == ()
+    assert store(store(replace(rollout, result=Result.DONE))).unnamed_count == 36
     assert store(replace(rollout, result=Result.DONE)).left_out == left_out[: document.LEFT_OUT_MAX]
 
 
