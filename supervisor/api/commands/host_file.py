@@ -34,6 +34,7 @@ from supervisor.api.commands.config import list_local_services, prepare_installe
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
+from supervisor.gossip.concurrency import tables
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.lifecycle import release_choice
@@ -297,8 +298,12 @@ async def get_group_documents(
 async def get_group_versions(
     host: Host, request: GetGroupVersions, _: ProgressCallback
 ) -> dict[str, int]:
-    """Return the version of every group document, including deleted ones."""
-    records = (host.records.get(key) for key in host.records.document_keys("group/"))
+    """Return the version of every group document, including deleted ones.
+
+    The shards of tables are omitted, because one that has been replaced never reaches other hosts.
+    """
+    keys = host.records.document_keys("group/")
+    records = (host.records.get(key) for key in keys if not tables.is_shard(key))
     return {record.key: record.version.major for record in records if record is not None}
 
 

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from stead.project.steps.settings import is_behind
 from supervisor.cluster.rollout import proposer
 from supervisor.model.groups import release_hooks
 from supervisor.model.groups.release_hooks import HookReport, HookState
@@ -188,3 +189,15 @@ def test_a_restore_tells_a_missing_permit_from_a_missing_secret(fleet, people, t
     assert f"stead ring permit {GROUP}" in result.stderr
     run(new, "ring", "permit", GROUP)
     run(new, "ring", "snapshot", "restore", path, "--force")
+
+
+def test_a_new_permit_does_not_make_a_host_look_outdated_to_a_project(fleet, people):
+    """A project waits for every listed document, and a new permit replaces a shard of its table."""
+    a, _ = start_web(fleet)
+    lock(a, people)
+    required_versions = a.ask("group versions")
+    fleet.add_host(load=False)
+    fleet.wait(5)
+    run(fleet.hosts[-1], "svc", "load", "t/web")
+    fleet.wait(30)
+    assert not is_behind(a.ask("group versions"), required_versions)
