@@ -79,8 +79,10 @@ class BudgetChecker:
     def suspend(self) -> Iterator[None]:
         """Ignore the members that stop in this context, because an operator stops them."""
         self._is_suspended = True
-        yield
-        self._is_suspended = False
+        try:
+            yield
+        finally:
+            self._is_suspended = False
 
     def _poll(self) -> None:
         self._forget_recovered()

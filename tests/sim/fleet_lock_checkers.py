@@ -112,7 +112,7 @@ def check_coverage(observer: FleetHost, release: str) -> bool:
     status = observer.ask("deploy status", group=GROUP)
     if (status["result"], status["desired_release"]) != ("done", release):
         return False
-    names = re.findall(r"\w+", str({**status, "by": ""}))
+    names = re.findall(r"\w+", status["because"])
     updated = {run.host for run in observer.fleet.processes if run.config["release"] == release}
     for host in observer.fleet.hosts:
         if host.name not in updated and host.name not in names:

@@ -19,7 +19,7 @@ from tests.sim.fleet_aws import SECRET_RULES
 from tests.sim.fleet_checkers import Rule, ViolationError
 from tests.sim.fleet_host import FleetHost
 from tests.sim.fleet_lock_checkers import PermitChecker, await_agreement, await_release
-from tests.sim.fleet_operator import GROUP
+from tests.sim.fleet_operator import GROUP, Kind
 from tests.sim.fleet_patches import forget_stopped_hosts
 from tests.sim.fleet_scenario import HOSTS_MAX, PAUSE_S, REPLICATION_S, TRIAL_S, Scenario, Setup
 from tests.sim.fleet_template import read_host_settings
@@ -59,7 +59,7 @@ class LockSetup:
     def adapt(self, setup: Setup) -> Setup:
         if self.admission in (Admission.STACK, Admission.JOINING_STACK):
             setup = replace(setup, has_snapshot=self.admission is Admission.STACK)
-        return replace(setup, has_concurrent_changes=False)  # A locked ring never combines them.
+        return setup
 
 
 class LockScenario(Scenario):
@@ -151,6 +151,11 @@ class LockScenario(Scenario):
         super()._make_changes(host, longest_pause_s)
         if self.chance.random() < 0.3 and self.admins.is_locked:
             self._change_operators(host)
+
+    def _configure_concurrently(self, *, bad: FleetHost, good: FleetHost) -> None:
+        super()._configure_concurrently(bad=bad, good=good)
+        if self.admins.is_locked:  # The good change may end up in a conflict.
+            self.operator.latest.pop(Kind.CONFIGURATION, None)
 
     def _change_operators(self, host: FleetHost) -> bool:
         """Lock the ring if it is unlocked, and otherwise add or remove an operator."""

@@ -265,6 +265,9 @@ class Scenario:
             self.chance.choice(changes)()
             self._pause(longest_pause_s)
 
+    def _configure_concurrently(self, *, bad: FleetHost, good: FleetHost) -> None:
+        self.operator.configure_concurrently(bad=bad, good=good)
+
     # --- Episodes
 
     def _change_without_fault(self) -> None:
@@ -455,7 +458,7 @@ class Scenario:
         fleet.wait(TRIAL_S)
         fleet.isolate(isolated)
         self._pause(30.0)
-        self.operator.configure_concurrently(bad=isolated, good=other)
+        self._configure_concurrently(bad=isolated, good=other)
         fleet.wait(self.chance.uniform(1.0, 90.0))
         fleet.heal()
         self._await_replication()

@@ -2,21 +2,38 @@
 
 import pytest
 
+from tests.sim.fleet_lock_scenario import Admission
 from tests.sim.fleet_seeds import run_seed
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 
 
 @pytest.mark.parametrize(
-    "seed",
+    ("seed", "admission", "episode"),
     [
-        pytest.param(56, id="a stack's operators change"),
-        pytest.param(47, id="a stack joins a ring that has rules"),
-        pytest.param(16, id="the operators change while a host is off"),
-        pytest.param(51, id="the group is stopped during the lock"),
-        pytest.param(18, id="a removed operator has a token"),
+        pytest.param(
+            56, Admission.STACK, "administer without host", id="a stack's operators change"
+        ),
+        pytest.param(47, Admission.JOINING_STACK, "join", id="a stack joins a ring that has rules"),
+        pytest.param(
+            16,
+            Admission.OPERATOR,
+            "administer without host",
+            id="the operators change while a host is off",
+        ),
+        pytest.param(
+            51,
+            Admission.OPERATOR,
+            "administer stopped group",
+            id="the group is stopped during the lock",
+        ),
+        pytest.param(
+            18, Admission.ANY_HOST, "administer without host", id="a removed operator has a token"
+        ),
     ],
 )
-def test_a_locked_fleet_keeps_its_promises(seed):
+def test_a_locked_fleet_keeps_its_promises(seed, admission, episode):
     outcome = run_seed(seed)
     assert outcome.error is None, outcome.describe()
+    assert repr(admission) in outcome.log[0]
+    assert any(line.endswith(f" scenario {episode}") for line in outcome.log)
