@@ -15,20 +15,25 @@ import os
 import sys
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 import click
 
-from hart.root import Root
+from hart.root import DEFAULT_ROOT, Root
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_json
+from steadlib.cli.console import say, show_json, warn
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import ConflictError, SteadError, UnavailableError
+from steadlib.linux.program import run_program
 from supervisor.base import clock
 from supervisor.base.control import client
 from supervisor.cli.options import choose_root, seconds_option
+from supervisor.cli.systemd.host_setup import SYSTEM, SystemPaths
+from supervisor.cli.systemd_unit import find_unit_program, find_unit_root
 from supervisor.holder.client.connection import HolderClient, HolderInfo
 from supervisor.holder.protocol import HeldProcess
+from supervisor.holder.upgrade import HOLDER_CHECK_S
 from supervisor.model.messages.supervisor import GetSupervisorStatus, SupervisorStatus
 from supervisor.model.settings import Settings
 
@@ -190,6 +195,18 @@ def _query_supervisor(settings: Settings) -> SupervisorStatus | None:
     return None
 
 
+def is_unit_outdated(root: Root, version: str, system: SystemPaths) -> bool:
+    """Return whether systemd would start another version on this root after a reboot."""
+    try:
+        text = system.unit.read_text(errors="replace")
+    except OSError:
+        return False
+    if Path(find_unit_root(text) or DEFAULT_ROOT) != root.path:
+        return False
+    result = run_program([find_unit_program(text), "--version"], timeout_s=HOLDER_CHECK_S)
+    return result.ok and version not in result.text
+
+
 @declare.command(
     "sup upgrade",
     "Switch to another version of Stead without stopping services",
@@ -223,6 +240,11 @@ def upgrade(root: str | None, python: str | None, wait_s: float | None, as_json:
     change = asyncio.run(
         switch_version(choose_root(root), program, wait_s=60.0 if wait_s is None else wait_s)
     )
+    if is_unit_outdated(choose_root(root), change.new_version, SYSTEM):
+        warn(
+            f"after a reboot, {SYSTEM.unit} starts another version, which may refuse this host's "
+            f"state and run no services; next: run stead sup install from {change.new_version}"
+        )
     if as_json:
         show_json(change.to_json_fields())
     else:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 STATE_FORMAT: Final = 2
@@ -37,10 +37,8 @@ def reads_unmarked_state(version: str) -> bool:
 def hide_marker(state_dir: str) -> Iterator[None]:
     """Move the marker aside until the context ends, which it never does after an exec."""
     path, hidden_path = get_marker_path(state_dir), f"{state_dir}/{MARKER_NAME}"
-    with suppress(FileNotFoundError):
-        os.rename(path, hidden_path)  # noqa: PTH104  Importing pathlib costs memory.
+    os.rename(path, hidden_path)  # noqa: PTH104  Importing pathlib costs memory.
     try:
         yield
     finally:
-        with suppress(FileNotFoundError):
-            os.rename(hidden_path, path)  # noqa: PTH104
+        os.rename(hidden_path, path)  # noqa: PTH104

@@ -117,13 +117,23 @@ def test_a_locked_host_returns_to_the_previous_release(launch, people):
     pid = machine.host.row("web")["pid"]
     machine.switch(PRESENT)
     await_marker(machine)
+    machine.run("ring", "lock", people.write_file("ann", "bob"))
+    permits = list_permit_tables(machine)
     machine.switch(PREVIOUS)
+    machine.run("ring", "lock", people.write_file("ann"))
     assert machine.host.row("web")["pid"] == pid
     machine.host.stop()
 
     machine.fail_to_boot(PRESENT)
     machine.boot(PREVIOUS)
     machine.until_serving("web", "current")
+    assert list_permit_tables(machine) == permits != []
+    assert machine.host.ask("ring operators")["unpermitted"] == []
+
+
+def list_permit_tables(machine):
+    rows = machine.host.ask("ring records", prefix=f"group/{GROUP}/permits")["rows"]
+    return [row["key"] for row in rows]
 
 
 def await_members(machines, **counts):

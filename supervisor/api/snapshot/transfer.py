@@ -95,19 +95,21 @@ def take_snapshot(host: Host, previous: Snapshot) -> Snapshot:
         hosts=frozenset(
             key for key in previous.hosts if key in readers or host.ring.members.get(member_id(key))
         ),
-        format=choose_format(host),
+        format=choose_format(host) or previous.format,
     )
 
 
-def choose_format(host: Host) -> int:
-    """Return the format for this ring's snapshots, which all its members must be able to read."""
+def choose_format(host: Host) -> int | None:
+    """Return a format that all members can read, or None while a live one's version is unknown."""
     if host.ring.lock.operators == NEVER_LOCKED:
         return FORMAT
     for member in host.ring.members:
         features = read_features(host.records, member.id) or ()
         if LOCK_FEATURE in features and LOCKED_SNAPSHOTS_FEATURE not in features:
             return FORMAT
-    return LOCKED_FORMAT
+    live = host.ring.members.list_live_members()
+    is_known = all(read_features(host.records, member.id) is not None for member in live)
+    return LOCKED_FORMAT if is_known else None
 
 
 def list_missing_secrets(host: Host, snapshot: Snapshot) -> list[str]:

@@ -315,7 +315,7 @@ class RingStore:
     def _load_documents(self, saved: SavedState) -> None:
         size = 0
         for directory in self._list_directory(self.path / "documents"):
-            _recover_proven_documents(directory)
+            _recover_proven_documents(directory, saved.warnings)
             for file in self._list_directory(directory, saved.warnings):
                 if size > RING_DOCUMENTS_BYTES:
                     saved.warnings.append(
@@ -402,15 +402,17 @@ def find_obsolete_versions(names: Iterable[str], kept: int) -> list[str]:
     return files[max(2, keep_count) :]
 
 
-def _recover_proven_documents(directory: Path) -> None:
+def _recover_proven_documents(directory: Path, warnings: list[str]) -> None:
     """Put back the records with proofs, which version 0.1.0 sets aside as corrupt.
 
     Its `sup run IDENT` does that before it refuses the format of the state directory.
     """
     for file in directory.glob("*.damaged"):
         with suppress(Damaged, StorageError, OSError):
-            if _parse_document(checksummed_file.read(file, most=RING_STATE_MAX), file).proof:
+            record = _parse_document(checksummed_file.read(file, most=RING_STATE_MAX), file)
+            if record.proof and is_absent(file.with_suffix("")):
                 file.rename(file.with_suffix(""))
+                warnings.append(f"recovered {record.key}, which an older version had set aside")
 
 
 def _file_contains(file: Path, value: Any) -> bool:
