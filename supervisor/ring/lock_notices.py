@@ -53,7 +53,8 @@ def explain_hold(ring: Ring) -> str:
         return ""
     return (
         "this host is locked for other operators than the ring; "
-        "run stead ring lock FILE on another member, with the file of --operators"
+        "if its --operators file is outdated, update that and replace or pin this host; "
+        "if the ring is not locked yet, run stead ring lock FILE on another member"
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -110,11 +111,12 @@ def apply_operators(hosts: Hosts, checkout: Deployment, *, force: bool) -> None:
         reject_outdated_checkout(hosts, checkout)
     # Other projects and older clones may name other operators.
     plan = [f"for all projects on these hosts, {line}" for line in changes if status.locked]
-    status = replace_operators(
-        lambda request: host.send(request, told=host.say),
-        wanted,
-        lambda removals: confirm_plan(plan, yes=hosts.assume_yes, notes=removals),
-    )
+
+    def review(removals: Sequence[str]) -> None:
+        notes = [line for line in removals if line not in changes]
+        confirm_plan(plan, yes=hosts.assume_yes, notes=notes)
+
+    status = replace_operators(lambda request: host.send(request, told=host.say), wanted, review)
     hosts.update_record(operators_source=checkout)
     names = ", ".join(operator.name for operator in status.operators)
     say(f"the ring is locked for {names}" if status.locked else "the ring is unlocked")

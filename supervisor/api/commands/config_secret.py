@@ -81,7 +81,7 @@ from supervisor.ring.admission.secret_permits import (
 )
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lookup import find_member
-from supervisor.ring.permit_secret import build_permit_secret, require_admission_kept
+from supervisor.ring.permit_secret import build_permit_secret, has_rules, require_admission_kept
 
 READER_ID_PREFIX_MIN: Final = 8  # Shorter text is never taken for the start of a member ID.
 
@@ -567,6 +567,8 @@ async def set_rules(host: Host, group: str, text: str, by: str, say: ProgressCal
     """Store the rules that select which hosts may become readers of a group's secrets."""
     body = encode_rules(text, by, clock.wall())
     permit = build_permit_secret(host.ring, group) if text and host.records.is_locked else None
+    if not text and has_rules(host.ring, group):
+        say(f"deleting the rules of {group}; only a ring snapshot can give new hosts its secrets")
     await host.ring.put(rules_key(group), body if text else None, expect=None, requested=True)
     if permit is not None:
         key = sealed.record_key(group, PERMIT_SECRET)

@@ -18,7 +18,6 @@ from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.lock.operator_list import OperatorList, matches_any
 from supervisor.model.lock.operators_file import CLOSED_GROUPS_KEYWORD, OPEN_GROUPS_KEYWORD
 from supervisor.model.lock.scopes import get_key_group
-from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.secrets import sealed
 from supervisor.ring import permit_secret
 from supervisor.ring.lock.core import handover, list_documents, progress, replacement_hosts
@@ -91,12 +90,10 @@ def _describe_removed_operators(current: OperatorList, wanted: OperatorList) -> 
     for operator in current.operators if current.is_locked else ():
         successor = wanted.find_operator(operator.key)
         if successor is None:
-            yield f"remove the operator {operator.name} ({compute_fingerprint(operator.key)})"
+            yield f"remove the operator {operator.description}"
         elif (successor.role, successor.groups) != (operator.role, operator.groups):
-            yield (
-                f"change {operator.name} from {operator.role} for {','.join(operator.groups)} "
-                f"to {successor.role} for {','.join(successor.groups)}"
-            )
+            groups = ",".join(successor.groups)
+            yield f"change the operator {operator.description} to {successor.role} for {groups}"
 
 
 def _find_previous_operators(host: Host) -> OperatorList:

@@ -134,7 +134,8 @@ async def restore_records(host: Host, snapshot: Snapshot) -> int:
         raise TrustError(
             "the snapshot",
             f"has changes that none of this host's operators has approved: {summarize_names(lost)}",
-            next="start the hosts without --operators, then run stead ring lock FILE",
+            next="give --operators the ring's current operators; if the ring was not locked, start "
+            "the hosts without that option, then run stead ring lock FILE",
         )
     return len(newer) - len(rejected)
 

@@ -98,7 +98,8 @@ def operators(root: str | None, *, as_json: bool) -> None:
 def get_advice(status: LockStatus) -> str:
     """Return the next step for hosts on which the lock differs."""
     remedy = (
-        "run stead ring lock FILE again, or stead ring lock --pin FILE on that host"
+        "run stead ring lock FILE again, or stead ring lock --pin FILE on that host; if the ring "
+        "has been unlocked, restart this supervisor without --operators"
         if status.locked
         else "restart its supervisor without --operators"
     )

@@ -17,7 +17,7 @@ from steadlib.messages import to_plain
 from steadlib.wire import encode
 from supervisor.base.control.messages import OperatorRole, Revision
 from supervisor.gossip.records.digest import hash16
-from supervisor.model.lock.ssh_keys import find_signer
+from supervisor.model.lock.ssh_keys import compute_fingerprint, find_signer
 
 ALL_GROUPS: Final = "*"
 WHOLE_RING: Final = ""  # The group of whatever belongs to no service group.
@@ -39,6 +39,11 @@ class Operator(Struct, frozen=True, kw_only=True):
     @property
     def id(self) -> bytes:
         return hash16(self.key.encode())[:8]
+
+    @property
+    def description(self) -> str:
+        groups = ",".join(self.groups)
+        return f"{self.name} ({self.role} for {groups}, {compute_fingerprint(self.key)})"
 
     def get_role(self, group: str) -> OperatorRole:
         """Return the operator's role in a group. Every operator may view every group."""

@@ -148,7 +148,7 @@ class RemoteControl(HostPart):
             raise FormatError("call", "has no valid ID (32 hexadecimal digits)")
         signer = None
         if operator is None:
-            signer, operator = self._verify_signature(request)
+            signer, operator = self._verify_signature(request, call.token)
         request.pop(SIGNATURE_FIELD, None)
         return await self._run_locally(operator, signer, call.id, request, on_progress)
 
@@ -163,19 +163,25 @@ class RemoteControl(HostPart):
             self.is_operator(call.token) and self.get_operator(call.token).role.includes(role)
         )
 
-    def _verify_signature(self, request: Mapping[str, object]) -> tuple[Signer, OperatorToken]:
+    def _verify_signature(
+        self, request: Mapping[str, object], token: str
+    ) -> tuple[Signer, OperatorToken]:
         """Return the signer of a request and its rights here, or raise DeniedError."""
         command = str(request["command"])
         signer = self._ring.lock.challenges.redeem(request, self._ring.lock.trust)
         if signer is None:
-            raise build_signature_error(f"the command {command!r}")
+            if token and not self.is_operator(token):
+                cause = "is unknown, revoked or expired, and you have no listed operator's key"
+                raise build_signature_error("the operator token", cause)
+            raise build_signature_error("the command")
         name, target = signer.operator.name, signer.grant.target
-        role = signed_access.get_signed_role(signer.operator, request, self._find_group)
+        group = signed_access.find_affected_group(request, self._find_group)
+        role = signer.operator.get_role(group)
         needed = permissions.get_required_role(request, self.roles)
         if not role.includes(needed):
             raise DeniedError(
                 f"operator {name}",
-                f"does not have the role {needed} for the group or ring that this command affects",
+                f"does not have the role {needed} for {group or 'the whole ring'}",
                 next="ask an administrator; stead ring operators lists them",
                 status=403,
             )

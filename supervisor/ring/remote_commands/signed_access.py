@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from supervisor.base.control.messages import OperatorRole
-from supervisor.model.lock.operator_list import WHOLE_RING, Operator
+from supervisor.model.lock.operator_list import WHOLE_RING
 from supervisor.model.lock.scopes import get_request_group
 
 TOKEN_COMMANDS: Final = frozenset({"deploy pause", "deploy abort", "deploy rollback"})
@@ -28,10 +28,8 @@ def is_for_tokens(command: str, required_role: OperatorRole) -> bool:
     )
 
 
-def get_signed_role(
-    operator: Operator, request: Mapping[str, object], find_group: Callable[[str], str]
-) -> OperatorRole:
-    """Return the operator's role for a request. `find_group` looks up a loaded service's group."""
+def find_affected_group(request: Mapping[str, object], find_group: Callable[[str], str]) -> str:
+    """Return a request's group, or WHOLE_RING. `find_group` looks up a loaded service's group."""
     command = str(request.get("command"))
     if command in SERVICE_FIELDS:
         group = find_group(str(request.get(SERVICE_FIELDS[command])))
@@ -39,4 +37,4 @@ def get_signed_role(
         group = get_request_group({**request, "command": "config secret apply"})
     else:
         group = get_request_group(request)
-    return operator.get_role(group or WHOLE_RING)
+    return group or WHOLE_RING
