@@ -15,6 +15,7 @@ from typing import Any, Final
 from hart.ident import Ident
 from supervisor.base.clock import format_timestamp
 from supervisor.clouds.aws.scaling.refresh_freeze import REFRESH_FREEZE_S
+from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup
@@ -180,7 +181,7 @@ class RollbackChecker:
         last, self._previous[process.host] = self._previous.get(process.host, process), process
         previous = read_numbers(last)
         # Without rollouts, a lower number can be a concurrent change that has just arrived.
-        may_be_rollback = self._is_rolling or last.config["crash"]
+        may_be_rollback = last.config["crash"] or (self._is_rolling and not self._is_trial(process))
         is_rollback_only = may_be_rollback and all(numbers[kind] <= previous[kind] for kind in Kind)
         has_healthy_parts = self._healthy >= set(numbers.items())
         for kind in (Kind.RELEASE, Kind.CONFIGURATION):
@@ -195,6 +196,17 @@ class RollbackChecker:
                 self._fleet.fail(ViolationError(Rule.ROLLBACK, description))
         if not process.config["crash"]:
             self._healthy.update(numbers.items())
+
+    def _is_trial(self, process: Process) -> bool:
+        """Return whether a locked host is trying a rollout's target.
+
+        A locked ring does not combine concurrent changes, so the winner can have a lower number.
+        """
+        hosts = (host for host in self._fleet.hosts if host.name == process.host and host.is_up)
+        if (host := next(hosts, None)) is None or not host.inside.records.is_locked:
+            return False
+        member = host.inside.rollout_driver.local_members.get(ServiceGroup.parse(GROUP))
+        return member is not None and member.local_state.report.step is RolloutStep.SWITCHING
 
 
 class PackageChecker:
