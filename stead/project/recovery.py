@@ -27,6 +27,7 @@ from stead.project.steps import (
     backups,
     data,
     isolation,
+    operators,
     packages,
     private_network,
     removal,
@@ -68,7 +69,7 @@ def restore_project(
     context: RunContext, deployment: Deployment, options: restore.RestoreOptions
 ) -> Result:
     """Start a restore or resume the unfinished one, and complete its remaining steps."""
-    hosts = context.hosts
+    hosts, checkout = context.hosts, deployment
     if options.origin is not None:
         require_own_settings(hosts)
     if options.before_release:
@@ -95,6 +96,7 @@ def restore_project(
             application.await_ready(hosts)
         isolation.convert_servers(hosts, context.builder)
     finish_deployment(hosts, context.checkout, context.request)
+    operators.lock_new_ring(hosts, checkout)
     states.record_state(hosts, "restore", deployment)
     result = build_result(hosts, deployment, web.await_addresses(hosts))
     result = replace(result, backup=hosts.project_record.restored_backup, resumed=is_resumed)

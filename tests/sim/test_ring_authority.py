@@ -131,6 +131,16 @@ def test_a_list_that_a_full_disk_has_interrupted_can_be_repeated(fleet, people, 
     assert b.serves(word="meanwhile")
 
 
+def test_a_service_that_is_loaded_just_before_the_lock_gets_a_permit(fleet, people):
+    fleet.publish("t/web/1")
+    a, b = fleet.add_hosts(2)
+    fleet.wait(5)
+    for host in (a, b):
+        host.load("t/web", wait_s=0)
+    run(a, "ring", "lock", people.write_file("ann", extra=CLOSED))
+    assert get_authority(a).hosts == {get_key(a), get_key(b)}
+
+
 def test_a_load_that_fails_grants_nothing(fleet, people):
     (a,) = fleet.add_hosts(1)
     lock(a, people)

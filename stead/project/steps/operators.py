@@ -14,7 +14,7 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import private_network, tls_keys
 from stead.project.steps.authority import PROXY_GROUP
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, DeniedError, NotFoundError, UnavailableError
+from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UnavailableError
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.lock.operator_list import OperatorList, matches_any
 from supervisor.model.lock.operators_file import resolve_open_groups
@@ -122,6 +122,17 @@ def apply_operators(hosts: Hosts, checkout: Deployment, *, force: bool) -> None:
     say(f"the ring is locked for {names}" if status.locked else "the ring is unlocked")
     if status.unconfirmed:
         warn(f"{', '.join(status.unconfirmed)} did not confirm the operators yet")
+
+
+def lock_new_ring(hosts: Hosts, checkout: Deployment) -> None:
+    """Lock the ring that a restore has formed. A restore leaves an existing ring's lock alone."""
+    if hosts.project.operators is None or hosts.configured[0].send(GetLock()).list_id is not None:
+        return
+    try:
+        apply_operators(hosts, checkout, force=False)
+    except SteadError as error:  # The data is restored, so the command must not be repeated.
+        next_step = f"as an administrator, run {hosts.project.format_command('up')}"
+        warn(f"the ring of the new hosts is not locked: {error}; next: {next_step}")
 
 
 def reject_outdated_checkout(hosts: Hosts, checkout: Deployment) -> None:

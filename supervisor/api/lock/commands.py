@@ -115,7 +115,12 @@ def list_others(host: Host) -> list[RingMember]:
 
 @handler()
 async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDraft:
-    ring, current = host.ring, host.ring.lock.operators
+    ring = host.ring
+    if not ring.lock.is_locked or (request.wanted is not None and request.wanted.closed_groups):
+        # A service that was loaded just before this command must get its permit too.
+        await asyncio.sleep(2 * ring.propagation_s)
+        ring.publish()
+    current = ring.lock.operators
     if not current.is_locked:
         require_lockable(host)
     # An older client is taken to change nothing, and to accept a warning about Auto Scaling.

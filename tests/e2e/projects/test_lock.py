@@ -1,5 +1,7 @@
 """A project whose ring is locked by one setting."""
 
+import json
+
 import pytest
 
 from tests.e2e.projects.test_up import DOMAIN, SECRET, deployed, pages
@@ -55,3 +57,21 @@ def test_a_locked_project_is_deployed_changed_and_restored(ann, hosts, tmp_path)
     ann.stead("up", "--yes", code=6)
     ann.stead("host", "remove", third, "--yes", code=6)  # This command deploys no commit.
     assert '"locked": false' in hosts.run(third, "stead ring operators --json").stdout
+
+
+def test_a_project_stays_locked_when_its_hosts_are_lost(ann, hosts, tmp_path):
+    line = write_key(tmp_path / "keys", "ann")
+    ann.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
+    (first,) = deployed(ann, 1, f'operators = ["{line}"]\ndatabase = "postgresql"\n')
+    ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    second, third, fourth = hosts.boot(3)
+    # The first restore forms a new ring, and the second adds a host to it.
+    for lost, remaining in ((first, [second, third]), (second, [third, fourth])):
+        hosts.lose(lost)
+        hosts.point(DOMAIN, *remaining)
+        options = [f"--host={host}" for host in remaining]
+        ann.stead("restore", *options, f"--from={tmp_path / 'copy'}", "--yes")
+        assert pages(hosts, remaining) == {"one fine"}
+        for host in remaining:
+            status = json.loads(hosts.run(host, "stead ring operators --json").stdout)
+            assert (status["locked"], status["unpermitted"]) == (True, [])
