@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from hashlib import blake2b
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from hart.runtime.legacy_hooks import LEGACY_HOOKS
 from steadlib.about import build
@@ -168,17 +168,30 @@ def depends_on_members(prepared: PreparedRelease, rendering: Rendering) -> bool:
 
 
 def replace_version(context: TemplateData, version: str) -> TemplateData:
-    """Return the context with another value of `sys.version`."""
+    """Return the context as another version of Stead provides it."""
+    if version in VERSIONS_WITHOUT_MEMBERSHIP:
+        svc, bind = omit_removed_flags(context["svc"]), omit_removed_flags(context["bind"])
+        context = {**context, "svc": svc, "bind": bind}
     return {**context, "sys": {**context["sys"], "version": version}}
+
+
+def omit_removed_flags(value: Any) -> Any:
+    """Return template data without the members' field `removed`, which earlier versions lack."""
+    if isinstance(value, list | tuple):
+        return [omit_removed_flags(item) for item in value]
+    if not value or not isinstance(value, Mapping):
+        return value
+    if isinstance(value.get("member_id"), str):
+        return {key: item for key, item in value.items() if key != "removed"}
+    return {key: omit_removed_flags(item) for key, item in value.items()}
 
 
 def compute_version_digests(
     prepared: PreparedRelease, rendering: Rendering, version: str
 ) -> dict[str, str]:
     """Return the digests that the files would have with another value of `sys.version`."""
-    files = prepared.templates.render(
-        replace_version(rendering.context, version), rendering.membership
-    )
+    membership = None if version in VERSIONS_WITHOUT_MEMBERSHIP else rendering.membership
+    files = prepared.templates.render(replace_version(rendering.context, version), membership)
     return compute_file_digests(files, term=rendering.term)
 
 
