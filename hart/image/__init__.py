@@ -1,0 +1,1 @@
+"""Packages that contain an OCI image, and how a host runs them."""

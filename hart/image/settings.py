@@ -1,0 +1,85 @@
+"""Define what a package stores about its OCI image.
+
+The package holds the image's files in ROOT_ARCHIVE, and its settings in the table `[image]` of
+service.toml. Its hooks are ordinary scripts that run on the host. A hook enters the image with its
+last command, and the image gets the variables that the hook has exported:
+
+    exec run-image [ARGUMENT...]        The entry point, with the arguments or the image's command.
+    exec run-image --exec COMMAND...    A command without the entry point.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from functools import lru_cache
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from hart.metafiles import Metadata
+from hart.toml import loads
+from steadlib.errors import FormatError
+
+ROOT_ARCHIVE: Final = "image/root.tar"
+RUN_IMAGE: Final = "run-image"
+ID_COUNT: Final = 65536  # All user and group IDs in an image are below this number.
+KERNEL_DIRECTORIES: Final = ("/proc", "/sys", "/dev")
+
+
+class ImageSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The configuration of an image, combined with the settings of its plan."""
+
+    root_digest: str  # A hexadecimal digest of ROOT_ARCHIVE.
+    entrypoint: tuple[str, ...] = ()
+    command: tuple[str, ...] = ()
+    environment: dict[str, str] = {}
+    directory: str = "/"
+    uid: int = 0
+    gid: int = 0
+    groups: tuple[int, ...] = ()
+    stop_signal: str = "TERM"
+    # Maps the configuration key of each TCP port on the host to the port in the image. The first
+    # entry is the main port. If that is 0, it is the first port that the image opens.
+    ports: dict[str, int] = {}
+    volumes: tuple[str, ...] = ()  # The directories that are stored in the data directory.
+    data_files: tuple[str, ...] = ()  # The same for single files, such as a database beside code.
+    disposable: tuple[str, ...] = ()  # The paths whose contents an update may discard.
+
+    def __post_init__(self) -> None:
+        if not self.root_digest.isalnum():
+            raise ValueError("root_digest is not hexadecimal")
+        for path in (*self.volumes, *self.data_files, *self.disposable):
+            if not is_storable_path(path):
+                raise ValueError(f"{path!r} cannot hold data")
+
+
+def is_within(path: str, *directories: str) -> bool:
+    """Return whether a path is one of the directories or lies below one."""
+    return any(f"{path}/".startswith(f"{directory}/") for directory in directories)
+
+
+def is_storable_path(path: str) -> bool:
+    """Return whether a path is absolute and normalized, and can be a volume."""
+    return (
+        path.isprintable()
+        and path != "/"
+        and path == posixpath.normpath("/" + path.lstrip("/"))
+        and not is_within(path, *KERNEL_DIRECTORIES)
+    )
+
+
+def read_image_settings(metadata: Metadata) -> ImageSettings | None:
+    """Return the settings of a package's image, or None for a native package."""
+    return _parse(metadata.service or "", f"service.toml of {metadata.ident}")
+
+
+@lru_cache(maxsize=64)
+def _parse(service_toml: str, subject: str) -> ImageSettings | None:
+    table = loads(service_toml, thing=subject).get("image")
+    try:
+        return None if table is None else msgspec.convert(table, ImageSettings)
+    except msgspec.ValidationError as error:
+        raise FormatError(subject, f"[image]: {error}", next="build the package again") from None
