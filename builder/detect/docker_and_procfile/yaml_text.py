@@ -21,3 +21,27 @@ def parse_yaml(text: str) -> Any:
         return yaml.load(text, StringLoader)  # noqa: S506  a SafeLoader subclass
     except (yaml.YAMLError, RecursionError):
         return {}
+
+
+class _Loader(yaml.SafeLoader):
+    """A loader that supports merge keys, null and Compose's tags. Other scalars are strings."""
+
+    yaml_implicit_resolvers = {  # noqa: RUF012  overrides PyYAML's table of implicit types
+        first: [(tag, form) for tag, form in resolvers if tag.endswith((":merge", ":null"))]
+        for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
+    }
+
+    def construct_untagged(self, node: Any) -> Any:
+        if isinstance(node, yaml.MappingNode):
+            return self.construct_mapping(node)
+        return self.construct_sequence(node) if isinstance(node, yaml.SequenceNode) else node.value
+
+
+_Loader.add_constructor("!reset", lambda _loader, _node: None)
+for _tag in ("!override", *(f"tag:yaml.org,2002:{name}" for name in ("bool", "int", "timestamp"))):
+    _Loader.add_constructor(_tag, _Loader.construct_untagged)
+
+
+def load_documents(text: str) -> list[Any]:
+    """Return the documents of a YAML file, or raise YAMLError."""
+    return list(yaml.load_all(text, _Loader))

@@ -1,0 +1,64 @@
+"""Tests of the Compose parser."""
+
+import pytest
+
+from builder.detect.docker_and_procfile.compose_file import (
+    Build,
+    Mount,
+    PublishedPort,
+    parse_compose,
+)
+
+
+def parse_service(definition, **texts):
+    texts["c.yml"] = f"services:\n  web: {{{definition}}}\n---\n"
+    return parse_compose("c.yml", texts, {"SET": "1", "EMPTY": ""}).services["web"]
+
+
+@pytest.mark.parametrize(
+    ("key", "text", "value"),
+    [
+        ("build", "./", Build()),
+        ("build", "{target: t, args: [A=$SET, B]}", Build(target="t", args={"A": "1"})),
+        ("ports", "['[::1]:${P:-81}:80']", [PublishedPort(80, "81")]),
+        ("ports", "!override [{target: 53, protocol: udp}]", [PublishedPort(53, "", "udp")]),
+        ("ports", "!reset []", []),
+        ("volumes", "['s:/a/', /b]", [Mount("/a", "s"), Mount("/b")]),
+        ("volumes", "['${D:?}:/a:z,ro']", [Mount("/a", "${D:?}", "bind", is_read_only=True)]),
+        ("volumes", "[{type: tmpfs, target: /a}]", [Mount("/a", kind="tmpfs")]),
+        ("command", "sh -c 'echo $$SET'", ("sh", "-c", "echo $SET")),
+        ("entrypoint", "''", ()),
+        ("healthcheck", "{test: a b}", ("/bin/sh", "-c", "a b")),
+        ("healthcheck", "{test: [NONE]}", ()),
+        ("image", "'${EMPTY:-${NO-a}}${EMPTY-b}${SET:+c}'", "ac"),
+        ("restart", "no", "no"),
+        ("privileged", "true", True),
+    ],
+)
+def test_a_key_is_read_in_each_form(key, text, value):
+    service = parse_service(f"{key}: {text}")
+    assert (getattr(service, key), service.unread) == (value, [])
+
+
+def test_variables_are_merged_from_files_and_extended_services():
+    service = parse_service(
+        "environment: {A: own, D: , E: $NO}, extends: {file: base, service: b}, env_file: vars",
+        base="services: {b: {environment: [A, B=base]}}",
+        vars="B=file\nC=file",
+    )
+    assert service.environment == {"A": "own", "B": "base", "C": "file", "D": "", "E": "$NO"}
+    assert service.unset == {"D", "E"}
+
+
+@pytest.mark.parametrize(
+    "entry", ["extends: web", "ports: [1-9]", "command: a 'b", "pid: host", "environment: a"]
+)
+def test_an_invalid_key_is_reported_and_the_rest_is_read(entry):
+    service = parse_service(f"image: a, {entry}")
+    assert service.image == "a"
+    assert [part.place for part in service.unread] == [f"services.web.{entry.split(':')[0]}"]
+
+
+@pytest.mark.parametrize("text", ["services: [", "text", "web: {}", "services: {web: a}"])
+def test_an_invalid_file_is_reported(text):
+    assert parse_compose("c.yml", {"c.yml": text}, {}).unread
