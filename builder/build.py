@@ -313,6 +313,10 @@ def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
 
     A plan.sh can change its version and its dependencies while it runs.
     """
+    if session.plan.image is not None:
+        from builder.steps import image_steps  # Native builds do not need these modules.
+
+        return session.ident, image_steps.run(session, session.plan.image)
     mounted = {package.ident: package for package in session.dependencies.direct}
 
     def resolve_again(plan: Plan, known: Iterable[HostPackage]) -> ResolvedDependencies:

@@ -22,17 +22,28 @@ from builder.execution.sandbox.host import read_host
 from builder.execution.sandbox.isolation import Isolation
 from builder.execution.sandbox.view import BUILD, tool_variables
 from builder.inputs.describe import BuildInputs
+from builder.outputs.attestations.core.component import Component
 from builder.plan import tool_caches
 from builder.plan.folder import Folder, PlanPlace
 from builder.plan.lock_kinds import variables as get_lock_variables
 from builder.plan.model import Plan
 from builder.source.scheme import FetchContext
 from hart.ident import Ident
+from hart.image.settings import ImageSettings
 from hart.keys.cache import SecretSigningKey
 from hart.root import Root
 from hart.target import Target, host_target
 from steadlib.cli.duration import describe_duration
 from steadlib.errors import SteadError
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PackagedImage:
+    """What a build has learned from its image."""
+
+    settings: ImageSettings
+    digest: str
+    components: tuple[Component, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +68,7 @@ class Session:
     inputs: BuildInputs
     isolation: Isolation
     sandbox: Sandbox | None = None
+    image: PackagedImage | None = None
     cache_dir: Path | None = (
         None  # The location of the directories that the plan keeps between builds.
     )

@@ -86,7 +86,7 @@ def read_steps(place: PlanPlace, plan: Plan) -> str:
 
 def find_scope(place: PlanPlace, plan: Plan, outputs: Collection[Path]) -> Scope:
     application = resolve(place.application)
-    own = resolve(place.directory if plan.folders else place.context)
+    own = resolve(place.directory if plan.folders or plan.image else place.context)
     locks = [application / lock.path for lock in plan.locks]
     # Package managers also read the manifests around a lock file.
     filtered = [application / source.path for source in plan.folders]
@@ -99,6 +99,11 @@ def find_scope(place: PlanPlace, plan: Plan, outputs: Collection[Path]) -> Scope
         named=set(map(resolve, locks)),
         links={path for path in (*filtered, *locks) if path.is_symlink()},
     )
+    if plan.image is not None:  # No step runs in the project.
+        scope.filtered = set(map(resolve, filtered)) - {own} if plan.folders else set()
+        scope.named = {resolve(application / plan.image.archive)} if plan.image.archive else set()
+        scope.reads_git = ".git" in plan.image.include
+        return scope
     try:
         _Search(scope, place, plan).run()
     except LimitError as error:

@@ -11,6 +11,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
+
 from builder.build_state import Session
 from builder.execution.environment_merge import merge_environments
 from builder.plan.checks import get_dotted_key, is_port
@@ -18,6 +20,7 @@ from builder.plan.model import COUNTS, Plan, Probe, Process, Service, in_place
 from builder.plan.private_content import without_credentials
 from hart.closure import merge_tdeps, runtime_path
 from hart.ident import Ident
+from hart.image.settings import SIGNAL_MARKER, ImageSettings
 from hart.installed.c_library import CXX_MANIFEST_LINE, MANIFEST_LINE
 from hart.metafiles import Metadata
 from hart.root import DEFAULT_ROOT
@@ -71,6 +74,8 @@ def build_metadata(session: Session, tree: Path) -> Metadata:
     shutdown_timeout_s = None
     if service and service.stop_timeout_s is not None:
         shutdown_timeout_s = float(service.stop_timeout_s)
+    image = session.image.settings if session.image else None
+    stop_signal = service.stop_signal if service else None
     return Metadata(
         ident=session.ident,
         target=session.target,
@@ -102,11 +107,11 @@ def build_metadata(session: Session, tree: Path) -> Metadata:
         binds_optional=plan.binds_optional,
         svc_user=service.user if service else None,
         svc_group=service.group if service else None,
-        shutdown_signal=service.stop_signal if service else None,
+        shutdown_signal=SIGNAL_MARKER if image else stop_signal,
         shutdown_timeout_s=shutdown_timeout_s,
         default_config=default_text or "",
         schema=session.plan_files.schema,
-        service=render_service_toml(service) if service else None,
+        service=render_service_toml(service, image) if service else None,
         bundle=dumps({"service": plan.bundle}) if plan.bundle else None,
         build_root=None if session.root.path == DEFAULT_ROOT else str(session.root.path),
         strict_templates=not session.plan_location.is_shell,
@@ -211,7 +216,7 @@ def trace_variable_origins(
     return {name: tuple(idents) for name, idents in idents_by_variable.items()}
 
 
-def render_service_toml(service: Service) -> str | None:
+def render_service_toml(service: Service, image: ImageSettings | None = None) -> str | None:
     """Return the text of service.toml, or None if it would be empty."""
     tables: dict[str, object] = {
         name: True
@@ -247,6 +252,8 @@ def render_service_toml(service: Service) -> str | None:
         tables["process"] = {
             name: build_process_table(process) for name, process in service.processes.items()
         }
+    if image is not None:
+        tables["image"] = msgspec.json.decode(msgspec.json.encode(image))
     return dumps(tables) if tables else None
 
 

@@ -336,6 +336,7 @@ def check_service(plan: Plan, plan_files: Folder, *, strict: bool) -> list[PlanF
     if (
         strict
         and plan.service is not None
+        and plan.image is None
         and not has_run_command
         and "run" not in plan_files.hooks
     ):

@@ -18,8 +18,11 @@ from dataclasses import replace
 from builder.plan.folder import Folder
 from builder.plan.initial_data import prepend_data_setup
 from builder.plan.model import Plan
+from hart.image.settings import RUN_IMAGE
 from hart.runtime.processes import PROCESS_HOOK_PREFIX, get_hook_name
 from hart.template.habitat import translate
+
+EXPORT_ENV_TABLE = "{{#each cfg.env}}export {{sh @key}}={{sh this}}; {{/each}}"
 
 
 def prepare_for_packaging(plan: Plan, plan_files: Folder) -> Folder:
@@ -31,6 +34,9 @@ def prepare_for_packaging(plan: Plan, plan_files: Folder) -> Folder:
     hooks = dict(plan_files.hooks)
     if plan.service is not None and plan.service.run:
         hooks["run"] = render_run_hook(plan.service.run).encode()
+    if plan.image is not None:
+        script = f"{{{{#if cfg.env}}}}{EXPORT_ENV_TABLE}{{{{/if}}}}\nexec {RUN_IMAGE}"
+        hooks.setdefault("run", render_run_hook(script).encode())
     processes = plan.service.processes if plan.service is not None else {}
     hooks |= {
         get_hook_name(name): render_run_hook(process.run).encode()
@@ -65,6 +71,8 @@ def prepare_for_packaging(plan: Plan, plan_files: Folder) -> Folder:
             result[name] = text.encode()
         return result
 
+    if plan.image is not None:
+        stead_only_reasons.append("[image]: Habitat's supervisor does not run images")
     if "release" in hooks:
         stead_only_reasons.append("hooks/release: Habitat's supervisor does not run this hook")
     return replace(

@@ -118,6 +118,28 @@ class Service:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Image:
+    """A plan's [image] table. Paths on the build machine are relative to the application."""
+
+    dockerfile: str = ""
+    context: str = "."
+    target: str = ""
+    args: dict[str, str] = field(default_factory=dict)
+    include: tuple[str, ...] = ()  # The ignored paths that the build context needs.
+    reference: str = ""
+    archive: str = ""
+    ports: dict[str, int] | None = None  # None selects the port that the image exposes.
+    volumes: tuple[str, ...] = ()
+    data_files: tuple[str, ...] = ()
+    disposable: tuple[str, ...] = ()
+    user: str = ""
+
+    @property
+    def source(self) -> str:
+        return self.dockerfile or self.reference or self.archive
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
     """A description of how to build and run a package.
 
@@ -147,6 +169,7 @@ class Plan:
     locks: tuple[LockSource, ...] = ()  # Lock files whose packages are fetched.
     steps: StepTexts = field(default_factory=StepTexts)
     build: BuildSettings = field(default_factory=BuildSettings)
+    image: Image | None = None
     service: Service | None = None
     # The bundle's services, keyed by name as in bundle.toml.
     bundle: dict[str, dict[str, Any]] = field(default_factory=dict)

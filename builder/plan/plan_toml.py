@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 
 from builder.plan.build_settings import BuildSettings
 from builder.plan.build_table import read_build
+from builder.plan.image_table import PATH_KEYS, add_image, find_conflicts, read_image
 from builder.plan.model import TEMPLATE, Plan, Problem, Process, Service, StepTexts, cross_check
 from builder.plan.processes import read_processes
 from builder.plan.service import read_service
@@ -108,6 +109,7 @@ PLACES = {
     },
     **dict.fromkeys(("network", "cache", "pass_env", "host_libraries"), "in [build]"),
     **dict.fromkeys(("python", "extras", "groups"), "in a [[source]] that sets lock"),
+    **dict.fromkeys(("dockerfile", *PATH_KEYS), "in [image]"),
     "schema": "in [config]",
     "exposes": "at the top of the plan, before the first table header, or in [exports]",
     **{
@@ -255,7 +257,7 @@ def read_top(top: TableReader) -> Plan:
     exports = top.take_table("exports")
     exposes = _take_exposes(top, exports)
     # These optional tables are read only if present, but may always be suggested for a typo.
-    top.known.update(("service", "process", "bundle", "source"))
+    top.known.update(("service", "process", "bundle", "source", "image"))
     if top.has("process") and (processes := take_processes(top)):
         service = replace(service or Service(), processes=processes)
     bundle = take_bundle(top) if top.has("bundle") else {}
@@ -297,6 +299,9 @@ def read_top(top: TableReader) -> Plan:
         schema_file=schema or "config.schema.json",
         schema_required=schema is not None,
     )
+    if top.has("image"):
+        top.problems += find_conflicts(plan)
+        plan = add_image(plan, read_image(top.take_table("image")))
     for reader in (package, steps, config, environment, top):
         reader.finish()
     return plan

@@ -237,6 +237,7 @@ class FolderSource:
     path: str
     into: str = "."
     include: tuple[str, ...] = ()
+    keeps_links: bool = False  # Whether all symlinks are copied as they are, as an image needs.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -125,7 +125,7 @@ def select_files(
         if reason := find_link_exclusion(path, selected, root, application):
             selected.remove(path)
             file_filter.excluded[str(path.relative_to(root))] = reason
-    for path in selected:
+    for path in () if source.keeps_links else selected:
         check_link_target(path, root, application)
     # Paths that were to be skipped anyway are not reported as excluded.
     reasons_by_name = {
@@ -233,7 +233,7 @@ def copy_folder_source(
         target = destination / path.relative_to(root)
         make_dirs(target.parent)
         with translate_os_errors(target):
-            if is_internal_link(path, root):
+            if is_copied_as_link(path, root, source):
                 shutil.copy2(path, target, follow_symlinks=False)
             else:
                 copy_with_status(path, target)
@@ -256,7 +256,7 @@ def compute_digest(
         ).files:
             with translate_os_errors(path):
                 # The kind is "l" for a symlink, "x" for an executable and "-" for any other file.
-                if is_internal_link(path, root):
+                if is_copied_as_link(path, root, source):
                     kind, content = b"l", os.fsencode(path.readlink())
                 else:
                     kind = b"x" if path.stat().st_mode & 0o100 else b"-"
@@ -272,9 +272,12 @@ def compute_digest(
     return hasher.hexdigest()
 
 
-def describe_selection(source: FolderSource, selection: Selection) -> tuple[str, str]:
+def describe_selection(
+    source: FolderSource, selection: Selection, *, table: str = ""
+) -> tuple[str, str]:
     """Return a note about excluded files and a warning about databases tracked by Git."""
-    plan_location = f'under folder = "{source.path}" in plan.toml'
+    table = table or f'folder = "{source.path}"'
+    plan_location = f"under {table} in plan.toml"
     # Version control data and caches are always excluded, so they are not worth a note.
     reported = {
         name: exclusion
@@ -377,6 +380,10 @@ def check_link_target(path: Path, root: Path, application: Path) -> None:
             f"is a symlink that does not point to a file in {root}",
             next="replace the symlink with a copy of its target, or remove it",
         )
+
+
+def is_copied_as_link(path: Path, root: Path, source: FolderSource) -> bool:
+    return path.is_symlink() if source.keeps_links else is_internal_link(path, root)
 
 
 def is_internal_link(path: Path, root: Path) -> bool:

@@ -25,6 +25,8 @@ from steadlib.errors import FormatError
 
 ROOT_ARCHIVE: Final = "image/root.tar"
 RUN_IMAGE: Final = "run-image"
+# The package's SHUTDOWN_SIGNAL. A supervisor without support for images rejects it, and prints it.
+SIGNAL_MARKER: Final = "UPGRADE-STEAD-TO-RUN-THIS-IMAGE"
 ID_COUNT: Final = 65536  # All user and group IDs in an image are below this number.
 KERNEL_DIRECTORIES: Final = ("/proc", "/sys", "/dev")
 

@@ -80,6 +80,7 @@ def take_inventory(session: Session, tree: Path) -> TreeInventory:
                     ),
                     *list_locked_components(session, detected),
                     *detected,
+                    *(session.image.components if session.image else ()),
                     *iter_host_components(session),
                     *iter_conda_components(session, tree),
                 ]
@@ -265,6 +266,11 @@ def iter_build_inputs(session: Session) -> Iterator[Resource]:
                 name=f"{kind}/{name}", digests={"sha256": hashlib.sha256(data).hexdigest()}
             )
     yield from (sources.build_resource(pin, filename) for pin, filename in list_used_pins(session))
+    if session.image and session.plan.image:
+        algorithm, _, digest = session.image.digest.partition(":")
+        reference = session.plan.image.reference
+        uri = f"docker://{reference}" if reference else ""
+        yield Resource(name="image", uri=uri, digests={algorithm: digest})
     if session.plan.folders:  # The plan has local directories among its sources.
         yield describe_application(session)
     else:

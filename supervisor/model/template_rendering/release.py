@@ -24,6 +24,7 @@ from hart.config.layers import Schema, host_layers, layered
 from hart.config.schema import Problem
 from hart.config.secret_names import is_internal_secret, is_secret
 from hart.config.secret_reference import refuse_other_groups
+from hart.image.settings import read_image_settings
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.root import Root
 from hart.runtime.assets import parse_assets
@@ -273,7 +274,10 @@ def prepare_release(
         schema=schema,
         default_config=default_config,
         stop_signal=parse_signal(
-            metadata.shutdown_signal, subject=f"SHUTDOWN_SIGNAL of {package.ident}"
+            image.stop_signal
+            if (image := read_image_settings(metadata))
+            else metadata.shutdown_signal,
+            subject=f"SHUTDOWN_SIGNAL of {package.ident}",
         ),
         containment=build_containment(
             settings, spec.limits, new_privileges=spec.new_privileges, subject=source_name

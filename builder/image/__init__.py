@@ -1,0 +1,1 @@
+"""Turn an OCI image into the contents of a package."""

@@ -1,0 +1,1 @@
+"""Decisions about images. These modules perform no I/O."""

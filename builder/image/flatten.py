@@ -1,0 +1,107 @@
+"""Merge the layers of an image into one tar file. No member is ever extracted."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import tarfile
+from collections.abc import Iterable, Iterator
+from typing import IO, Final
+
+from builder.image.core.tree import Inode, Tree
+from hart.image.settings import ID_COUNT
+from steadlib.errors import FormatError
+from steadlib.limits import MIB
+
+NOBODY: Final = 65534
+TEXT_MAX: Final = 16 * MIB  # The largest text is the list of system packages.
+DEVICES: Final = (tarfile.CHRTYPE, tarfile.BLKTYPE)
+
+
+class FlatImage:
+    """The merged files of uncompressed layers, which must stay open."""
+
+    def __init__(self, layers: Iterable[IO[bytes]]) -> None:
+        self.tree = Tree()
+        self.reowned_count = 0  # The number of written members whose owner became NOBODY.
+        self._layers = list(layers)
+        for number, layer in enumerate(self._layers):
+            for member in _read_members(layer):
+                self.tree.apply(member, number)
+
+    def read(self, inode: Inode) -> Iterator[bytes]:
+        layer = self._layers[inode.layer]
+        layer.seek(inode.offset)
+        for start in range(0, inode.size, MIB):
+            yield layer.read(min(MIB, inode.size - start))
+
+    def read_text(self, path: str) -> str:
+        """Return the text of a file, or "" if it is missing."""
+        node = self.tree.find(path)
+        if node is None or not 0 < node.inode.size <= TEXT_MAX:
+            return ""
+        return b"".join(self.read(node.inode)).decode(errors="replace")
+
+    def write(self, sink: IO[bytes]) -> str:
+        """Write the tar file and return its SHA-256 digest."""
+        hasher = hashlib.sha256()
+        for chunk in self._encode():
+            hasher.update(chunk)
+            sink.write(chunk)
+        return hasher.hexdigest()
+
+    def _list_members(self) -> Iterator[tuple[str, Inode]]:
+        """Yield the members by layer, so that a changed layer does not move those below it."""
+        members = [entry for entry in self.tree.walk() if entry[1].type not in DEVICES]
+        unwritten = {path: inode for path, inode in members if inode.type == tarfile.DIRTYPE}
+
+        def list_directories(path: str) -> Iterator[tuple[str, Inode]]:
+            if inode := unwritten.pop(path, None):
+                yield from list_directories(path.rpartition("/")[0])
+                yield path, inode
+
+        members.sort(key=lambda entry: entry[1].layer)
+        for path, inode in members:
+            if inode.type == tarfile.DIRTYPE:
+                yield from list_directories(path)
+            else:
+                yield from list_directories(path.rpartition("/")[0])
+                yield path, inode
+
+    def _encode(self) -> Iterator[bytes]:
+        first_names: dict[Inode, str] = {}
+        for path, inode in self._list_members():
+            header = tarfile.TarInfo(path)
+            header.mode, header.mtime = inode.mode, inode.mtime
+            header.uid = inode.uid if 0 <= inode.uid < ID_COUNT else NOBODY
+            header.gid = inode.gid if 0 <= inode.gid < ID_COUNT else NOBODY
+            if (header.uid, header.gid) != (inode.uid, inode.gid):
+                self.reowned_count += 1
+            if inode.type == tarfile.REGTYPE and first_names.setdefault(inode, path) != path:
+                header.type, header.linkname = tarfile.LNKTYPE, first_names[inode]
+            else:
+                header.type, header.linkname, header.size = inode.type, inode.link, inode.size
+            yield header.tobuf(tarfile.GNU_FORMAT, "utf-8")
+            if header.size:
+                yield from self.read(inode)
+                yield bytes(-header.size % tarfile.BLOCKSIZE)
+        yield bytes(2 * tarfile.BLOCKSIZE)
+
+
+def _read_members(layer: IO[bytes]) -> Iterator[tarfile.TarInfo]:
+    """Yield the members of a layer. Like Go's reader, accept one without its final padding."""
+    size = layer.seek(0, os.SEEK_END)
+    layer.seek(0)
+    if not size:
+        return
+    with tarfile.open(fileobj=layer, mode="r:", encoding="utf-8") as archive:
+        while member := archive.next():
+            archive.members.clear()  # type: ignore[attr-defined]  # The list would fill the memory.
+            yield member
+            if member.isreg() and member.offset_data + member.size > size:
+                raise FormatError(f"{member.name!r} in the image", "is truncated")
+            if archive.offset >= size:
+                return
+        layer.seek(archive.offset)  # tarfile takes an invalid header for the end of the archive.
+        if any(layer.read(tarfile.BLOCKSIZE)):
+            raise FormatError("a layer of the image", "has an invalid tar header")

@@ -1,0 +1,105 @@
+"""Parse the [image] table of plan.toml, and add what it implies to the plan.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+from builder.plan.conda_dependency import CondaDependency
+from builder.plan.model import Image, Plan, Problem, Service, StepTexts
+from builder.plan.source import RELATIVE, FolderSource
+from builder.plan.table_reader import TableReader, brief
+from hart.image.settings import is_storable_path
+
+REFERENCE: Final = re.compile(
+    r"(?P<name>(?:[a-zA-Z0-9][a-zA-Z0-9.-]*(?::[0-9]+)?/)?[a-z0-9][a-z0-9._/-]*)"
+    r"(?::(?P<tag>\w[\w.-]{0,127}))?(?:@(?P<digest>sha256:[0-9a-f]{64}))?",
+    re.ASCII,
+)
+RUNTIME: Final = (CondaDependency("runc", "1.4"), CondaDependency("passt"))
+SOURCE_KEYS: Final = ("dockerfile", "reference", "archive")
+PATH_KEYS: Final = ("volumes", "data_files", "disposable")
+INSIDE: Final = "a path inside the application directory"
+
+
+def read_image(table: TableReader) -> Image:
+    table.aliases = {"build_args": "args", "port": "ports = { port = 80 }", "name": "reference"}
+    table.elsewhere = dict.fromkeys(("command", "entrypoint"), "in [service], as part of run")
+    if sum(bool(table.left.get(key)) for key in SOURCE_KEYS) != 1:
+        table.problem(None, f"[image] must set exactly one of {', '.join(SOURCE_KEYS)}")
+    for key in ("context", "target", "args", "include"):
+        if table.has(key) and not table.has("dockerfile"):
+            table.problem(key, f"{key} applies only to a dockerfile")
+    has_ports = table.has("ports")
+    ports = table.take_map("ports", lambda reader, key: reader.take_whole(key, 0, 65535))
+    if 0 in list(ports.values())[1:]:
+        table.problem("ports", "only the first port can be 0")
+    include = table.take_texts("include", pattern=RELATIVE, what=INSIDE) or ()
+    image = Image(
+        dockerfile=table.take_text("dockerfile", pattern=RELATIVE, what=INSIDE) or "",
+        context=table.take_text("context", pattern=RELATIVE, what=INSIDE) or ".",
+        target=table.take_text("target") or "",
+        args=table.take_map("args", TableReader.take_text),
+        include=tuple(path.rstrip("/") for path in include),
+        reference=table.take_text("reference", pattern=REFERENCE, what="an image reference") or "",
+        archive=table.take_text("archive", pattern=RELATIVE, what=INSIDE) or "",
+        ports=ports if has_ports else None,
+        user=table.take_text("user") or "",
+        **{key: _take_paths(table, key) for key in PATH_KEYS},
+    )
+    table.finish()
+    return image
+
+
+def _take_paths(table: TableReader, key: str) -> tuple[str, ...]:
+    paths = tuple(path.rstrip("/") or "/" for path in table.take_texts(key) or ())
+    for path in paths:
+        if not is_storable_path(path):
+            table.problem(key, f"{brief(path)} in {key} is not an absolute path that can hold data")
+    return paths
+
+
+def find_conflicts(plan: Plan) -> Iterator[Problem]:
+    """Yield the settings that cannot be combined with an image."""
+    service = plan.service or Service()
+    conflicts = {
+        ("source",): (plan.sources or plan.folders or plan.locks, "add the files to the image"),
+        ("steps",): (plan.steps != StepTexts(), "move the commands to the Dockerfile"),
+        ("bundle",): (plan.bundle, "give the bundle its own plan"),
+        ("environment", "push"): (plan.environment_push, "use [environment.set]"),
+        ("build", "network"): (plan.build.network is False, "the image builder uses the network"),
+        ("build", "cache"): (plan.build.cache, "the image builder has its own cache"),
+        ("build", "pass_env"): (plan.build.pass_env, "use args in [image]"),
+        ("service", "user"): (service.user == "root", 'set user = "root" in [image]'),
+        ("service", "listen"): (service.listen, "use ports in [image]"),
+        ("service", "data"): (service.data, "use volumes or data_files in [image]"),
+        ("service", "assets"): (service.assets, "let the image serve these files"),
+        ("service", "readable_paths"): (service.readable_paths, "add the files to the image"),
+        ("service", "writable_paths"): (service.writable_paths, "use volumes in [image]"),
+        ("service", "ready"): (
+            service.ready and service.ready.kind in ("fd", "notify"),
+            "use an http, tcp or exec probe",
+        ),
+    }
+    for key, (is_set, advice) in conflicts.items():
+        if is_set:
+            yield Problem(key, f"this setting of {key[-1]} does not work with [image]: {advice}")
+
+
+def add_image(plan: Plan, image: Image) -> Plan:
+    """Return the plan with its image, the container runtime and the files of the build context."""
+    named = {dependency.name for dependency in plan.conda_deps}
+    include = tuple(path for path in image.include if path != ".git")
+    context = FolderSource(path=".", include=include, keeps_links=True)
+    return replace(
+        plan,
+        image=image,
+        service=plan.service or Service(),
+        conda_deps=(*plan.conda_deps, *(tool for tool in RUNTIME if tool.name not in named)),
+        folders=(context,) if image.dockerfile else (),
+    )

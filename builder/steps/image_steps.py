@@ -1,0 +1,193 @@
+"""Build a plan that has an [image] table: obtain the image, flatten it and package it.
+
+The image builder runs outside Stead's sandbox, with the user's environment. Its context is a copy
+of the files that a native build would get, so files that Git ignores cannot reach the image.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+from builder.build_state import PackagedImage, Session
+from builder.execution import process
+from builder.execution.reporter import Tee
+from builder.execution.sandbox.isolation import Isolation
+from builder.image.core.configuration import add_probes, build_settings, list_tcp_ports
+from builder.image.core.documents import RunConfig, get_platform
+from builder.image.engine import find_engine
+from builder.image.flatten import NOBODY, FlatImage
+from builder.image.inventory import list_components
+from builder.image.layout import open_image
+from builder.image.registry import pull_image
+from builder.plan.model import Image
+from builder.source import folder
+from builder.steps.assemble import (
+    BuiltArtifact,
+    add_plan_files,
+    check_size_limits,
+    make_accessible,
+    pack_tree,
+)
+from hart.image.settings import ROOT_ARCHIVE
+from steadlib.errors import BuildError, FormatError, NotFoundError, TrustError
+from steadlib.files import make_dirs, translate_os_errors
+from steadlib.git import run_git_command
+
+
+def run(session: Session, image: Image) -> BuiltArtifact:
+    isolation = Isolation(sandbox="", network=True, reason="the package holds an image")
+    session = replace(session, isolation=isolation)
+    session.report_start()
+    path = _obtain(session, image)
+    try:
+        with session.step("flatten") as log:
+            session = _flatten(session, image, path, log)
+    except (TrustError, FormatError):
+        if image.reference:  # The next build must not find a damaged download.
+            shutil.rmtree(path, ignore_errors=True)
+        raise
+    finally:
+        if image.dockerfile:
+            path.unlink(missing_ok=True)
+    with session.step("package") as log:
+        tree = session.host_paths.out
+        check_size_limits(tree, make_accessible(tree), f"package {session.ident}")
+        add_plan_files(session, tree, log.line)
+        return pack_tree(session, tree, log.line)
+
+
+def _obtain(session: Session, image: Image) -> Path:
+    """Return the path of the image's archive or layout."""
+    if image.dockerfile:
+        return _build_dockerfile(session, image)
+    if image.archive:
+        return session.plan_location.application / image.archive
+    with session.step("fetch") as log:
+        context = replace(session.fetch_context, report=log.line)
+        owner = f"{session.ident.origin}.{session.ident.name}.{session.target}"
+        return pull_image(image.reference, get_platform(session.target), owner, context)
+
+
+def _build_dockerfile(session: Session, image: Image) -> Path:
+    engine = find_engine(session.options.environ)
+    _copy_context(session, image)
+    work_dir = session.directory.work
+    environ = engine.prepare_environment(session.options.environ, work_dir)
+    # Only one build at a time can use the work directory, and so its tag.
+    tag = f"localhost/stead-build:{hashlib.sha256(os.fsencode(work_dir)).hexdigest()[:16]}"
+    platform = get_platform(session.target)
+    for step, command in (
+        (engine.name, engine.compose_build(image, session.host_paths.src, platform, tag)),
+        ("export", engine.compose_export(tag, "image.tar")),
+    ):
+        with session.step(step) as log:
+            status = process.run(
+                command,
+                cwd=work_dir,
+                environ=environ,
+                log=log,
+                deadline_s=session.plan.build.limits.time_s,
+            )
+            if status.code != 0:
+                session.reporter.clear()
+                lines = process.tail(log.log.path)
+                session.reporter.show_failed_log(lines, log.log.path)
+                raise BuildError(
+                    image.dockerfile,
+                    f"{engine.name} {status.description}",
+                    next=f"view the full log: less {log.log.path}; if the build needs a file "
+                    'that Git ignores, or ".git", list it in include = [...] under [image]',
+                    step=step,
+                    exit_code=status.code,
+                    tail=lines,
+                )
+    return work_dir / "image.tar"
+
+
+def _copy_context(session: Session, image: Image) -> None:
+    place = session.plan_location
+    application, src = place.application, session.host_paths.src
+    (source,) = session.plan.folders
+    own_paths = (
+        *session.options.output_dirs,
+        *(application / name for name in ("habitat", "results")),
+        *(place.directory / name for name in (".", "plan.toml", "default.toml", "conda.lock")),
+    )
+    selection = folder.copy_folder_source(
+        source, application, src, without=own_paths, complete=session.options.chosen
+    )
+    note, _ = folder.describe_selection(source, selection, table="[image]")
+    if note:
+        session.reporter.note(note)
+    for warning in folder.describe_missing_content(application, selection):
+        session.reporter.warning(warning)
+    for path in (image.dockerfile, image.context):
+        if not (src / path).exists():
+            raise NotFoundError(
+                str(application / path),
+                "does not exist, or Git ignores it",
+                next=f'correct [image] in {place.file}, or add include = ["{path}"] to it',
+            )
+    if ".git" in image.include:
+        _copy_history(session)
+
+
+def _copy_history(session: Session) -> None:
+    """Add the commits and tags to the context, without remotes, credentials and stashes."""
+    application, src = session.plan_location.application, session.host_paths.src
+    for arguments in (
+        ("clone", "--bare", "--no-local", "--single-branch", str(application), ".git"),
+        ("config", "--file=.git/config", "core.bare", "false"),
+        ("config", "--file=.git/config", "--remove-section", "remote.origin"),
+        ("read-tree", "HEAD"),
+    ):
+        if not (result := run_git_command(src, *arguments)).ok:
+            session.reporter.warning(f"the build context lacks .git: {result.reason}")
+            return
+
+
+def _flatten(session: Session, image: Image, path: Path, log: Tee) -> Session:
+    """Write the root archive, and return the session with what the image declares."""
+    plan, work_dir = session.plan, session.directory.work
+    subject = f"image {image.source}"
+    archive = session.host_paths.out / ROOT_ARCHIVE
+    make_dirs(archive.parent)
+    with (
+        open_image(path, get_platform(session.target), work_dir, subject) as stored,
+        ExitStack() as stack,
+    ):
+        config = stored.config.config or RunConfig()
+        flat = FlatImage(stored.open_layers(work_dir, stack))
+        with translate_os_errors(archive), archive.open("wb") as sink:
+            root_digest = flat.write(sink)
+        settings = build_settings(plan, config, flat.tree, flat.read_text, root_digest)
+        components = tuple(list_components(flat, work_dir, log.warn))
+    log.line(f"{subject}: {stored.digest}")
+    hooks = session.plan_files.hooks
+    if not (settings.entrypoint or settings.command) and hooks["run"].endswith(b" run-image\n"):
+        raise BuildError(
+            subject,
+            "has neither ENTRYPOINT nor CMD",
+            next="end run in [service] with: exec run-image PROGRAM ARGUMENT...",
+        )
+    if flat.reowned_count:
+        session.reporter.warning(
+            f"{flat.reowned_count} files have owners above 65535, and now belong to {NOBODY}"
+        )
+    exposed = list_tcp_ports(config.exposed_ports or ())
+    if image.ports is None and settings.ports and len(exposed) > 1:
+        session.reporter.note(
+            f"the image exposes the ports {', '.join(map(str, exposed))}; using "
+            f"{next(iter(settings.ports.values()))} (to change this, set ports under [image])"
+        )
+    assert plan.service is not None
+    return replace(
+        session,
+        plan=replace(plan, service=add_probes(plan.service, hooks, config, settings)),
+        image=PackagedImage(settings=settings, digest=stored.digest, components=components),
+    )
