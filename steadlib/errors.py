@@ -64,6 +64,7 @@ class ErrorCode(StrEnum):
     SUPERVISOR_RESTARTING = auto()
     UNDEFINED_TEMPLATE_NAME = auto()
     UNKNOWN_COMMAND = auto()
+    UNSAVED_DATA = auto()
     UNKNOWN_ROUTE = auto()
     UNSUPPORTED_PACKAGE_FORMAT = auto()
     WRONG_KEY_KIND = auto()

@@ -49,6 +49,11 @@ class ImageSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     volumes: tuple[str, ...] = ()  # The directories that are stored in the data directory.
     data_files: tuple[str, ...] = ()  # The same for single files, such as a database beside code.
     disposable: tuple[str, ...] = ()  # The paths whose contents an update may discard.
+    share_volumes: bool = False  # Whether an old and a new instance may use the volumes together.
+
+    @property
+    def may_overlap(self) -> bool:
+        return self.share_volumes or not (self.volumes or self.data_files)
 
     def __post_init__(self) -> None:
         if not self.root_digest.isalnum():

@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from hart.image.owners import is_image_id, transfer_owner
 from hart.metafiles import read_bounded
 from hart.runtime.service_dir import USER_DIRECTORIES
 from steadlib.errors import StorageError
@@ -174,20 +175,25 @@ class OwnerChange:
                         names = [entry.name for entry in entries]
                     for child_name in names:
                         self._change_entry(directory, child_name, depth + 1)
-            elif file_stat.st_uid in self.previous_gids_by_uid and not stat.S_ISLNK(
-                file_stat.st_mode
-            ):
+            elif self._is_outdated(file_stat) and not stat.S_ISLNK(file_stat.st_mode):
                 fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
                 try:
                     self._chown(fd)
                 finally:
                     os.close(fd)
 
+    def _is_outdated(self, file_stat: os.stat_result) -> bool:
+        """Return whether a file belongs to a previous user, or to a user of that user's image."""
+        uid = file_stat.st_uid
+        if is_image_id(uid):
+            return transfer_owner((uid, file_stat.st_gid), self.new_owner)[0] != uid
+        return uid in self.previous_gids_by_uid
+
     def _chown(self, fd: int) -> None:
         """Change the owner of an open file, if it belongs to a previous user."""
         file_stat = os.fstat(fd)
         if (
-            file_stat.st_uid not in self.previous_gids_by_uid
+            not self._is_outdated(file_stat)
             or stat.S_ISLNK(file_stat.st_mode)
             or not self._all_links_seen(file_stat)
         ):
@@ -201,7 +207,9 @@ class OwnerChange:
                 "service files", cause, next="the next attempt continues with the remaining files"
             )
         new_uid, new_gid = self.new_owner
-        if file_stat.st_gid != self.previous_gids_by_uid[file_stat.st_uid]:
+        if is_image_id(file_stat.st_uid) or is_image_id(file_stat.st_gid):
+            new_uid, new_gid = transfer_owner((file_stat.st_uid, file_stat.st_gid), self.new_owner)
+        elif file_stat.st_gid != self.previous_gids_by_uid[file_stat.st_uid]:
             new_gid = -1  # Keep a group other than that of the previous user.
         # fchown does not support O_PATH descriptors.
         os.chown(f"/proc/self/fd/{fd}", new_uid, new_gid)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -19,15 +20,28 @@ PROBE_TIMEOUT_S: Final = 20.0
 WrappedCommand = tuple[list[str], Account, dict[str, str]]
 
 
-class View(Protocol):
+class Mounts(Protocol):
     def list_steps(self) -> list[Step]:
         """Return the steps for enter_view.py, or none if the command needs no namespace."""
+
+
+class Launcher(ABC):
+    """A view that has its own wrapper."""
+
+    @abstractmethod
+    def wrap(self, argv: Sequence[str], account: Account, env: Mapping[str, str]) -> WrappedCommand:
+        """Do the work of `wrap_command`."""
+
+
+View = Mounts | Launcher
 
 
 def wrap_command(
     view: View | None, argv: Sequence[str], account: Account, env: Mapping[str, str]
 ) -> WrappedCommand:
     """Return the command, account and environment that run `argv` in a view."""
+    if isinstance(view, Launcher):
+        return view.wrap(argv, account, env)
     steps = view.list_steps() if view is not None else []
     return _wrap(steps, argv, account, env) if steps else (list(argv), account, dict(env))
 

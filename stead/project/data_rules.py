@@ -23,9 +23,9 @@ from supervisor.base.text import summarize_names
 SQLITE_FILE: Final = re.compile(r"\.(?:db|sqlite3?)(?:-wal|-shm|-journal)?$")
 # Captures `uploads` in `{{pkg.svc_data_path}}/uploads`.
 DATA_PATH: Final = re.compile(r"pkg\.svc_data_path\s*\}\}[\"']?/([\w.@+-][\w./@+-]*)")
-# Matches `.first/`, where Stead records the directory's initial contents, and the caches and
-# histories that programs leave in any home directory.
-NOT_DATA: Final = re.compile(r"\.(?:first|cache|npm)/|\.\w+_history$")
+# Matches `.first/`, where Stead records the directory's initial contents, an image's list of
+# volumes, and the caches and histories that programs leave in any home directory.
+NOT_DATA: Final = re.compile(r"\.(?:first|cache|npm)/|\.\w+_history$|\.volumes$")
 
 
 def find_data_paths(templates: Iterable[str]) -> list[str]:

@@ -15,7 +15,8 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from hart.ident import Ident
-from stead.project import commit, data_rules, desired_state, protection, running_jobs
+from hart.image.rules import UnsavedData
+from stead.project import commit, data_rules, desired_state, image_data, protection, running_jobs
 from stead.project.agent_protocol.operations import DescribePackage, KeepPackages
 from stead.project.agent_protocol.replies import Package, PackageUpdate
 from stead.project.backups import lineage
@@ -120,6 +121,26 @@ def up(
     request: Request,
     before_deployment: Callable[[RunContext, Deployment], None] = lambda *_: None,
 ) -> Result:
+    """Deploy, and deploy again if the image of a generated plan turns out to need volumes."""
+    result, unsaved = deploy_once(checkout, request, before_deployment)
+    has_one_host = len(result.hosts) == 1  # Several hosts cannot share a volume.
+    if unsaved and has_one_host and image_data.add_volumes(checkout.path, unsaved.volumes):
+        say(
+            f"{result.service} {unsaved.problem}; added {unsaved.volumes.format_settings()} to "
+            f"{image_data.GENERATED_PLAN}, and deploying again"
+        )
+        second_request = Request(assume_yes=request.assume_yes, force=request.force)
+        result, unsaved = deploy_once(checkout, second_request, lambda *_: None)
+    if unsaved:
+        raise image_data.build_error(result.service, unsaved)
+    return result
+
+
+def deploy_once(
+    checkout: ProjectDirectory,
+    request: Request,
+    before_deployment: Callable[[RunContext, Deployment], None],
+) -> tuple[Result, UnsavedData | None]:
     """Set up the hosts, build and deploy, and then remove the hosts that are leaving."""
     with build_and_lock(checkout, request) as (context, deployment):
         hosts = context.hosts
@@ -136,7 +157,8 @@ def up(
             warn(warning)
         addresses = web.await_addresses(hosts)
         web.require_visitors_served(hosts)
-        return build_result(hosts, deployment, addresses)
+        unsaved = image_data.find_unsaved(hosts) if request.should_build else None
+        return build_result(hosts, deployment, addresses), unsaved
 
 
 @contextmanager
@@ -347,6 +369,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         if request.checks_protection:
             check_listen_address(context, package)
         data.check_data_split(hosts, package, is_growing=is_growing)
+        image_data.prepare_update(hosts, package)
         settings.share_secrets(hosts, project.group)
         # Keep tracking the data host even if this release has no data, because older data still
         # matters.

@@ -19,10 +19,13 @@ class Listener:
     inode: int
 
 
-def read_listeners(protocol: str = "tcp") -> Iterator[Listener]:
-    """Yield the IPv4 and IPv6 sockets of `tcp` or `udp`. An unreadable table counts as empty."""
+def read_listeners(protocol: str = "tcp", *, process: str = "/proc/self") -> Iterator[Listener]:
+    """Yield the IPv4 and IPv6 sockets of `tcp` or `udp`. An unreadable table counts as empty.
+
+    `process` is the /proc directory of a process in the network namespace to read.
+    """
     for name in (protocol, f"{protocol}6"):
-        with suppress(OSError), open(f"/proc/net/{name}") as table:
+        with suppress(OSError), open(f"{process}/net/{name}") as table:
             next(table, "")  # The first line has the column names.
             yield from parse_listeners(table, protocol)
 

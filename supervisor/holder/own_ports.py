@@ -239,6 +239,8 @@ class OwnPorts:
 
         `address_range` is the pointer and length of the sockaddr in the calling process's memory.
         """
+        if not os.path.samefile(f"/proc/{thread_id}/ns/net", "/proc/self/ns/net"):  # noqa: PTH121
+            return  # The port belongs to the network of an image.
         address = _read_process_memory(thread_id, *address_range)
         with _duplicate_socket(_get_thread_pid(thread_id), fd) as sock:
             # Confirm that the call is still pending, which proves that the data came from the right

@@ -33,6 +33,7 @@ from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceState
 from supervisor.model.spec.spec import Strategy, describe_rejection
 from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import prepare_release
+from supervisor.service.data.image import prepare_update
 from supervisor.service.error_isolation import LoopErrorBoundary
 from supervisor.service.host import ServicesHost
 from supervisor.service.instance import Service
@@ -226,9 +227,9 @@ async def switch_release(host: ServicesHost, service: Service, target: Ident, re
     try:
         package = host.installed_packages.get(target)
         await host.depots.run_install_hooks(package, service.spec.hook_timeouts.get("install"))
-        service.configuration.render_dry_run(
-            prepare_release(host, service.spec, package), service.configuration.state.document
-        )
+        prepared = prepare_release(host, service.spec, package)
+        await prepare_update(host.installed_packages, service.name, service.release, package)
+        service.configuration.render_dry_run(prepared, service.configuration.state.document)
     except NotFedError:
         pass  # An unsatisfied bind does not mean that the release is broken.
     except (InputError, ServiceError) as error:

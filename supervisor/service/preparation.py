@@ -13,17 +13,20 @@ The files are rendered and written by config_files/configuration.py, as for a ru
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from hart.ident import Ident
+from hart.image.settings import ImageSettings, read_image_settings
 from hart.installed.database_releases import find_release_for_data
 from hart.installed.tree import InstalledPackage
 from hart.runtime.file_ownership import change_owner, is_ownership_current, read_recorded_owners
 from hart.runtime.service_dir import is_directory, make_directories
 from steadlib.errors import ServiceError, SteadError
+from steadlib.files import translate_os_errors
 from steadlib.limits import CRASH_LOOP_FAILURES, INITIAL_SYNC_WAIT_S
 from steadlib.linux.service_user import create_service_user, derive_user_name, has_service_user
 from steadlib.recovery import Recovery, classify_error
@@ -42,6 +45,7 @@ from supervisor.model.template_rendering.release import (
 )
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.ring import permits
+from supervisor.service.data.image import plan_start
 from supervisor.service.depot.release_check import check_release
 from supervisor.service.interfaces import ServicePart, ServicePort
 
@@ -67,7 +71,7 @@ class Preparation(ServicePart):
         # Whether the start is blocked by another service or the ring rather than by an error.
         self.is_waiting = False
         self._cache_key: object = None  # The cache key of the prepared release.
-        self._is_changing_user = False
+        self._is_changing_files = False
         self._was_unpermitted = False  # Whether the last attempt has lacked a permit.
         # The task that installs the release for a changed spec.
         self._fetch_task: asyncio.Task[None] | None = None
@@ -155,10 +159,12 @@ class Preparation(ServicePart):
         self._require_permit()
         service.host.rollout_driver.before_start(service)
         read_at = clock.wall()
-        await self._create_user()
+        await self._create_user(is_needed=service.spec.isolate)
         cached = self._get_cached_release()
         package = cached.package if cached is not None else await self._install_package()
+        image = read_image_settings(package.metadata)
         if cached is None:
+            await self._create_user(is_needed=image is not None)
             await service.data_notices.before_start(package)
         await service.host.depots.run_install_hooks(
             package, service.spec.hook_timeouts.get("install")
@@ -174,6 +180,8 @@ class Preparation(ServicePart):
             await service.host.secrets.read(error.missing)
             rendering = service.configuration.render(prepared, waiting=True)
         await self._create_directories(package, prepared)
+        if image is not None:
+            await self._prepare_image(prepared, image)
         await service.role.before_start(prepared.account)
         service.configuration.write_files(prepared, rendering)
         service.files.write(prepared, force=True)
@@ -182,10 +190,10 @@ class Preparation(ServicePart):
         await service.host.firewall.prepare_start()
         return prepared
 
-    async def _create_user(self) -> None:
-        """Create the user of an isolated service before its first start."""
+    async def _create_user(self, *, is_needed: bool) -> None:
+        """Create the user of an isolated service or an image before its first start."""
         service, host = self._service, self._service.host
-        if service.spec.isolate and host.can_switch_user and not has_service_user(service.name):
+        if is_needed and host.can_switch_user and not has_service_user(service.name):
             await asyncio.to_thread(create_service_user, host.root.service(service.name))
             host.journal.write(
                 "owner", service.name, f"created the user {derive_user_name(service.name)}"
@@ -254,37 +262,64 @@ class Preparation(ServicePart):
         )
         if prepared.data_mount is not None:  # The mount point for the service's data must exist.
             make_directories(prepared.data_mount.mount_point.parent, prepared.account)
-        if prepared.private_view is not None:
-            await asyncio.to_thread(prepared.private_view.create_directories, prepared.account)
+        view = prepared.image_view.hook_view if prepared.image_view else prepared.private_view
+        if view is not None:
+            await asyncio.to_thread(view.create_directories, prepared.account)
         # Check without a thread, which would delay a restart. The owner is almost always correct.
         if not is_ownership_current(prepared.service_dir, prepared.account):
             await self._change_owner(prepared)
 
     @property
-    def is_changing_user(self) -> bool:
-        """Whether the workers and jobs must stop, because their files are getting a new owner."""
-        return self._is_changing_user
+    def is_changing_files(self) -> bool:
+        """Whether the workers and jobs must stop, because their files move or get a new owner."""
+        return self._is_changing_files
+
+    @asynccontextmanager
+    async def _pause_workers(self, *, is_needed: bool = True) -> AsyncIterator[None]:
+        service, changed = self._service, self._service.host.changed
+        self._is_changing_files = is_needed
+        try:
+            if is_needed and not service.are_extra_processes_down:
+                service.queue_rerender()
+                while not service.are_extra_processes_down:
+                    await changed.wait_for_change_since(changed.count, STOP_POLL_S)
+            yield
+        finally:
+            self._is_changing_files = False
+
+    async def _prepare_image(self, prepared: PreparedRelease, image: ImageSettings) -> None:
+        """Unpack an image and set up its volumes. Stop the processes that would be in the way."""
+        service = self._service
+        plan = partial(asyncio.to_thread, plan_start, prepared.service_dir, prepared.package, image)
+        start = await plan()
+        if service.overlap.has_old_instance and not start.may_overlap:
+            service.host.journal.write(
+                "service", service.name, "stopping the old instance first: the image has data"
+            )
+            await service.overlap.stop_old_instance()
+            start = await plan()
+        if start.setup is None:
+            return
+        async with self._pause_workers():
+            with translate_os_errors(prepared.service_dir):
+                await asyncio.to_thread(start.setup.apply)
+        if start.rescued is not None:
+            message = f"{start.rescued.problem}; added {start.rescued.volumes.format_settings()}"
+            service.host.journal.write("service", service.name, message, level="warning")
 
     async def _change_owner(self, prepared: PreparedRelease) -> None:
         """Stop the processes of the previous user, and give its files to the new one.
 
         Those processes would lose access to their data, and add files with the previous owner.
         """
-        service, changed = self._service, self._service.host.changed
+        service = self._service
         # Without a record, an older version of Stead has started the service as the same user.
-        self._is_changing_user = bool(read_recorded_owners(prepared.service_dir))
-        try:
-            if self._is_changing_user and not service.are_extra_processes_down:
-                service.queue_rerender()
-                while not service.are_extra_processes_down:
-                    await changed.wait_for_change_since(changed.count, STOP_POLL_S)
+        async with self._pause_workers(is_needed=bool(read_recorded_owners(prepared.service_dir))):
             # A reverse proxy has no data, and stopping it would wait for all open streams.
             must_stop = service.overlap.has_old_instance_of_other_user(prepared)
             if must_stop and not prepared.receives_routes:
                 await service.overlap.stop_old_instance()
             message = await asyncio.to_thread(change_owner, prepared.service_dir, prepared.account)
-        finally:
-            self._is_changing_user = False
         if message:
             service.host.journal.write("owner", service.name, message)
 

@@ -73,6 +73,7 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
         notice=(account.notice or None) if account is not None else None,
         as_root=(account.root_reason or None) if account is not None else None,
         data="; ".join(service.data_notices) or None,
+        unsaved=service.data_notices.unsaved or UNSET,
         containment=describe_containment(service),
         less=list_unenforced_settings(service),
         isolation=describe_isolation(service) if spec.isolate else UNSET,

@@ -16,6 +16,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from hart.image.owners import transfer_owner
 from stead.project import data_rules
 from stead.project.agent.projects import ROOT, ensure_project_dir
 from stead.project.agent_protocol.operations import ListDataFiles
@@ -156,12 +157,15 @@ def find_existing_ancestor(path: Path) -> Path:
 def chown_tree(directory: Path, account: Account) -> None:
     """Change the owner of a directory recursively.
 
-    This is needed because a service's user can have a different UID on each host.
+    This is needed because a service's user can have a different UID on each host. The other
+    users of an image keep their IDs in the image.
     """
     if account.owner:
         uid, gid = account.owner
         for path in (str(directory), *(entry.path for _, entry in walk(directory))):
-            os.chown(path, uid, gid, follow_symlinks=False)
+            status = os.lstat(path)
+            owner = transfer_owner((status.st_uid, status.st_gid), (uid, gid))
+            os.chown(path, *owner, follow_symlinks=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

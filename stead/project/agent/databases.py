@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from hart.ident import Ident
+from hart.image.settings import read_image_settings
 from hart.installed.database_releases import find_release_for_data
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledPackage, InstalledTree
@@ -63,12 +64,13 @@ def find_package(name: str, fallback_ident: str = "") -> InstalledPackage:
 
 
 def find_account(name: str, package: InstalledPackage, *, isolate: bool = False) -> Account:
-    """Return a service's account, and create it if the service is isolated.
+    """Return a service's account, and create it if the service is isolated or runs an image.
 
     `isolate` applies only to a service that is not loaded.
     """
     if is_loaded(name):
         isolate = read_table(ROOT.sup / "specs" / f"{name}.spec").get("isolate") is True
+    isolate = isolate or read_image_settings(package.metadata) is not None
     can_switch = can_switch_user()
     if isolate and can_switch:
         create_service_user(ROOT.service(name))

@@ -68,15 +68,22 @@ class DiskGuard:
 
 
 @contextmanager
-def start_program(argv: Sequence[str], **options: Any) -> Iterator[subprocess.Popen[bytes]]:
+def start_program(
+    argv: Sequence[str], *, enter_namespace: Callable[[], None] | None = None, **options: Any
+) -> Iterator[subprocess.Popen[bytes]]:
     """Start a program that is killed at the end of the block, or when this process exits."""
     prctl = LIBC.prctl
     options.setdefault("stdin", subprocess.DEVNULL)
-    # `preexec_fn` runs between fork and exec. It is safe here because it only makes one system
-    # call.
+
+    def prepare() -> None:
+        if enter_namespace is not None:
+            enter_namespace()
+        prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL))
+
+    # `preexec_fn` runs between fork and exec. It is safe here because it only makes system calls.
     with subprocess.Popen(
         argv,
-        preexec_fn=lambda: prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL)),  # noqa: PLW1509
+        preexec_fn=prepare,  # noqa: PLW1509
         **options,
     ) as process:
         try:
@@ -133,6 +140,7 @@ class ProgramRunner:
     directory: Path
     guard: DiskGuard
     env: Mapping[str, str] = field(default_factory=dict)
+    enter_namespace: Callable[[], None] | None = None
 
     def with_directory(self, directory: Path, **env: str) -> ProgramRunner:
         return replace(self, directory=directory, env={**self.env, **env})
@@ -236,7 +244,12 @@ class ProgramRunner:
                 raise self._describe_failure(argv[0], server.returncode, read_all(log))
 
     def _build_popen_options(self) -> dict[str, Any]:
-        return {"cwd": self.directory, "env": self.env, **self.account.get_popen_arguments()}
+        return {
+            "cwd": self.directory,
+            "env": self.env,
+            "enter_namespace": self.enter_namespace,
+            **self.account.get_popen_arguments(),
+        }
 
     def _describe_failure(self, program: str, code: int | None, output: bytes) -> ServiceError:
         lines = [

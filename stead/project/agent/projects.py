@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from hart.artifact import read_header
 from hart.ident import Ident
+from hart.image.settings import read_image_settings
 from hart.installed.garbage import outdated
 from hart.installed.ownership import OwnedPackages
 from hart.installed.tree import InstalledTree
@@ -116,15 +117,18 @@ def describe_package(request: operations.DescribePackage) -> Package:
         *(installed.path / "hooks").glob("*"),
         *(installed.path / "config").rglob("*"),
     ]
+    image = read_image_settings(metadata)
+    volumes = [*image.volumes, *image.data_files] if image else []
     return Package(
         ident=str(metadata.ident),
         name=metadata.ident.name,
         binds=[*metadata.binds, *metadata.binds_optional],
-        data=list(service.texts("data", [])),
+        data=[*service.texts("data", []), *volumes],
         data_paths=find_data_paths(
             path.read_text(errors="replace") for path in templates if path.is_file()
         ),
-        overlap=service.flag("overlap", default=False),
+        overlap=service.flag("overlap", default=False) and (image is None or image.may_overlap),
+        is_image=image is not None,
         user=metadata.svc_user,
         reconfigures=any(
             (installed.path / "hooks" / name).exists() for name in ("reconfigure", "reload")

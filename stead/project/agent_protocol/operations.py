@@ -23,6 +23,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from hart.image.rules import UnsavedData
 from stead.project.agent_protocol.protocol import LOCK_PATH, Operation
 from stead.project.agent_protocol.replies import (
     Artifact,
@@ -263,6 +264,20 @@ class GetDatabasePassword(Operation[str], tag="database_password"):
 
 class ListDataFiles(Operation[list[str]], tag="data_files"):
     service: str
+
+
+class FindUnsavedData(Operation[list[UnsavedData]], tag="unsaved_data"):
+    """Describe the data outside the volumes of the application's image, if there is any."""
+
+    service: str
+
+
+class PrepareImage(Operation[None], tag="prepare_image"):
+    """Unpack the image of `release`, unless replacing `current` with it would lose data."""
+
+    service: str
+    current: str
+    release: str
 
 
 class ReadLogs(Operation[None], tag="logs"):

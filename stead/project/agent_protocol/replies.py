@@ -30,6 +30,7 @@ class Package(Struct, kw_only=True):
     name: str = ""
     binds: list[str] = []  # The names of the services that it depends on.
     data: list[str] = []  # The paths that the package declares as data.
+    is_image: bool = False
     data_paths: list[str] = []  # The paths in the data directory that its templates refer to.
     overlap: bool = False  # Whether a new instance can start while the old one is still running.
     user: str | None = None

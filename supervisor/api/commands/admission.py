@@ -16,12 +16,14 @@ is the cluster of supervisors, which stores the release that each service group 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from enum import StrEnum
 from typing import Final, Protocol, TypeVar
 
 from hart.ident import Ident
 from hart.installed.database_releases import find_release_for_data
+from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledPackage
 from hart.runtime.hook_timeouts import update_timeouts
 from hart.runtime.processes import update_instances
@@ -73,6 +75,7 @@ from supervisor.model.template_rendering.release import (
     prepare_release,
 )
 from supervisor.service.data.foreign_data import build_shared_data_error, find_foreign_data
+from supervisor.service.data.image import prepare_update
 from supervisor.service.depot.depot_access import Depots
 from supervisor.service.depot.release_check import check_release
 from supervisor.service.role_credentials import assume_service_role
@@ -338,6 +341,10 @@ async def admit(
         host, spec, prepared, host.group_configs, pinned_version=config_version
     ).rejection_reason:
         say(rejection)
+    release = None
+    with suppress(SteadError):  # A service with a damaged record can still be loaded.
+        release = ident_of(read_table(host.root.sup / f"running/{spec.name}.toml").get("release"))
+    await prepare_update(host.installed_packages, spec.name, release, package)
     return package
 
 

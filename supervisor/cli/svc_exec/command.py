@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import click
 
+from hart.image.settings import RUN_IMAGE
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledTree
 from hart.root import Root
@@ -28,6 +29,7 @@ from supervisor.model.aws_role import build_role_environment
 from supervisor.model.spec.spec import ServiceSpec, validate_service_name
 from supervisor.model.template_rendering.release import (
     build_data_mount,
+    build_image_view,
     build_private_view,
     choose_account,
 )
@@ -73,7 +75,7 @@ def exec_in_service(name: str, command: tuple[str, ...], root: str | None, *, pl
     if not argv:
         raise UsageError("stead svc exec", "needs a command", next=f"stead svc exec {name} sh")
     # These are the arguments for --plain. Building them also checks that the service is loaded.
-    popen_args = build_popen_args(stead_root, name, ["/bin/sh", "-c", 'exec "$@"', "sh", *argv])
+    popen_args = build_popen_args(stead_root, name, ["/bin/sh", "-c", 'exec "$@"', "sh"], argv)
     if not plain:
         shell_command, script = _load_run_hook(stead_root, name)
         # Pass the script in a memfd, because it contains secrets and any user can read a command
@@ -82,7 +84,7 @@ def exec_in_service(name: str, command: tuple[str, ...], root: str | None, *, pl
         inherited_fds.append(script_fd)
         os.write(script_fd, script.encode(errors="surrogateescape"))
         popen_args = build_popen_args(
-            stead_root, name, [*shell_command, f"/proc/self/fd/{script_fd}", *argv]
+            stead_root, name, [*shell_command, f"/proc/self/fd/{script_fd}"], argv
         )
     with subprocess.Popen(**popen_args, pass_fds=inherited_fds) as child:
         # The terminal already sends SIGINT to the child.
@@ -129,8 +131,10 @@ def rewrite_run_hook(hook: str) -> tuple[list[str], str] | None:
     return shebang["shell"].split(), script
 
 
-def build_popen_args(root: Root, name: str, argv: Sequence[str]) -> dict[str, Any]:
-    """Return the `subprocess` arguments for running a command like a service's hooks.
+def build_popen_args(
+    root: Root, name: str, script: Sequence[str], argv: Sequence[str]
+) -> dict[str, Any]:
+    """Return the `subprocess` arguments for a script that runs `argv` like a service's hooks.
 
     The command gets the service's user, environment and view of the host, although the supervisor
     does not start it. Raise NotFoundError if the service is not loaded.
@@ -144,15 +148,17 @@ def build_popen_args(root: Root, name: str, argv: Sequence[str]) -> dict[str, An
     package = tree.get(ident)
     spec = ServiceSpec.parse(dumps(spec_table), thing=f"spec of {name}")
     account = choose_account(root, spec, package, can_switch=can_switch_user())
-    if spec.isolate and account.uid == NOBODY:
+    image_view = build_image_view(root, spec, package, account)
+    if (spec.isolate or image_view) and account.uid == NOBODY:
         raise NotFoundError(f"service {name}", "has no user yet", next=f"stead why {name}")
     base_env = clean_environment(os.environ, account, extra_names=("TERM",))
     role_env = build_role_environment(spec.aws_role, root.service(name))
-    if view := build_private_view(root, spec, package, account):
+    view = image_view.hook_view if image_view else build_private_view(root, spec, package, account)
+    if view:
         view.create_directories(account)
     command, account, env = wrap_command(
-        view or build_data_mount(root, spec, package),
-        argv,
+        image_view or view or build_data_mount(root, spec, package),
+        [*script, *([RUN_IMAGE, "--exec"] if image_view else []), *argv],
         account,
         {**base_env, **tree.environment(package, base_env), **role_env},
     )

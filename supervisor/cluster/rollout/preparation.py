@@ -30,6 +30,7 @@ from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.spec.spec import describe_rejection
 from supervisor.model.template_rendering.core.binds import NotFedError
 from supervisor.model.template_rendering.release import prepare_release
+from supervisor.service.data.image import prepare_update
 from supervisor.service.depot.release_check import check_release
 
 if TYPE_CHECKING:
@@ -155,9 +156,9 @@ class RolloutPreparation:
                 next="free up disk space",
             )
         await host.depots.run_install_hooks(package, service.spec.hook_timeouts.get("install"))
-        service.configuration.render_dry_run(
-            prepare_release(host, service.spec, package), self._get_config_document()
-        )
+        prepared = prepare_release(host, service.spec, package)
+        await prepare_update(host.installed_packages, service.name, service.release, package)
+        service.configuration.render_dry_run(prepared, self._get_config_document())
 
     def _get_config_document(self) -> ConfigDocument | None:
         config = self.state.config

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from hart.image.launch import RUN_IMAGE_HOOK
 from hart.runtime.processes import INSTANCES_MAX, PROCESS_NAME, get_hook_name
 from hart.runtime.resource_limits import Containment, build_containment
 from steadlib.errors import FormatError
@@ -141,7 +142,7 @@ def select_process_files(process: str, digests: Mapping[str, str]) -> dict[str, 
     return {
         path: digest
         for path, digest in digests.items()
-        if path in (hook, make_token_key(hook)) or path.startswith("config/")
+        if path in (hook, make_token_key(hook), RUN_IMAGE_HOOK) or path.startswith("config/")
     }
 
 

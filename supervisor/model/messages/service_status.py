@@ -8,6 +8,7 @@ from typing import Final
 from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import asdict
 
+from hart.image.rules import UnsavedData
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 
 # The state of a service that has only an unreadable spec file.
@@ -113,6 +114,7 @@ class ServiceRow(Struct, kw_only=True):
     # The reason why the service runs as root instead of its package's user.
     as_root: str | UnsetType | None = UNSET
     data: str | None = None  # Notices about the service's data.
+    unsaved: UnsavedData | UnsetType = UNSET  # The data that an image has outside its volumes.
     containment: str | None = None  # How the service's processes are grouped and limited.
     less: list[str] = []  # The resource limits that cannot be enforced.
     isolation: list[IsolationNotice] | UnsetType = UNSET  # Only an isolated service has this.

@@ -22,7 +22,7 @@ from hart.runtime.hook_timeouts import parse_timeouts
 from hart.runtime.processes import parse_instances
 from hart.runtime.resource_limits import parse_limits
 from hart.toml import dumps, loads
-from steadlib.errors import ConfigError, FormatError
+from steadlib.errors import ConfigError, ErrorCode, FormatError, SteadError, with_next
 from steadlib.fields import Fields
 from steadlib.schedules import schedule
 from steadlib.schedules.schedule import Schedule
@@ -486,7 +486,9 @@ def select_binds(spec: ServiceSpec, declared: Collection[str]) -> ServiceSpec:
 
 
 def describe_rejection(spec: ServiceSpec, error: Exception) -> str:
-    """Describe why a host rejects a new release, with the command that adds a missing bind."""
+    """Describe why a host rejects a new release, with the remedy if it is not obvious."""
+    if isinstance(error, SteadError) and error.error_code == ErrorCode.UNSAVED_DATA:
+        return with_next(error)
     if not isinstance(error, MissingBindError):
         return str(error)
     name_option = f" --name {spec.name}" if spec.instance else ""

@@ -24,6 +24,7 @@ from hart.config.layers import Schema, host_layers, layered
 from hart.config.schema import Problem
 from hart.config.secret_names import is_internal_secret, is_secret
 from hart.config.secret_reference import refuse_other_groups
+from hart.image.launch import RUN_IMAGE_HOOK, build_command_template
 from hart.image.settings import read_image_settings
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.root import Root
@@ -31,6 +32,7 @@ from hart.runtime.assets import parse_assets
 from hart.runtime.data_mount import DataMount
 from hart.runtime.hook_timeouts import parse_timeouts
 from hart.runtime.host_paths import parse_host_paths
+from hart.runtime.image_view import ImageView
 from hart.runtime.listen import parse_listen
 from hart.runtime.private_view import PrivateView
 from hart.runtime.processes import get_hook_name, get_log_name
@@ -131,6 +133,7 @@ class PreparedRelease:
     # The mount that gives a second service of the same package its own data directory.
     data_mount: DataMount | None = None
     private_view: PrivateView | None = None  # This includes the data mount.
+    image_view: ImageView | None = None
     # The processes other than the main process.
     processes: Mapping[str, ProcessSettings] = field(default_factory=dict)
     process: str = ""
@@ -146,6 +149,10 @@ class PreparedRelease:
     @property
     def view(self) -> View | None:
         """The mounts with which the release's processes, hooks and checks run."""
+        if self.image_view is not None:
+            new_privileges = self.containment.new_privileges
+            hook_view = replace(self.image_view.hook_view, new_privileges=new_privileges)
+            return replace(self.image_view, hook_view=hook_view, joined_instances=(self.log_name,))
         if self.private_view is None:
             return self.data_mount
         return replace(self.private_view, new_privileges=self.containment.new_privileges)
@@ -231,6 +238,11 @@ def prepare_release(
     templates = load_templates(
         package.path, config_from=config_from, strict=metadata.strict_templates
     )
+    image = read_image_settings(metadata)
+    if image is not None:
+        text = build_command_template(image, {**metadata.binds, **metadata.binds_optional})
+        command = compile_template(text, name=RUN_IMAGE_HOOK, strict=False, hook=True)
+        templates = replace(templates, templates={**templates.templates, RUN_IMAGE_HOOK: command})
     source_name = f"service.toml of {package.ident}"
     settings = loads(metadata.service, thing=source_name) if metadata.service else {}
     probes = parse_probes(
@@ -269,7 +281,8 @@ def prepare_release(
             probes,
             drain,
             timeouts,
-            overlap=Fields(settings, source_name).flag("overlap", False),
+            overlap=Fields(settings, source_name).flag("overlap", False)
+            and (image is None or image.may_overlap),
         ),
         schema=schema,
         default_config=default_config,
@@ -285,6 +298,7 @@ def prepare_release(
         hook_timeouts=timeouts,
         data_mount=build_data_mount(host.root, spec, package),
         private_view=build_private_view(host.root, spec, package, account),
+        image_view=build_image_view(host.root, spec, package, account),
         processes=processes,
         listen=parse_listen(settings, thing=source_name),
         receives_routes=Fields(settings, source_name).flag("routes", False),
@@ -342,8 +356,30 @@ def choose_account(
 ) -> Account:
     """Return the account with which a service runs a package, or raise ServiceError."""
     user, group = package.metadata.svc_user, package.metadata.svc_group
+    isolate = spec.isolate or read_image_settings(package.metadata) is not None
     return resolve_service_account(
-        root.service(spec.name), user, group, isolate=spec.isolate, can_switch=can_switch
+        root.service(spec.name), user, group, isolate=isolate, can_switch=can_switch
+    )
+
+
+def build_image_view(
+    root: Root, spec: ServiceSpec, package: InstalledPackage, account: Account
+) -> ImageView | None:
+    """Return the view of a package with an image, whose hooks always have a private view."""
+    if (image := read_image_settings(package.metadata)) is None:
+        return None
+    hook_view = build_private_view(root, replace(spec, isolate=True), package, account)
+    if hook_view is None:
+        raise ServiceError(
+            str(package.ident),
+            "contains an image, which needs a user of its own",
+            next="run Stead as root; the image itself gets no privileges on the host",
+        )
+    return ImageView(
+        image=image,
+        hook_view=hook_view,
+        stop_signal=parse_signal(image.stop_signal, subject=f"stop signal of {package.ident}"),
+        needs_service_group=bool(spec.aws_role) or (package.path / "config").exists(),
     )
 
 

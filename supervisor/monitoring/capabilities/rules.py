@@ -43,6 +43,7 @@ def compare(host: HostCapabilities, requirements: Requirements) -> list[HostFind
     return [
         *check_limits(host, requirements),
         *check_isolation(requirements),
+        *check_data(requirements),
         *check_security_modules(host, requirements),
         *check_updates(host, requirements),
         *check_network(host, requirements),
@@ -81,6 +82,14 @@ def check_isolation(requirements: Requirements) -> Iterator[HostFinding]:
         for notice in row.isolation or ():
             summary = f"{row.service}: {notice.problem}"
             yield HostFinding("isolation", WARN, summary, notice.impact, notice.fix)
+
+
+def check_data(requirements: Requirements) -> Iterator[HostFinding]:
+    for row in requirements.services:
+        if row.unsaved:
+            summary = f"{row.service} {row.unsaved.problem}"
+            impact = "backups lack it and updates are refused"
+            yield HostFinding("data", WARN, summary, impact, row.unsaved.fix)
 
 
 def check_security_modules(

@@ -14,11 +14,15 @@ import asyncio
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
+from hart.image.rules import UnsavedData
+from hart.image.settings import ImageSettings
+from hart.image.unsaved import find_unsaved_data
 from hart.installed.added_files import find_added_files, summarize_files
 from hart.installed.tree import InstalledPackage
 from steadlib.errors import SteadError
+from supervisor.base import clock
 from supervisor.model.storage.record import LeftFiles
 from supervisor.model.template_rendering.release import build_data_mount
 from supervisor.service.data.foreign_data import build_shared_data_error, find_foreign_data
@@ -29,6 +33,8 @@ if TYPE_CHECKING:
     from supervisor.model.storage.record_store import RecordStore
     from supervisor.service.data.foreign_data import ForeignData
     from supervisor.service.host_interfaces import HostPort
+
+SEARCH_PAUSE_FACTOR: Final = 10  # Repeated searches use at most a tenth of a core.
 
 
 class ServiceWithData(Protocol):
@@ -47,8 +53,26 @@ class DataNotices:
     def __init__(self, service: ServiceWithData) -> None:
         self._service = service
         self._sharing_notice = ""
+        self._unsaved: UnsavedData | None = None
+        self._next_search_at = 0.0
+
+    @property
+    def unsaved(self) -> UnsavedData | None:
+        """The result of the last search for data outside the volumes of an image."""
+        return self._unsaved
+
+    async def search_image(self, image: ImageSettings) -> None:
+        """Update `unsaved`, unless a slow search has just done so."""
+        if (started_at := clock.now()) < self._next_search_at:
+            return
+        service_dir = self._service.host.root.service(self._service.spec.name)
+        with suppress(SteadError, OSError):
+            self._unsaved = await asyncio.to_thread(find_unsaved_data, service_dir, image)
+        self._next_search_at = started_at + (clock.now() - started_at) * SEARCH_PAUSE_FACTOR
 
     def __iter__(self) -> Iterator[str]:
+        if self._unsaved is not None:
+            yield f"{self._unsaved.problem}; next: {self._unsaved.fix}"
         if self._sharing_notice:
             yield self._sharing_notice
         leftovers = self._service.records.current.left
@@ -77,6 +101,7 @@ class DataNotices:
             self._service.records,
             self._service.host.installed_packages,
         )
+        self._unsaved, self._next_search_at = None, 0.0
         link = await find_foreign_data(tree, spec, package)
         last_release = records.current.run.release
         is_new_release = last_release != package.ident

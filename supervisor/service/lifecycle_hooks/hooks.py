@@ -6,8 +6,10 @@ hook_runner.py executes the individual hook processes.
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 from hart.runtime.hook_timeouts import resolve_timeout_s
+from hart.runtime.image_view import ImageView
 from hart.runtime.view import wrap_command
 from supervisor.model.lifecycle.events import Event
 from supervisor.model.lifecycle.hook_failures import HookFailures
@@ -91,7 +93,10 @@ class ServiceHooks(ServicePart):
         """Run a command in the same way as the service's hooks."""
         prepared = self._service.run.prepared
         assert prepared is not None
-        argv, account, env = wrap_command(prepared.view, argv, prepared.account, self.environment())
+        view = prepared.view
+        if isinstance(view, ImageView) and name in hook_runner.FREQUENT_HOOKS:
+            view = replace(view, new_instance="")  # A probe is about the running instance.
+        argv, account, env = wrap_command(view, argv, prepared.account, self.environment())
         return await hook_runner.run(
             argv,
             name=name,

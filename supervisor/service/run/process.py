@@ -15,10 +15,12 @@ import os
 import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from hart.runtime import service_dir
+from hart.runtime.image_view import ImageView
 from hart.runtime.private_view import PrivateView, find_view_obstacle
 from hart.runtime.view import wrap_command
 from steadlib.errors import SteadError
@@ -76,6 +78,8 @@ def build_start_request(
         # This saves the start of a Python interpreter, which an older holder needs as a wrapper.
         steps = view.list_steps() or None
         view = None
+    elif isinstance(view, ImageView):
+        view = replace(view, joined_instances=(), new_instance=log)
     argv, account, env = wrap_command(view, list(command), prepared.account, env)
     # The reverse proxy must keep serving while an application exhausts the shared memory.
     shared_memory = None
@@ -154,7 +158,7 @@ class ServiceProcess:
             env[LEADER_TERM] = str(term)
         has_private_view = prepared.private_view is not None and not find_view_obstacle()
         tmp = None
-        if containment.private_tmp:
+        if containment.private_tmp and prepared.image_view is None:
             tmp = str(
                 await asyncio.to_thread(
                     service_dir.reset_tmp_directory,
@@ -163,7 +167,7 @@ class ServiceProcess:
                 )
             )
             env["TMPDIR"] = tmp
-        if prepared.opens_own_ports:
+        if prepared.opens_own_ports and prepared.image_view is None:
             # Append each setting to any comma-separated value that the variable already has.
             for name, value in PLAIN_TCP.items():
                 env[name] = ",".join(filter(None, [env.get(name), value]))

@@ -60,7 +60,7 @@ def sync_processes(service: Service, run_process: RunProcess) -> None:
             process.apply_spec(spec)
         step = decide_process_step(
             service.machine.state,
-            should_run=should_run and not service.preparation.is_changing_user,
+            should_run=should_run and not service.preparation.is_changing_files,
             is_job=spec.is_job,
             is_current=process.is_current(),
         )

@@ -16,13 +16,17 @@ import json
 import shutil
 import socket
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import asdict
 
+from hart.image.namespaces import become_image_root
+from hart.image.settings import read_image_settings
+from hart.image.unsaved import find_unsaved_data
+from hart.image.volumes import LIST_FILE
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.agent import databases, group_state
 from stead.project.agent.backup_and_restore import kept_packages, staging
@@ -46,7 +50,7 @@ from stead.project.agent.control import send
 from stead.project.agent.data_directory import NON_DATA_ENTRIES, DataDirectory
 from stead.project.agent.database_backups import redis, sqlite
 from stead.project.agent.programs import DiskGuard, ProgramRunner
-from stead.project.agent.projects import ensure_project_dir, load_record
+from stead.project.agent.projects import ROOT, ensure_project_dir, load_record
 from stead.project.agent_protocol.replies import APPLICATION, BackupSettings
 from stead.project.backups.backup_catalog import (
     Snapshot,
@@ -251,6 +255,7 @@ def save_backup(
         if data.path.is_dir():
             settings.folders = {service: str(data.path)}
             settings.sqlite = copy_sqlite(data, copies_dir / "sqlite", report)
+        report.errors.extend(_describe_unsaved_data(service))
         if kinds or omitted:
             settings.servers = OLD_VERSION_GUARD
         _write_settings(copies_dir / "settings.json", settings, report)
@@ -276,6 +281,13 @@ def save_backup(
     say(f"saved {', '.join(['settings', 'files', *kinds])}")
     for note in report.warnings:
         warn(note)
+
+
+def _describe_unsaved_data(service: str) -> list[str]:
+    package = kept_packages.find_packages(service).get(APPLICATION)
+    image = read_image_settings(package.metadata) if package else None
+    unsaved = find_unsaved_data(ROOT.service(service), image) if image else None
+    return [f"the image {unsaved.problem} ({unsaved.fix})"] if unsaved else []
 
 
 def _dump_servers(
@@ -342,22 +354,32 @@ def dump_server(service: str, kind: str, target: Path, guard: DiskGuard, report:
 def copy_sqlite(data: DataDirectory, target: Path, report: Report) -> dict[str, str]:
     """Copy the application's SQLite databases and return their digests.
 
-    The copy runs as the user who owns the data directory.
+    The copy runs as the user who owns the data directory. For an image, that user also gets access
+    to the files of the image's other users.
     """
     status = data.path.stat()
     owner = Account(user="", group="", home="/", uid=status.st_uid, gid=status.st_gid)
     scratch = data.make_scratch("sqlite", owner)
     try:
-        runner = ProgramRunner(
-            service=data.name,
-            account=owner,
-            directory=scratch,
-            guard=DiskGuard(scratch, target.parent),
-        )
-        known_databases = json.loads(access_private_file(data.name, sqlite.KNOWN_FILE) or "null")
-        copies = sqlite.copy_databases(
-            runner, data.path, target, known_databases=known_databases, exclude=NON_DATA_ENTRIES
-        )
+        is_image = (data.path / LIST_FILE).exists()
+        with (
+            become_image_root((status.st_uid, status.st_gid))
+            if is_image
+            else nullcontext() as enter
+        ):
+            runner = ProgramRunner(
+                service=data.name,
+                account=owner,
+                enter_namespace=enter,
+                directory=scratch,
+                guard=DiskGuard(scratch, target.parent),
+            )
+            known_databases = json.loads(
+                access_private_file(data.name, sqlite.KNOWN_FILE) or "null"
+            )
+            copies = sqlite.copy_databases(
+                runner, data.path, target, known_databases=known_databases, exclude=NON_DATA_ENTRIES
+            )
     finally:
         data.remove_scratch("sqlite")
     still_known = copies.list_known(known_databases or ())

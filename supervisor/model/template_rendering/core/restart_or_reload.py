@@ -24,11 +24,12 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
+from hart.image.launch import RUN_IMAGE_HOOK
 from hart.runtime.processes import PROCESS_HOOK_PREFIX
 from supervisor.model.template_rendering.core.inputs import RenderInputs, find_changed_keys
 
 RUN_FILES = ("hooks/run", "run")
-STARTUP_HOOKS = ("hooks/init", "hooks/run", "run", "hooks/post-run")
+STARTUP_HOOKS = ("hooks/init", "hooks/run", "run", "hooks/post-run", RUN_IMAGE_HOOK)
 RECONFIGURE_HOOK = "hooks/reconfigure"
 LISTED_KEYS_MAX = 5  # The maximum number of keys listed in a reason.
 

@@ -1,0 +1,110 @@
+"""Define what the launcher receives from the supervisor, and from a hook's `run-image` command.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from hart.image.owners import Owner
+from hart.image.settings import RUN_IMAGE, ImageSettings
+from hart.metafiles import port_number
+from steadlib.errors import UsageError
+from steadlib.linux.enter_view import Step
+
+LAUNCH_VARIABLE: Final = "STEAD_LAUNCH"
+LAUNCHER_PID_VARIABLE: Final = "STEAD_LAUNCHER_PID"
+REQUEST_FD: Final = 9
+RUN_IMAGE_HOOK: Final = f"hooks/{RUN_IMAGE}"
+# The image does not get these variables, which the launcher and the hook's shell have set.
+SHELL_VARIABLES: Final = (LAUNCHER_PID_VARIABLE, "PWD", "OLDPWD", "SHLVL", "_")
+# The image gets these variables only if the hook has changed them.
+HOST_VARIABLE: Final = re.compile(r"PATH|HOME|USER|LOGNAME|SHELL|TMPDIR|LANG(?:UAGE)?|LC_\w+")
+# Matches a URL such as the DATABASE_URL of a project, whose server is on this host.
+LOCAL_SERVER_URL: Final = re.compile(r"[\w+]+://\S*@127\.0\.0\.1:(\d+)")
+
+
+class Launch(Struct, frozen=True, kw_only=True):
+    """One run of a hook. `ImageView` explains in which instance its command runs."""
+
+    image: ImageSettings
+    service_dir: str
+    owner: Owner
+    hook_steps: list[Step]
+    readable_paths: list[str]
+    writable_paths: list[str]
+    needs_service_group: bool  # Whether the image must read files that Stead writes for it.
+    new_privileges: bool
+    process: str
+    instance: str
+    joined_instances: tuple[str, ...]
+    stop_signal: int
+
+
+class Request(Struct, frozen=True, kw_only=True):
+    """What a hook wants to run. `inbound_ports` pairs ports of the host with those of the image."""
+
+    argv: list[str]
+    environment: dict[str, str]
+    listen_address: str
+    inbound_ports: list[tuple[int, int]]
+    outbound_ports: list[int]
+
+
+def build_command_template(image: ImageSettings, binds: Mapping[str, Sequence[str]]) -> str:
+    """Return the template of `run-image`, which reports its arguments and variables, and exits."""
+
+    def render_if_set(name: str) -> str:
+        return f"{{{{#if {name}}}}}{{{{sh {name}}}}}{{{{/if}}}},"
+
+    inbound = "".join(render_if_set(f"cfg.{key}") for key in image.ports)
+    outbound = "".join(
+        render_if_set(f"bind.{bind}.first.cfg.{key}")
+        for bind, keys in binds.items()
+        for key in keys
+        if "port" in key.lower()
+    )
+    return f"""#!/bin/sh
+if [ "$PPID" != "${LAUNCHER_PID_VARIABLE}" ]; then
+  echo '{RUN_IMAGE}: must be the last command of a hook; write: exec {RUN_IMAGE}' >&2
+  exit 2
+fi
+printf '%s\\0' {render_if_set("cfg.host")} {inbound}, {outbound}, "$#" "$@" >&{REQUEST_FD}
+exec /usr/bin/env -0 >&{REQUEST_FD}
+"""
+
+
+def parse_request(data: bytes, image: ImageSettings, initial: Mapping[str, str]) -> Request:
+    """Parse the output of `run-image`. `initial` is the environment that the hook started with."""
+    address, inbound, outbound, count, *rest = os.fsdecode(data).split("\0")[:-1]
+    arguments, assignments = rest[: int(count)], rest[int(count) :]
+    if arguments[:1] == ["--exec"]:
+        argv = arguments[1:]
+    else:
+        argv = [*image.entrypoint, *(arguments or image.command)]
+    if not argv:
+        raise UsageError("the image", "has no command", next=f"write: exec {RUN_IMAGE} COMMAND")
+    exported = {
+        name: value
+        for name, _, value in (assignment.partition("=") for assignment in assignments)
+        if name not in SHELL_VARIABLES
+        and not (HOST_VARIABLE.fullmatch(name) and initial.get(name) == value)
+    }
+    host_ports = map(port_number, inbound.split(","))
+    url_ports = [match[1] for match in map(LOCAL_SERVER_URL.match, exported.values()) if match]
+    outbound_ports = set(map(port_number, [*outbound.split(","), *url_ports]))
+    return Request(
+        argv=argv,
+        environment={**image.environment, **exported},
+        listen_address=address.removesuffix(","),
+        inbound_ports=[
+            pair for pair in zip(host_ports, image.ports.values(), strict=False) if pair[0]
+        ],
+        outbound_ports=sorted(outbound_ports - {0, *image.ports.values()}),
+    )

@@ -1,0 +1,165 @@
+"""Tell an image's data from its other writes, and choose the settings that would keep the data.
+
+A file is data if it looks like a database, if it is new in a directory with a name such as
+`uploads`, or if it was written after the image had started. Caches, logs and temporary files are
+not. What an entry point writes during the start is assumed to be written again at the next start.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterable
+from pathlib import PurePosixPath
+from typing import Final
+
+from msgspec import Struct
+
+from hart.image.settings import is_storable_path, is_within
+
+CACHE_PATH: Final = re.compile(
+    r"^/(?:run|var/(?:run|lock|log|spool|lib/(?:nginx|apt|dpkg|logrotate)))/"
+    r"|/(?:(?:[^/]*[._-])?caches?|__pycache__|\.npm|\.pm2|\.pki|node_modules|site-packages)/",
+    re.IGNORECASE,
+)
+TEMPORARY_PATH: Final = re.compile(
+    r"/(?:te?mp|logs?|sessions|supervise|\.next)/"
+    r"|(?:\.(?:log(?:\.\d+)?|pid|lock|pyc|tmp|cache)|_history)$",
+    re.IGNORECASE,
+)
+JOURNAL_SUFFIX: Final = re.compile(r"-(?:wal|shm|journal)$")
+DATABASE_NAME: Final = re.compile(
+    r"(?:\.(?:db|sqlite3?|duckdb|bolt|rdb|aof|ibd|[lm]db|sst|wt)|/PG_VERSION|/(?:db|data)\.json)$"
+)
+DATA_DIRECTORY: Final = re.compile(
+    r"(?:.*[._-])?(?:data|db|databases?|uploads?|media|attachments|storage)", re.IGNORECASE
+)
+ASSET_PATH: Final = re.compile(r"/(?:static(?:files)?|assets|dist|build|vendor)/")
+# These directories are too general to be volumes.
+SYSTEM_DIRECTORY: Final = re.compile(
+    r"/(?:etc|tmp|root|home(?:/[^/]+)?|var(?:/lib|/tmp)?|usr(?:/local)?(?:/\w+)?)?"
+)
+PLACEHOLDER_NAME: Final = re.compile(r"\..*|readme.*", re.IGNORECASE)
+CODE_NAME: Final = re.compile(r".*\.(?:py|[cm]?[jt]s|rb|php|sh|sql|jar|so|exs?)")
+
+
+class Write(Struct, frozen=True, kw_only=True):
+    """A file that an instance has created or changed outside its volumes."""
+
+    path: str
+    is_new: bool = True
+    is_sqlite: bool = False
+    is_after_start: bool = False
+
+
+class Volumes(Struct, frozen=True, kw_only=True):
+    """The paths of an image that are stored in the service's data directory."""
+
+    directories: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        return (*self.directories, *self.files)
+
+    def covers(self, path: str) -> bool:
+        return is_within(path, *self.directories) or strip_journal_suffix(path) in self.files
+
+    def format_settings(self) -> str:
+        settings = {"volumes": self.directories, "data_files": self.files}
+        return " and ".join(
+            f"{key} = {json.dumps(paths, ensure_ascii=False)}"
+            for key, paths in settings.items()
+            if paths
+        )
+
+
+class UnsavedData(Struct, frozen=True, kw_only=True):
+    """Data that no backup contains. `volumes` lists the paths that would keep it."""
+
+    examples: tuple[str, ...]
+    count: int
+    volumes: Volumes
+
+    @property
+    def problem(self) -> str:
+        omitted = self.count - len(self.examples)
+        names = ", ".join(self.examples) + (f" and {omitted} more" if omitted else "")
+        return f"has written data outside its volumes ({names})"
+
+    @property
+    def fix(self) -> str:
+        return (
+            f"add {self.volumes.format_settings()} to [image] in the plan and deploy it, "
+            "which keeps these files; or, if they may be lost, add the paths to `disposable`"
+        )
+
+
+def combine_volumes(*parts: Volumes, without: tuple[str, ...] = ()) -> Volumes:
+    """Return the union of the parts, omitting the paths that lie in another one or in `without`."""
+    directories = {path for part in parts for path in part.directories}
+    directories = {path for path in directories if not is_within(path, *without)}
+    files = {path for part in parts for path in part.files}
+    return Volumes(
+        directories=tuple(
+            sorted(path for path in directories if not is_within(path, *directories - {path}))
+        ),
+        files=tuple(sorted(path for path in files if not is_within(path, *directories, *without))),
+    )
+
+
+def strip_journal_suffix(path: str) -> str:
+    return JOURNAL_SUFFIX.sub("", path)
+
+
+def is_database(write: Write) -> bool:
+    return write.is_sqlite or bool(DATABASE_NAME.search(strip_journal_suffix(write.path)))
+
+
+def is_transient(write: Write) -> bool:
+    """Return whether a file is a cache, a log or temporary. A database in /tmp is none of these."""
+    if CACHE_PATH.search(write.path):
+        return True
+    is_upload = "/uploads/" in write.path and not TEMPORARY_PATH.search(
+        "/" + write.path.rpartition("/uploads/")[2]
+    )
+    return bool(TEMPORARY_PATH.search(write.path)) and not (is_database(write) or is_upload)
+
+
+def is_data(write: Write) -> bool:
+    if is_transient(write):
+        return False
+    if is_database(write) or write.is_after_start:
+        return True
+    directories = write.path.split("/")[:-1]
+    is_in_data_directory = any(map(DATA_DIRECTORY.fullmatch, directories))
+    return write.is_new and is_in_data_directory and not ASSET_PATH.search(write.path)
+
+
+def suggest_volumes(
+    paths: Iterable[str], iter_image_files: Callable[[str], Iterable[str]]
+) -> Volumes:
+    """Choose volumes for data files. `iter_image_files` yields the file names below a directory.
+
+    A volume hides the files of later releases, so a directory with code is never chosen.
+    """
+    verdicts: dict[PurePosixPath, bool] = {}
+
+    def can_be_volume(directory: PurePosixPath) -> bool:
+        if directory not in verdicts:
+            names = iter_image_files(str(directory))
+            if SYSTEM_DIRECTORY.fullmatch(str(directory)) or not is_storable_path(str(directory)):
+                verdicts[directory] = False
+            elif DATA_DIRECTORY.fullmatch(directory.name):
+                verdicts[directory] = not any(map(CODE_NAME.fullmatch, names))
+            else:
+                verdicts[directory] = all(map(PLACEHOLDER_NAME.fullmatch, names))
+        return verdicts[directory]
+
+    directories, files = set[str](), set[str]()
+    for path in paths:
+        if directory := next(filter(can_be_volume, reversed(PurePosixPath(path).parents)), None):
+            directories.add(str(directory))
+        elif is_storable_path(path):
+            files.add(strip_journal_suffix(path))
+    return combine_volumes(Volumes(directories=tuple(directories), files=tuple(files)))
