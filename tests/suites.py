@@ -51,6 +51,7 @@ SUITES = {
     "released": Suite(("released",), dist="load"),
     "builder": Suite(("builder", "hart")),
     "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3),
+    "images": Suite(("images", "e2e/projects/test_images.py"), workers=2),
     "clusters": Suite(("plans/clusters",), workers=2, dist="load"),
     "depot": Suite(("depot",)),
     "supervisor": Suite(("supervisor",)),

@@ -287,9 +287,7 @@ def prepare_release(
         schema=schema,
         default_config=default_config,
         stop_signal=parse_signal(
-            image.stop_signal
-            if (image := read_image_settings(metadata))
-            else metadata.shutdown_signal,
+            None if image else metadata.shutdown_signal,  # The launcher translates SIGTERM.
             subject=f"SHUTDOWN_SIGNAL of {package.ident}",
         ),
         containment=build_containment(

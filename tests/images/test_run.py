@@ -1,0 +1,294 @@
+"""Images under a real supervisor and holder, with runc and pasta."""
+
+from __future__ import annotations
+
+import http.client
+import os
+import pwd
+import shutil
+import signal
+import socket
+import subprocess
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from hart.ident import Ident
+from hart.image.owners import get_range_start
+from hart.installed.tree import InstalledTree
+from hart.root import Root
+from steadlib.errors import ErrorCode, ServiceError
+from steadlib.linux import procfs
+from steadlib.linux.service_user import list_service_users
+from tests.images.application import write_application
+from tests.isolation import loopback_only
+from tests.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
+from tests.waiting import until
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.network,
+    pytest.mark.skipif(os.geteuid() != 0, reason="running an image requires root"),
+]
+# The users are real, so their names must not collide with those of another test process.
+SHOP, BLOG = (f"{name}{os.getpid()}" for name in ("shop", "blog"))
+PORTS = {SHOP: 8080, BLOG: 8081}
+PLAN = """
+[package]
+origin = "t"
+name = "{name}"
+version = "{version}"
+[exports]
+port = "port"
+[service]
+overlap = true
+[image]
+archive = "image.tar"
+"""
+
+
+def stead(root: Root, *words: str, **options) -> subprocess.CompletedProcess[str]:
+    env = os.environ | {"STEAD_ROOT": str(root.path)}
+    options = {"input": "", "timeout": 200, **options}
+    return subprocess.run(
+        [*STEAD, *words], env=env, capture_output=True, text=True, check=False, **options
+    )
+
+
+def build(root: Root, version: int, plan: str = "", name: str = SHOP, **config) -> str:
+    directory = root.path.with_name("plan")
+    directory.mkdir(exist_ok=True)
+    write_application(directory / "image.tar", str(version), **config)
+    (directory / "plan.toml").write_text(PLAN.format(name=name, version=version) + plan)
+    (directory / "default.toml").write_text(f"port = {PORTS[name]}\n[env]\n")
+    shutil.rmtree(directory / "results", ignore_errors=True)
+    result = stead(root, "pkg", "build", cwd=directory)
+    assert result.returncode == 0, result.stderr
+    result = stead(root, "pkg", "install", *map(str, directory.glob("results/*.hart")))
+    assert result.returncode == 0, result.stderr
+    return str(InstalledTree(root).get(Ident.parse(f"t/{name}/{version}")).ident)
+
+
+@pytest.fixture(scope="module")
+def root_with_runtime() -> Iterator[Root]:
+    with TemporaryDirectory() as directory:
+        root = Root(Path(directory, "root"))
+        assert stead(root, "origin", "key", "generate", "t").returncode == 0
+        build(root, 0)  # Only this build needs the network.
+        yield root
+
+
+@pytest.fixture
+def root(root_with_runtime: Root) -> Iterator[Root]:
+    root = root_with_runtime
+    with loopback_only():
+        yield root
+    for log in root.path.glob("svc/*/logs/*.log"):
+        if not log.is_symlink():
+            print(log.name, log.read_text()[-2000:])
+    for user in list_service_users(root.path / "svc"):
+        # This fails if the user has left a process behind.
+        until(f"{user} is deleted", lambda user=user: not subprocess.call(["userdel", user]))
+    for path in (root.sup, root.path / "svc", *(root.pkgs / "t" / name for name in PORTS)):
+        shutil.rmtree(path, ignore_errors=True)
+
+
+@pytest.fixture
+def host(root: Root) -> Iterator[Supervised]:
+    with supervised(root) as host:
+        yield host
+
+
+def get(port: int = PORTS[SHOP], path: str = "/", address: str = "127.0.0.1") -> str:
+    connection = http.client.HTTPConnection(address, port, timeout=30)
+    try:
+        connection.request("GET", path)
+        return connection.getresponse().read().decode()
+    except (OSError, http.client.HTTPException) as error:
+        return type(error).__name__
+    finally:
+        connection.close()
+
+
+def run_in(root: Root, script: str, name: str = SHOP) -> str:
+    result = stead(root, "svc", "exec", name, "bash", "-ec", script)
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
+
+
+def update(host: Supervised, release: str) -> None:
+    ident = Ident.parse(release)
+    host.load(release, force=True)
+    host.until("the release serves", lambda: get(PORTS[ident.name]) == ident.version)
+    host.until("one instance is left", lambda: {"earlier", "next"}.isdisjoint(host.row(ident.name)))
+
+
+def test_the_settings_of_the_image_apply_and_its_root_has_no_privileges(root, host) -> None:
+    pid = host.load(build(root, 1, Volumes={"/data": {}}))["pid"]
+    assert get() == "1"
+    assert run_in(root, "id -u; pwd; cat /etc/greeting").split() == ["0", "/app", "hello"]
+    run_in(root, "echo >/data/by-root; ! unshare --user ls")
+    uid, volume = pwd.getpwnam(f"hab-{SHOP}").pw_uid, root.service(SHOP) / "data/data"
+    assert (volume / "by-root").stat().st_uid == uid
+    assert (volume / "seed").stat().st_uid == get_range_start(uid) + 33
+    assert (
+        stead(root, "svc", "exec", SHOP, "sh", "-c", "read a; exit $a", input="7\n").returncode == 7
+    )
+    pids = [pid]
+    for parent in pids:
+        pids += procfs.list_children(parent)  # This visits all descendants.
+    assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in pids}) == 1
+
+    host.apply(f"{SHOP}.default", 1, "port = 9000\n[env]\nGREETING = \"a 'b'\\n$c\"")
+    host.until_again(SHOP, pid)
+    assert (get(9000), run_in(root, "cat /etc/greeting")) == ("1", "a 'b'\n$c")
+    assert "got QUIT" in (root.service(SHOP) / "logs/run.log").read_text()
+    host.ask("stop", name=SHOP, wait_s=60)
+    assert run_in(root, "ls /data").split() == ["by-root", "seed"]
+
+
+def test_the_port_is_discovered_and_stays_closed_until_the_image_listens(root, host) -> None:
+    variables = ["LISTEN=3000", "SETUP=until [ -e /tmp/go ]; do sleep 0.1; done"]
+    host.load(build(root, 1, ExposedPorts={}, Env=variables), wait_s=0)
+    log = root.service(SHOP) / "logs/run.log"
+    host.until("the entry point runs", lambda: "started" in log.read_text())
+    assert get() == "ConnectionRefusedError"
+    run_in(root, "echo >/tmp/go")
+    host.until_state(SHOP, "ready")
+    assert not get(path="/peer").startswith("127.")  # Many programs trust such clients.
+    subprocess.run(["ip", "address", "add", "192.0.2.7", "dev", "lo"], check=True)
+    assert get(path="/peer", address="192.0.2.7") == "192.0.2.7"
+
+
+def test_the_health_check_runs_in_the_instance_and_is_killed_if_it_hangs(root, host) -> None:
+    check = {"Test": ["CMD-SHELL", "[ ! -e /tmp/hang ] || sleep 777"], "Timeout": 3 * 10**9}
+    host.load(build(root, 1, Healthcheck=check | {"Interval": 10**9, "Retries": 2}))
+    run_in(root, "echo >/tmp/hang")
+    host.until("it is unhealthy", lambda: host.row(SHOP)["health"] == "unhealthy")
+    run_in(root, "rm /tmp/hang")
+    host.until("it is healthy", lambda: host.row(SHOP)["health"] == "healthy")
+    assert run_in(root, "grep -las '77[7]' /proc/*/cmdline | grep -c . || :") in ("0", "1")
+
+
+def test_a_worker_has_its_own_instance_and_reaches_a_bind(root, host) -> None:
+    host.load(build(root, 2, name=BLOG))
+    script = "exec 3<>/dev/tcp/127.0.0.1/$0; echo >&3; cat <&3 >/data/reply; exec sleep 600"
+    plan = f"""volumes = ["/data"]
+[binds]
+blog = ["port"]
+[process.worker]
+run = "exec run-image bash -c '{script}' {{{{sh bind.blog.first.cfg.port}}}}"
+"""
+    host.load(build(root, 1, plan), binds=[f"blog:{BLOG}.default"])
+    reply = root.service(SHOP) / "data/data/reply"
+    host.until("the worker has a reply", lambda: reply.read_text().endswith("\n2"))
+
+
+def test_names_are_resolved_by_a_server_on_the_loopback_of_the_host(root, tmp_path) -> None:
+    (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.53\n")
+    script = f'mount --bind {tmp_path}/resolv.conf /etc/resolv.conf; exec "$@"'
+    with (
+        supervised(root, within=["unshare", "--mount", "sh", "-ec", script, "sh"]) as host,
+        socket.socket(type=socket.SOCK_DGRAM) as server,
+    ):
+        server.bind(("127.0.0.53", 53))
+        server.settimeout(60)
+
+        def respond() -> None:
+            query, client = server.recvfrom(512)
+            answer = bytes.fromhex("c00c 0001 0001 00000001 0004 c0000209")
+            server.sendto(query[:2] + bytes.fromhex("8180 0001 0001") + query[8:] + answer, client)
+
+        host.load(build(root, 1))
+        threading.Thread(target=respond).start()
+        assert run_in(root, "getent ahostsv4 mail.test").startswith("192.0.2.9 ")
+
+
+@contextmanager
+def count_responses() -> Iterator[Counter[str]]:
+    responses, is_over = Counter[str](), threading.Event()
+
+    def request(port: int) -> None:
+        while not is_over.wait(0.01):
+            responses[get(port)] += 1
+
+    threads = [threading.Thread(target=request, args=[port]) for port in [*PORTS.values()] * 2]
+    for thread in threads:
+        thread.start()
+    try:
+        yield responses
+    finally:
+        is_over.set()
+        for thread in threads:
+            thread.join()
+
+
+def test_two_images_on_port_80_serve_through_updates_and_kills(root, host) -> None:
+    first, second = build(root, 1), build(root, 2)
+    broken = build(root, 3, Env=["SETUP=exit 1"])
+    host.load(first)
+    host.load(build(root, 4, name=BLOG))
+    with ExitStack() as stack, count_responses() as responses:
+        update(host, second)
+        with pytest.raises(ServiceError):
+            host.load(broken, force=True)
+        update(host, first)
+        pids = [host.row(name)["pid"] for name in PORTS]
+        host.kill_supervisor()
+        supervisor_pid = host.ask("sup status")["pid"]
+        host.process.send_signal(signal.SIGKILL)
+        host.process.wait(timeout=60)
+        until("the supervisor has exited", lambda: not procfs.is_alive(supervisor_pid))
+        successor = stack.enter_context(supervised(root))
+        assert [successor.until_listed(name, "ready")["pid"] for name in PORTS] == pids
+        update(successor, second)
+    print(responses)
+    assert set(responses) == {"1", "2", "4"}
+
+
+def test_data_outside_volumes_is_kept_until_the_plan_names_it(root, host) -> None:
+    first = build(root, 1)
+    pid = host.load(first)["pid"]
+    assert "unsaved" not in host.row(SHOP)
+    run_in(
+        root,
+        "mkdir uploads; echo a >uploads/a; chown -R 33 uploads; echo b >x.db; echo c >x.db-wal",
+    )
+    read, data = "cat uploads/a x.db; stat -c %u uploads/a", ["a", "b", "33"]
+    os.kill(pid, signal.SIGKILL)
+    pid = host.until_again(SHOP, pid)["pid"]
+    host.apply(f"{SHOP}.default", 1, '[env]\nGREETING = "hi"')
+    pid = host.until_again(SHOP, pid)["pid"]
+    assert run_in(root, read).split() == data
+
+    with pytest.raises(ServiceError) as refusal:
+        host.load(build(root, 2), force=True)
+    assert refusal.value.error_code == ErrorCode.UNSAVED_DATA
+    row = host.row(SHOP)
+    assert row["pid"] == pid
+    assert row["unsaved"]["volumes"] == {"directories": ["/app/uploads"], "files": ["/app/x.db"]}
+
+    for release in (
+        build(root, 3, 'volumes = ["/app/uploads"]\ndata_files = ["/app/x.db"]'),
+        first,
+    ):
+        update(host, release)
+        assert run_in(root, read).split() == data
+        assert "unsaved" not in host.row(SHOP)
+    assert (root.service(SHOP) / "data/.files/app/x.db-wal").read_text() == "c\n"
+    with pytest.raises(ServiceError) as refusal:
+        host.load(str(lay_package(root, f"t/{SHOP}/4/20260101000000")), force=True)
+    assert refusal.value.error_code == ErrorCode.UNSAVED_DATA
+
+
+def test_a_rollback_keeps_the_data_that_no_plan_names(root, host) -> None:
+    first = build(root, 1)
+    host.load(build(root, 2))
+    run_in(root, "mkdir notes; echo a >notes/a.md")
+    update(host, first)
+    assert run_in(root, "cat notes/a.md") == "a"
