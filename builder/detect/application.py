@@ -41,6 +41,8 @@ EXTENSIONS_BY_INTERPRETER = {
     "bash": ".sh",
     "sh": ".sh",
 }
+# Matches a placeholder of a start command, such as {port}, but not ${port} or {{port}}.
+PLACEHOLDER = re.compile(r"(?<![{$])\{(host|port|name|prefix|data|brace)\}")
 
 
 def detect_language(path: str, text: str) -> str:
@@ -68,6 +70,10 @@ class Application:
     texts: Mapping[str, str]
     read_errors: Mapping[str, SteadError] = field(default_factory=dict)
     skip_reasons: Mapping[str, str] = field(default_factory=dict)
+    # Maps the unreadable files that only provide hints, such as .env.example, to the cause.
+    unreadable_hints: Mapping[str, str] = field(default_factory=dict)
+    # The commands from another file that take the place of a Procfile.
+    process_commands: Mapping[str, str] = field(default_factory=dict)
     # The workspaces that the application belongs to, keyed by the kind of package manager.
     workspaces: Mapping[str, Workspace] = field(default_factory=dict)
     process: str = ""  # The selected Procfile process.
@@ -165,6 +171,7 @@ class Finding:
 
     `what` describes the fact, `file` is the file that it comes from, and `key` is the plan key that
     holds it. `seen` is true if the fact was observed during a trial run of the program.
+    `skipped` is true if the finding describes something that the plan omits.
     """
 
     what: str
@@ -172,12 +179,21 @@ class Finding:
     key: str = ""
     guessed: bool = False
     seen: bool = False
+    skipped: bool = False
+
+    def __post_init__(self) -> None:
+        if self.file.rpartition(":")[2].isdecimal():  # A match in source code is no declaration.
+            object.__setattr__(self, "guessed", True)
 
     @property
     def label(self) -> str:
         if self.seen:
             return "seen"
-        return "guessed" if self.guessed else "found"
+        if self.skipped:
+            return "skipped"
+        if self.guessed:
+            return "guessed"
+        return "found" if self.file else "note"
 
     def __str__(self) -> str:
         details: list[str] = []
@@ -230,6 +246,7 @@ class TrialResult:
     - `health`: the HTTP path that responded, or None if the port merely accepted connections.
     - `written`: the paths that the program changed in its code directory. Directories end with a
       slash.
+    - `temporary_databases`: the databases that the program left in /tmp.
     - `needs`: the environment variables without which the program exits.
     - `refused`: the bind name of the service that the program couldn't connect to.
     - `problem`: the reason why the program didn't run. `advice` suggests a fix.
@@ -260,6 +277,7 @@ class TrialResult:
     beside: str | None = None
     shares: bool = False
     base_problem: str = ""
+    temporary_databases: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -267,7 +285,7 @@ class StartCommand:
     """The shell command that runs the program in the foreground, without a leading `exec`.
 
     {host} and {port} stand for the configured address and port. {name} and {prefix} stand for the
-    package's name and directory.
+    package's name and directory, and {brace} for an opening brace.
 
     `file` is the file that declares the command. It is empty if the command follows a convention,
     which `note` then explains. `removed_parts` lists the development-only parts that were stripped
@@ -278,6 +296,7 @@ class StartCommand:
     file: str = ""
     note: str = ""
     removed_parts: tuple[str, ...] = ()
+    variables: Mapping[str, str] = field(default_factory=dict)  # These apply only to this command.
 
 
 @dataclass(frozen=True, slots=True)
@@ -315,6 +334,8 @@ class Detected:
     install: tuple[str, ...] = ()
     bin_dirs: tuple[str, ...] = ()
     environment: Mapping[str, str] | None = None
+    # The variables that differ if the package uses the host's interpreter.
+    host_environment: Mapping[str, str] = field(default_factory=dict)
     start: StartCommand | None = None
     pre_start_command: StartCommand | None = None  # A command that runs before every start.
     # The paths that the program reads from its working directory, or None if it must run in its
@@ -322,7 +343,7 @@ class Detected:
     runtime_files: tuple[str, ...] | None = None
     lists_working_dir: bool = False  # Whether the program lists its working directory.
     port: Port | None = None
-    # The path for the HTTP health check. If None, the source code is searched for one.
+    # The path for the HTTP health check. If None, the trial run looks for one.
     health_path: str | None = None
     # The public directories of the package, keyed by URL path.
     assets: Mapping[str, str] = field(default_factory=dict)

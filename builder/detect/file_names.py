@@ -25,11 +25,16 @@ SOURCE_SUFFIXES: Final = frozenset({
     ".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".tsx", ".go", ".rs", ".java", ".kt", ".kts",
     ".rb", ".ru", ".php", ".c", ".cc", ".cpp", ".cxx", ".h", ".hpp", ".sh",
 })  # fmt: skip
-# Matches the essential files that KNOWN_FILE_NAMES doesn't list, such as requirements/prod.txt,
-# resources/application.yml or .nvmrc.
+# Matches the essential files that KNOWN_FILE_NAMES doesn't list, such as requirements/prod.txt
+# or resources/application.yml.
 OTHER_ESSENTIAL_FILE: Final = re.compile(
-    r"(?:.*/)?(?:requirements(?:/|[\w.-]*)[\w.-]*\.(?:txt|in)|pylock[\w.-]*\.toml|resources/application\.(?:properties|ya?ml)|[\w.-]*uwsgi[\w.-]*\.ini)"
-    r"|\.gitignore|app\.json|deno\.jsonc?|runtime\.txt"
+    r"(?:.*/)?(?:requirements(?:/|[\w.-]*)[\w.-]*\.(?:txt|in)|pylock[\w.-]*\.toml|resources/application\.(?:properties|ya?ml))"
+    r"|deno\.jsonc?"
+)
+COMPOSE_FILE_NAME: Final = re.compile(r"(?:docker-)?compose[\w.-]*\.ya?ml")
+HINT_FILE: Final = re.compile(
+    r"(?:.*/)?(?:(?i:(?:[\w.-]+\.)?(?:docker|container)file(?:[.-][\w.-]+)?)"
+    rf"|{COMPOSE_FILE_NAME.pattern}|[\w.-]*uwsgi[\w.-]*\.ini)|\.gitignore|app\.json|runtime\.txt"
     r"|\.(?:nvmrc|node-version|python-version|java-version|php-version|tool-versions)"
 )
 LATIN1_FILE: Final = re.compile(
@@ -40,11 +45,14 @@ LATIN1_FILE: Final = re.compile(
 def is_essential(path: str) -> bool:
     """Return whether a file is essential, meaning that a plan that ignored it would be wrong."""
     name = path.rpartition("/")[2]
-    return (
-        (name in KNOWN_FILE_NAMES and name not in LOCKS)
-        or OTHER_ESSENTIAL_FILE.fullmatch(path) is not None
-        or is_example(name)
-    )
+    return (name in KNOWN_FILE_NAMES and name not in LOCKS) or OTHER_ESSENTIAL_FILE.fullmatch(
+        path
+    ) is not None
+
+
+def is_hint(path: str) -> bool:
+    """Return whether a file has settings that a native package can be built without."""
+    return HINT_FILE.fullmatch(path) is not None or is_example(path.rpartition("/")[2])
 
 
 def allows_latin1(path: str) -> bool:

@@ -16,11 +16,11 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from builder.detect import workspace
-from builder.detect.application import Application, Detected, Finding, Port
+from builder.detect.application import Application, Detected, Finding
 from builder.detect.docker_and_procfile import declared
 from builder.detect.file_names import SOURCE_SUFFIXES, find_misnamed_files
 from builder.detect.languages import deno, go, java, native, node, php, python, ruby, rust, static
-from builder.detect.port import SHELL_PORT_VARIABLE, detect_port
+from builder.detect.port import detect_port
 from builder.detect.runtime_version import build_runtime_dependency
 from builder.detect.servers import FILE_SERVER
 from steadlib.errors import PlanError, SteadError, UsageError
@@ -38,9 +38,6 @@ def detect_procfile_application(application: Application) -> Detected | None:
             {PurePosixPath(path).suffix for path, _ in application.iter_sources(*SOURCE_SUFFIXES)}
         )
     )
-    port = detect_port(application, *suffixes)
-    if port is None and SHELL_PORT_VARIABLE.search(start.command):
-        port = Port(number=8080, variable="PORT")
     no_build_finding = Finding(
         what="has no build step: files are copied unchanged", guessed=True, key="[steps] build"
     )
@@ -51,7 +48,7 @@ def detect_procfile_application(application: Application) -> Detected | None:
         install=('cp -R . "$out/app"',),
         start=start,
         pre_start_command=declared.find_release_command(application),
-        port=port,
+        port=detect_port(application, *suffixes),
         source_suffixes=suffixes,
         findings=(no_build_finding,),
     )
@@ -143,7 +140,8 @@ def detect_kind(application: Application, kind: str) -> Detected:
     if kind not in KINDS:
         raise UsageError(f"kind {kind!r}", f"is not one of {', '.join(KINDS)}")
     detected = (SERVER_DETECTORS | FALLBACK_DETECTORS)[kind](application)
-    if detected is None:
+    language = declared.detect_language(application) if application.process else ""
+    if detected is None or (kind in SERVER_DETECTORS and language not in {"", kind}):
         raise PlanError(
             application.name, f"contains no runnable {kind} application", next="stead plan init"
         )
@@ -198,6 +196,8 @@ def detect_single_application(application: Application) -> Detected | None:
         and (detected := SERVER_DETECTORS[declared_kind](application)) is not None
     ):
         return detected
+    if application.process and declared_kind:
+        return detect_procfile_application(application)
     servers = {
         name: candidate
         for name, detector in SERVER_DETECTORS.items()
@@ -208,6 +208,8 @@ def detect_single_application(application: Application) -> Detected | None:
         # server's front end and not a second application.
         with_source = {name: server for name, server in servers.items() if server.source_suffixes}
         servers = with_source or servers
+    if len(servers) > 1 and "node" in servers and not node.has_own_start(application):
+        del servers["node"]  # Its package.json only lists tools.
     if len(servers) > 1:  # A top-level program takes precedence over programs in subdirectories.
         top_level = {name: server for name, server in servers.items() if "/" not in server.file}
         servers = top_level or servers

@@ -11,11 +11,11 @@ This module performs no I/O.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from builder.detect import health, workspace, writes
+from builder.detect import workspace, writes
 from builder.detect.application import (
     Application,
     Detected,
@@ -24,15 +24,13 @@ from builder.detect.application import (
     StartCommand,
     TrialResult,
 )
-from builder.detect.configuration import compose, postgresql_image
+from builder.detect.configuration import postgresql_image
 from builder.detect.configuration.backing_services import (
     ServiceRequirement,
     detect_required_services,
     render_backup_comment,
-    report_image_programs,
     report_unpackaged_services,
 )
-from builder.detect.configuration.fixed_addresses import find_fixed_addresses
 from builder.detect.configuration.other_processes import OtherProcess
 from builder.detect.configuration.service_entries import (
     render_assets,
@@ -50,16 +48,25 @@ from builder.detect.configuration.settings import (
 from builder.detect.configuration.start_script import format_command, render_script
 from builder.detect.configuration.toml_text import quote_lines, quote_string
 from builder.detect.configuration.variables import Variable
-from builder.detect.docker_and_procfile import compose_roles, declared
-from builder.detect.file_names import find_misnamed_files
+from builder.detect.docker_and_procfile import declared, hints
 from builder.detect.monorepo.former_plan import FormerPlan
-from builder.detect.port import SHELL_PORT_VARIABLE, apply_example_port, find_script_port
+from builder.detect.omissions import (
+    report_container_settings,
+    report_omitted_processes,
+    report_skipped_files,
+)
+from builder.detect.port import (
+    FALLBACK_PORT,
+    LISTENING_CODE,
+    SHELL_PORT_VARIABLE,
+    apply_example_port,
+    find_script_port,
+)
 from builder.detect.servers import configure_server_port, enable_socket_activation
 from builder.detect.writes import DATABASE_SUFFIXES, DataPath
 from builder.plan.accepted_version import describe_requirement
 
 ENV_FILE_HINT = re.compile(r"\.env\b|\benv-|dotenv")
-LISTED_ITEMS_MAX = 3  # The maximum number of names or line numbers in one message.
 # The findings for these keys also become comments in the plan's [service] table.
 SERVICE_KEYS = frozenset(
     {
@@ -120,11 +127,7 @@ def render_plan(
     """
     # `start` is None if the package has no service.
     start, port = resolve_start_and_port(application, detected, trial)
-    if start is not None and start.file == "Dockerfile":
-        detected = replace(
-            detected,
-            environment={**declared.read_environment(application), **(detected.environment or {})},
-        )
+    detected = replace(detected, environment=collect_environment(application, detected))
     data_path_entries = collect_data_paths(
         application, detected, start, other_processes, trial, former
     )
@@ -141,6 +144,8 @@ def render_plan(
     settings, variables = build_configuration(
         application, detected, start, port, data_path_entries, requirements, missing_in_trial
     )
+    if trial is not None and trial.listens:  # The trial run has shown what the program requires.
+        variables = [replace(variable, is_required=False) for variable in variables]
     check = choose_health_check(application, detected, port, trial)
 
     findings = [Finding(what=detected.kind, file=detected.file)]
@@ -157,8 +162,8 @@ def render_plan(
     if start is not None:
         release = declared.find_release_command(application)
         findings += report_directory_and_release(detected, data_path_entries, linked_paths, release)
-        findings += report_missing_settings(application, start, port, variables)
-        findings += report_external_needs(application, detected.source_suffixes, requirements)
+        findings += report_missing_settings(variables)
+        findings += report_external_needs(application, requirements)
     findings += detected.findings
     findings += report_omitted_processes(application, {process.name for process in other_processes})
     findings += report_skipped_files(application)
@@ -193,6 +198,7 @@ def render_plan(
         files["plan.toml"] += "".join(f"{line}\n" for line in table)
     files |= detected.files
     if start is not None:
+        findings += report_container_settings(application, files["plan.toml"])
         files["default.toml"] = render_default_toml(settings, variables, requirements)
         files["config.schema.json"] = render_schema(settings, variables, requirements)
         if detected.pre_start_command is not None:
@@ -207,6 +213,17 @@ def render_plan(
         lacks_lock_file=bool(detected.lock_command),
         relative_root=relative_root,
     )
+
+
+def collect_environment(application: Application, detected: Detected) -> dict[str, str]:
+    """Return the package's variables, including those that the Dockerfile's command expects."""
+    variables: dict[str, str] = {}
+    if detected.start and detected.start.file == hints.find_dockerfile(application):
+        variables = declared.select_portable(declared.read_final_stage(application).environment)
+    variables.update(detected.environment or {})
+    if not detected.runtime:
+        variables.update(detected.host_environment)
+    return variables
 
 
 def can_overlap(trial: TrialResult) -> bool:
@@ -249,16 +266,14 @@ def collect_data_paths(
 
 
 def report_external_needs(
-    application: Application, suffixes: Sequence[str], requirements: Sequence[ServiceRequirement]
+    application: Application, requirements: Sequence[ServiceRequirement]
 ) -> list[Finding]:
-    """Return findings for the services and programs that the package needs but doesn't contain."""
+    """Return findings for the services that the package needs but doesn't contain."""
     bound = {requirement.service.name for requirement in requirements}
     return [
         *map(report_required_service, requirements),
         *postgresql_image.report_variant(application, is_bound="postgresql" in bound),
         *report_unpackaged_services(application),
-        *report_image_programs(application, suffixes),
-        *find_fixed_addresses(application, suffixes, bound),
     ]
 
 
@@ -275,15 +290,14 @@ def resolve_start_and_port(
         if trial is not None and trial.arguments:
             start = replace(start, command=f"{start.command} {trial.arguments}")
         port = find_script_port(application, start.command) or port
+        if port is None and SHELL_PORT_VARIABLE.search(start.command):
+            port = Port(number=FALLBACK_PORT, variable="PORT")
         if is_web:
             port = apply_example_port(application, port, *detected.source_suffixes)
     if trial is not None and trial.port is not None:
         port = trial.port
-    # A port that has no source location (`place`) is only a guess so far.
-    if is_web and port is not None and not port.place:
-        number = declared.read_exposed_port(application)
-        if number:
-            port = replace(port, number=number, place="Dockerfile")
+    elif is_web and start is not None:
+        port = apply_exposed_port(application, port, detected.source_suffixes)
     if port is not None and port.number < 1024 and not port.fixed:
         # Services don't run as root, so they can't bind privileged ports. Port 80 becomes 8080,
         # and `asked` records the original number.
@@ -296,6 +310,19 @@ def resolve_start_and_port(
     ):
         start = replace(start, command=f"{start.command} {port.option}")
     return start, port
+
+
+def apply_exposed_port(
+    application: Application, port: Port | None, suffixes: Sequence[str]
+) -> Port | None:
+    """Use the Dockerfile's port, unless the command or the code names another."""
+    number = declared.read_exposed_port(application)
+    if number is None or (port is not None and port.place):
+        return port
+    if port is None and not application.search(LISTENING_CODE, *suffixes):
+        return None
+    port = port or Port(number=number, variable="PORT")
+    return replace(port, number=number, place=hints.find_dockerfile(application))
 
 
 def build_configuration(
@@ -320,7 +347,7 @@ def build_configuration(
         for setting in settings
         if not setting.variable or setting.variable not in {*data_variables, *missing_in_trial}
     ]
-    _, example = declared.read_env_example(application)
+    _, example = hints.read_env_example(application)
     provided = {
         *data_variables,
         *(detected.environment or {}),
@@ -407,21 +434,8 @@ def join_commands(*starts: StartCommand | None) -> str:
     return " ; ".join(start.command for start in starts if start is not None)
 
 
-def report_missing_settings(
-    application: Application,
-    start: StartCommand | None,
-    port: Port | None,
-    variables: Iterable[Variable],
-) -> Iterator[Finding]:
-    """Yield findings for requirements that the user has to configure manually."""
-    if start is None:
-        return
-    if port is None and (number := declared.read_exposed_port(application)):
-        yield Finding(
-            what=f"the image exposes port {number}, but no setting to change the port was found",
-            file="Dockerfile",
-            key="[service] run",
-        )
+def report_missing_settings(variables: Iterable[Variable]) -> Iterator[Finding]:
+    """Yield a finding for the variables that the user has to configure manually."""
     missing = [variable for variable in variables if variable.is_required]
     if missing:
         message = (
@@ -449,47 +463,6 @@ def report_required_service(requirement: ServiceRequirement) -> Finding:
     )
 
 
-def report_omitted_processes(
-    application: Application, included: Collection[str] = ()
-) -> list[Finding]:
-    """Return a finding for each Procfile process that needs a separate plan.
-
-    `included` names the processes that are part of this plan.
-    """
-    processes = declared.read_processes(application)
-    if not processes:
-        return []
-    handled = {
-        "release",
-        declared.select_process(application),
-        *application.planned_processes,
-        *included,
-    }
-    omitted = [name for name in processes if name not in handled]
-    advice = "is not part of this plan; to create a separate plan: stead plan init --process"
-    return [Finding(what=f"process {name} {advice} {name}", file="Procfile") for name in omitted]
-
-
-def report_skipped_files(application: Application) -> Iterator[Finding]:
-    """Yield findings for the files and lines that detection skipped."""
-    for name, correct_name in find_misnamed_files(application.files).items():
-        yield Finding(what=f"{name} is ignored because it must be named {correct_name}", file=name)
-    file, example = declared.read_env_example(application)
-    if skipped_lines := example.invalid_lines:  # These are line numbers.
-        lines = ", ".join(map(str, skipped_lines[:LISTED_ITEMS_MAX]))
-        if len(skipped_lines) > LISTED_ITEMS_MAX:
-            lines += ", …"
-        yield Finding(what=f"skipped lines that are not variable assignments: {lines}", file=file)
-    for cause in dict.fromkeys(application.skip_reasons.values()):
-        names = [name for name, reason in application.skip_reasons.items() if reason == cause]
-        listing = ", ".join(names[:LISTED_ITEMS_MAX])
-        if len(names) > LISTED_ITEMS_MAX:
-            listing += f" and {len(names) - LISTED_ITEMS_MAX} more"
-        yield Finding(
-            what=f"source files not scanned for ports and data paths ({cause}): {listing}"
-        )
-
-
 def choose_health_check(
     application: Application, detected: Detected, port: Port | None, trial: TrialResult | None
 ) -> HealthCheck | None:
@@ -499,19 +472,10 @@ def choose_health_check(
     tcp_check = HealthCheck("tcp", "127.0.0.1:{{cfg.port}}")
     if trial is not None and trial.listens:
         return HealthCheck("http", f"{LOCAL_URL}{trial.health}") if trial.health else tcp_check
-    path = detected.health_path
-    source = ""
-    for declared_path, file in (
-        (declared.find_health_path(application), "Dockerfile"),
-        (compose.find_health_path(application), compose_roles.find_compose_file(application)),
-    ):
-        if path is None and declared_path:
-            path, source = declared_path, file
-    if path is None and (route := health.find_health_path(application, *detected.source_suffixes)):
-        path, source = route
-    if path is None:
-        return tcp_check
-    return HealthCheck("http", f"{LOCAL_URL}{path}", source)
+    if detected.health_path:
+        return HealthCheck("http", f"{LOCAL_URL}{detected.health_path}")
+    path, file = declared.find_health_path(application)
+    return HealthCheck("http", f"{LOCAL_URL}{path}", file) if path else tcp_check
 
 
 def explain_plan(
@@ -588,6 +552,7 @@ def report_data_paths(
     if data_variables := ", ".join(entry.variable for entry in data_path_entries if entry.variable):
         yield Finding(
             what=f"stores data in the service's data directory, set through {data_variables}",
+            guessed=True,
             key="[service] run",
         )
     fixed_paths = [entry for entry in data_path_entries if not entry.variable]
@@ -649,6 +614,8 @@ def report_port(port: Port | None, trial: TrialResult | None) -> Finding:
         return Finding(
             what="does not listen on a port", guessed=True, key="[service.ready]", seen=is_observed
         )
+    if port.fixed and not is_observed:
+        return Finding(what=f"listens on port {port.number}", file=port.place, guessed=True)
     if port.fixed:
         message = (
             f"listens on hard-coded port {port.number}: read the PORT variable to make the port "

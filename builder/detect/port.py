@@ -1,7 +1,8 @@
 """Search a program's source code for its port and for a way to configure that port.
 
-An environment variable or command-line option takes precedence over a hard-coded number. The ports
-of other services, such as databases and mail servers, are ignored.
+The result is a guess, which the trial run checks. Only the trial run finds command-line options,
+because a wrong option prevents the start. An environment variable takes precedence over a number
+in the code. The ports of other services, such as databases and mail servers, are ignored.
 
 In the resulting `Port`, `place` is the source location of the match, `value` is the template for
 the variable's value, and `fixed` means that the number is hard-coded.
@@ -16,12 +17,12 @@ import re
 from dataclasses import replace
 
 from builder.detect import shell_commands
-from builder.detect.application import Application, Port, SourceMatch, detect_language
+from builder.detect.application import Application, Port, detect_language
 from builder.detect.docker_and_procfile import declared
 
 # The port to assume if the program's port is configurable but its default is unknown.
 FALLBACK_PORT = 8080
-# The number of characters after a variable or an argument in which to look for its default.
+# The number of characters after a variable in which to look for its default.
 DEFAULT_SEARCH_LENGTH = 250
 
 PORT_NUMBER = r"(?<![\w.])(\d{2,5})(?![\w.])"
@@ -49,48 +50,6 @@ PYDANTIC_ENV_PREFIX = re.compile(r"""env_prefix\s*=\s*["'](\w*)["']""")
 DESTRUCTURED_ENV = re.compile(
     r"\{[^}]*\b((?:[A-Z0-9_]*_)?PORT)\b(?:\s*=\s*(\d+))?[^}]*\}\s*=\s*process\.env"
 )
-# Captures the variable's name in a call such as `Getenv("LISTEN_ADDR")`.
-ADDRESS_VARIABLE_READ = re.compile(
-    r"""(?i:env)[\w:.]*!?\(\s*["']((?:[A-Z0-9]+_)*(?:ADDR|ADDRESS|LISTEN|BIND))["']"""
-)
-# Matches a string such as "0.0.0.0:8080" or ":8080".
-ADDRESS_DEFAULT = re.compile(r"""["'](?P<host>[\w.]*):(?P<port>\d{2,5})["']""")
-PORT_OPTION_PATTERNS = (
-    # Go: flag.Int("port", 8080, …), flag.StringVar(&addr, "addr", ":8080", …),
-    # flag.String("port", fromEnvironment("NUMBER", "80"), …)
-    re.compile(
-        r"""flag\.(?!Bool)\w+\(\s*(?:&[\w.]+\s*,\s*)?"(?P<name>(?:[\w-]*[_-])?(?:port|addr|address|listen|bind)|p)"\s*,(?P<default>[^\n]*)"""
-    ),
-    # Go, recognized by a default that is an address: flag.StringVar(&on, "l", ":8080", …)
-    re.compile(
-        r"""flag\.String(?:Var)?\(\s*(?:&[\w.]+\s*,\s*)?"(?P<name>[\w-]+)"\s*,(?P<default>\s*"(?:0\.0\.0\.0)?:\d{2,5}"[^\n]*)"""
-    ),
-    # Go with cobra or pflag: cmd.Flags().Int("port", 8080, …),
-    # flags.IntVarP(&port, "port", "p", 8080, …)
-    re.compile(
-        r"""\.(?:Int|Uint\d*|String)(?:Var)?P?\(\s*(?:&[\w.]+\s*,\s*)?"(?P<name>(?:[\w-]*[_-])?(?:port|addr|address|listen))"\s*,(?P<default>[^\n]*)"""
-    ),
-    # Python: add_argument("-p", "--port", default=8000),
-    # @click.option("--port", default=settings.port)
-    re.compile(
-        r"""(?:add_argument|option)\([^)]*?["']--(?P<name>(?:[\w-]*[_-])?port)["'](?P<default>[^\n]*(?:\n[^\n)]*default[^\n]*)?)"""
-    ),
-    # Rust: #[arg(short, long, default_value_t = 8080)] port: u16
-    re.compile(
-        r"""#\[(?:arg|clap)\((?P<default>[^\]]*\blong\b[^\]]*)\]\s*(?:pub\s+)?(?P<name>port)\s*:"""
-    ),
-)
-# Matches the default value of an option, such as 8080 or "localhost:8080".
-OPTION_DEFAULT_VALUE = re.compile(
-    r"""(?P<host>(?<=["'`])[\w.]*:)?(?<![\w.])(?P<number>\d{2,5})(?![\w.])"""
-)
-ADDRESS_SUFFIXES = ("addr", "address", "listen", "bind")
-# Matches the first command-line argument.
-FIRST_ARGUMENT = re.compile(
-    r"process\.argv\[2\]|(?<!process\.)\bargv\[1\]|os\.Args\[1\]|\bargs\[0\]|\bargs\(\)\.nth\(1\)"
-)
-# Matches a getopt() call that accepts `-p VALUE`, such as `getopt(argc, argv, "hp:")`.
-GETOPT_PORT_OPTION = re.compile(r"""getopt\w*\([^;]*?"[^"]*p:""")
 # Matches $PORT or ${PORT:-8080}, and captures the default. The default may be nested inside the
 # expansion of another variable.
 SHELL_PORT_VARIABLE = re.compile(r"\$(?:PORT\b|\{PORT(?::?[-=][^\s\d]*(\d+))?\b)")
@@ -124,12 +83,7 @@ FIXED_PORT_PATTERNS = (
 
 def detect_port(application: Application, *suffixes: str) -> Port | None:
     """Return the port that the source code uses, or None."""
-    return (
-        find_port_variable(application, suffixes)
-        or find_address_variable(application, suffixes)
-        or find_port_option(application, suffixes)
-        or find_fixed_port(application, suffixes)
-    )
+    return find_port_variable(application, suffixes) or find_fixed_port(application, suffixes)
 
 
 def find_port_variable(application: Application, suffixes: tuple[str, ...]) -> Port | None:
@@ -196,82 +150,6 @@ def find_pydantic_port(application: Application, suffixes: tuple[str, ...]) -> P
     )
 
 
-def find_address_variable(application: Application, suffixes: tuple[str, ...]) -> Port | None:
-    """Find a variable such as LISTEN_ADDR whose default value includes a port."""
-    for source_match in application.search_all(ADDRESS_VARIABLE_READ, *suffixes):
-        start = source_match.match.end()
-        following_text = application.text(source_match.file)[start : start + DEFAULT_SEARCH_LENGTH]
-        if default := ADDRESS_DEFAULT.search(following_text):
-            return Port(
-                number=int(default["port"]),
-                place=source_match.location,
-                variable=source_match.match[1],
-                value=default["host"] + ":{port}",
-            )
-    return None
-
-
-def find_port_option(application: Application, suffixes: tuple[str, ...]) -> Port | None:
-    """Find a command-line option, such as --port, or a positional argument for the port."""
-    return (
-        find_named_port_option(application, suffixes)
-        or find_getopt_port_option(application, suffixes)
-        or find_port_argument(application, suffixes)
-    )
-
-
-def find_named_port_option(application: Application, suffixes: tuple[str, ...]) -> Port | None:
-    """Find an option that the code declares through a library such as argparse or cobra."""
-    for pattern in PORT_OPTION_PATTERNS:
-        for option_match in application.search_all(pattern, *suffixes):
-            name, arguments = option_match.match["name"], option_match.match["default"]
-            if is_for_other_service(name) or (name == "p" and "port" not in arguments.lower()):
-                continue
-            number = (
-                find_fixed_port_number(application, suffixes)
-                or declared.read_exposed_port(application)
-                or FALLBACK_PORT
-            )
-            # An option that takes an address needs "HOST:" or ":" before the port.
-            host_prefix = ":" if name.endswith(ADDRESS_SUFFIXES) else ""
-            # The default can appear anywhere in the expression.
-            if default := OPTION_DEFAULT_VALUE.search(arguments):
-                number = int(default["number"])
-                host_prefix = default["host"] or ""
-            return Port(
-                number=number, place=option_match.location, option=f"--{name}={host_prefix}{{port}}"
-            )
-    return None
-
-
-def find_getopt_port_option(application: Application, suffixes: tuple[str, ...]) -> Port | None:
-    """Find a getopt() option `-p` in a file that mentions a port."""
-    source_match = application.search(GETOPT_PORT_OPTION, *suffixes)
-    if source_match is None or "port" not in application.text(source_match.file).lower():
-        return None
-    number = find_fixed_port_number(application, suffixes) or FALLBACK_PORT
-    return Port(number=number, place=source_match.location, option="-p {port}")
-
-
-def find_port_argument(application: Application, suffixes: tuple[str, ...]) -> Port | None:
-    """Find code that reads the first command-line argument and mentions a port nearby."""
-    source_match = application.search(FIRST_ARGUMENT, *suffixes)
-    if source_match is None or "port" not in get_context_lines(application, source_match).lower():
-        return None
-    number = (
-        find_nearby_port(application.text(source_match.file), source_match.match.end())
-        or find_fixed_port_number(application, suffixes)
-        or FALLBACK_PORT
-    )
-    return Port(number=number, place=source_match.location, option="{port}")
-
-
-def is_for_other_service(option: str) -> bool:
-    """Return whether an option, such as --redis-addr, refers to another service."""
-    name = re.sub(r"(?:addr|address|listen|bind)$", "port", option)
-    return OTHER_SERVICE_VARIABLE.search(name.replace("-", "_").upper()) is not None
-
-
 def find_fixed_port(application: Application, suffixes: tuple[str, ...]) -> Port | None:
     """Find a hard-coded port number in a source file that opens a listening socket."""
     for pattern in FIXED_PORT_PATTERNS:
@@ -299,9 +177,3 @@ def parse_port(match: re.Match[str] | None) -> int | None:
     """Return the matched number if it is a plausible server port, or else None."""
     number = int(match[1]) if match else 0
     return number if 80 <= number <= 65535 and number not in OTHER_SERVICE_PORTS else None
-
-
-def get_context_lines(application: Application, source_match: SourceMatch) -> str:
-    """Return the matched line together with the lines before and after it."""
-    lines = application.text(source_match.file).split("\n")
-    return "\n".join(lines[max(0, source_match.line - 2) : source_match.line + 1])

@@ -4,7 +4,7 @@ The files are the same ones that a build would copy, ordered from shallowest to 
 
 Source code is only searched for hints, so the size and number of source files are limited, and
 skipped files are reported. Essential files, such as manifests, are exempt from those limits, and
-failing to read one is an error.
+failing to read one is an error. An unreadable hint, such as .env.example, is only reported.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from builder.detect.application import TEST_PATH, Application
-from builder.detect.file_names import SOURCE_SUFFIXES, allows_latin1, is_essential
+from builder.detect.file_names import SOURCE_SUFFIXES, allows_latin1, is_essential, is_hint
 from builder.source.folder import WHOLE_DIRECTORY, select_files
 from steadlib.errors import FormatError, SteadError
 from steadlib.files import read_text
@@ -72,14 +72,11 @@ def read_snapshot(app_dir: Path, *, without: Collection[Path] = ()) -> Applicati
         path = PurePosixPath(name)
         if not SKIPPED_DIRECTORIES.isdisjoint(path.parts):
             continue
-        if is_essential(name):
+        if is_essential(name) or is_hint(name):
             try:
-                texts[name] = read_text(app_dir / name, limit=LOCK_FILE_MAX, thing=name)
+                texts[name] = read_declaration(app_dir, name)
             except SteadError as error:
-                if allows_latin1(name) and is_in_latin_1(error):
-                    texts[name] = normalize_newlines((app_dir / name).read_text("latin-1"))
-                else:
-                    unreadable[name] = error
+                unreadable[name] = error
         elif path.suffix in SEARCHED_SUFFIXES or (not path.suffix and is_script(app_dir / name)):
             if source_file_count < SOURCE_FILES_MAX:
                 text, reason = read_source_text(app_dir / name)
@@ -95,10 +92,25 @@ def read_snapshot(app_dir: Path, *, without: Collection[Path] = ()) -> Applicati
         files=tuple(names),
         texts=texts,
         planned_processes=planned_processes,
-        read_errors=unreadable,
+        read_errors={name: error for name, error in unreadable.items() if not is_hint(name)},
+        unreadable_hints={name: error.cause for name, error in unreadable.items() if is_hint(name)},
         skip_reasons=unsearched,
         lock_texts=read_lock_texts(app_dir, SEARCHED_LOCKS.intersection(names)),
     )
+
+
+def read_declaration(app_dir: Path, name: str) -> str:
+    """Read a manifest or a hint. Only Stead reads a hint, so it may have another encoding."""
+    try:
+        return read_text(app_dir / name, limit=LOCK_FILE_MAX, thing=name)
+    except FormatError as error:
+        with suppress(OSError, UnicodeError):
+            if is_in_latin_1(error) and (is_hint(name) or allows_latin1(name)):
+                return (app_dir / name).read_text("latin-1")
+            encoding = str(error.data.get("encoding"))
+            if is_hint(name) and encoding.startswith("UTF-16"):
+                return (app_dir / name).read_text(encoding)
+        raise
 
 
 def read_lock_texts(app_dir: Path, names: Collection[str]) -> dict[str, str]:

@@ -14,7 +14,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from builder.detect.application import Application
+from builder.detect.application import Application, Finding
+from builder.detect.docker_and_procfile import hints
 from builder.detect.toolchains import format_dependency
 from builder.detect.version_requirement import convert_requirement, parse_pinned_version
 from builder.plan.accepted_version import INCLUDED_ORIGIN
@@ -25,7 +26,15 @@ VERSION_SPECIFIC_WHEEL: Final = re.compile(
     r"-cp(?P<major>\d)(?P<minor>\d+)-cp\d+[^-/]*-[^-/]+\.whl$"
 )
 # Maps Node.js LTS codenames to major versions.
-NODE_LTS_VERSIONS: Final = {"hydrogen": "18", "iron": "20", "jod": "22", "krypton": "24"}
+NODE_LTS_VERSIONS: Final = {
+    "erbium": "12",
+    "fermium": "14",
+    "gallium": "16",
+    "hydrogen": "18",
+    "iron": "20",
+    "jod": "22",
+    "krypton": "24",
+}
 # Captures 17 in `<java.version>17`, `JavaLanguageVersion.of(17)` or `sourceCompatibility = 17`.
 JAVA_TARGET_VERSION: Final = re.compile(
     r"<(?:java\.version|maven\.compiler\.(?:release|source)|release)>\s*(?:1\.)?(\d+)|JavaLanguageVersion\.of\((\d+)\)"
@@ -81,7 +90,8 @@ def build_runtime_dependency(
             version
             for project in projects
             if project is not None
-            for version in find_pinned_versions(language, project)
+            for _file, _text, version in find_pinned_versions(language, project)
+            if version
         ),
         "",
     )
@@ -99,24 +109,32 @@ def build_runtime_dependency(
     return f"{INCLUDED_ORIGIN}/{name}/{versions}" if versions else f"{INCLUDED_ORIGIN}/{name}"
 
 
-def find_pinned_versions(language: Language, application: Application) -> Iterator[str]:
-    """Yield the versions pinned by version managers and by the Dockerfile's base images."""
-    texts = [application.text(file) for file in language.files]
-    # A line such as `nodejs 20.11.0`.
-    tools = "|".join(language.tools)
-    texts += re.findall(rf"(?m)^(?:{tools})[ \t]+(\S+)", application.text(".tool-versions"))
-    # An instruction such as `FROM node:20-alpine`.
-    images = "|".join(language.images)
-    texts += re.findall(
-        rf"(?im)^FROM\s+(?:--\S+\s+)*(?:\S+/)?(?:{images}):(\d\S*)", application.text("Dockerfile")
-    )
-    for text in texts:
-        codename = text.strip().lower().removeprefix("lts/")
-        version = NODE_LTS_VERSIONS.get(codename) or parse_pinned_version(
-            text, parts=language.parts
-        )
-        if version:
-            yield version
+def find_pinned_versions(
+    language: Language, application: Application
+) -> Iterator[tuple[str, str, str]]:
+    """Yield (file, text, version) for each pin. The version is empty if it is not understood."""
+    pins: list[tuple[str, str]] = []
+    for file in (*language.files, ".tool-versions"):
+        for line in application.text(file).splitlines():
+            words = line.partition("#")[0].split()
+            if file not in language.files:  # A line such as `nodejs 20.11.0`.
+                words = words[1:] if words and words[0] in language.tools else []
+            pins += [(file, word) for word in words[:1]]
+    for stage in hints.read_dockerfile(application).stages:
+        name, _, tag = stage.image.partition("@")[0].rpartition("/")[2].partition(":")
+        if name in language.images and tag:
+            pins.append((hints.find_dockerfile(application), tag.partition("-")[0]))
+    for file, text in dict.fromkeys(pins):
+        version = NODE_LTS_VERSIONS.get(text.lower().removeprefix("lts/"))
+        yield file, text, version or parse_pinned_version(text, parts=language.parts)
+
+
+def report_unknown_versions(application: Application) -> Iterator[Finding]:
+    for name, language in LANGUAGES.items():
+        for file, text, version in find_pinned_versions(language, application):
+            if not version:
+                message = f"{text!r} is not a version number of {name}"
+                yield Finding(what=message, file=file, key="[package] deps", skipped=True)
 
 
 def read_java_requirement(text: str) -> str:

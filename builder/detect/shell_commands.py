@@ -199,17 +199,3 @@ def has_module(name: str, application: Application) -> bool:
         for suffix in (".py", "/__init__.py", "/__main__.py")
     )
     return application.find_first(*candidates) is not None
-
-
-def extract_final_stage(dockerfile: str) -> str:
-    """Return the final stage of a Dockerfile, preceded by the stages that it is based on."""
-    parts = re.split(r"(?im)^(?=FROM\s)", dockerfile)
-    stages = dict[str, str]()
-    text = dockerfile
-    for part in parts:
-        match = re.match(r"(?i)FROM\s+(?:--\S+\s+)*(?P<base>\S+)(?:\s+AS\s+(?P<name>\S+))?", part)
-        base_stage = stages.get(match["base"].lower(), "") if match else ""
-        text = base_stage + part
-        if match and match["name"]:
-            stages[match["name"].lower()] = text
-    return text

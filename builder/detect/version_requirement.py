@@ -73,5 +73,5 @@ def parse_pinned_version(text: str, *, parts: int = PARTS_MAX) -> str:
     Examples are v20.11.0, python-3.12.1 and temurin-21.0.1. Return an empty string for an alias
     such as "lts".
     """
-    match = re.match(r"(?:[A-Za-z_]+-?)?v?(\d+(?:\.\d+)*)", text.strip())
+    match = re.match(r"(?:[A-Za-z_]+(?:64)?-|python)?v?(\d+(?:\.\d+)*)", text.strip())
     return ".".join(match[1].split(".")[:parts]) if match else ""

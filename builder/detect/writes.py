@@ -21,7 +21,7 @@ from itertools import takewhile
 from pathlib import PurePosixPath
 
 from builder.detect.application import TEST_PATH, Application
-from builder.detect.docker_and_procfile import declared
+from builder.detect.docker_and_procfile import declared, hints
 from builder.detect.path_expressions import MARKED_PATH, WORKING_DIR, evaluate_paths
 from builder.plan.private_names import ExclusionReason, get_exclusion_reason
 
@@ -342,7 +342,7 @@ def find_write_targets(text: str, working_dir: str) -> Iterator[tuple[str, bool]
 
 def find_database_files(application: Application, texts: Iterable[str]) -> Iterator[str]:
     """Yield the database files named in the source code and the example .env file."""
-    _, example = declared.read_env_example(application)
+    _, example = hints.read_env_example(application)
     example_text = "\n".join(example.values.values())
     relative = [path for text in (*texts, example_text) for path in DATABASE_FILE.findall(text)]
     yield from relative
@@ -470,6 +470,10 @@ def find_data_variables(application: Application, *suffixes: str) -> dict[str, s
     for usage in application.search_all(DATA_VARIABLE, *suffixes):
         variable, default_path = usage.match.groups()
         default = PurePosixPath(default_path)
-        if default.name and not application.has(str(default)):
+        if (
+            default.name
+            and not default.is_relative_to("/dev")
+            and not application.has(str(default))
+        ):
             variables.setdefault(variable, default.name if default.suffix else f"{default.name}/")
     return variables

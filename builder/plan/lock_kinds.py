@@ -47,7 +47,7 @@ OWN_PNPM: Final = {
 KINDS: Final = (
     LockKind(
         name="python",
-        files=("uv.lock", "pylock*.toml", "poetry.lock", "requirements*.txt"),
+        files=("uv.lock", "pylock*.toml", "poetry.lock", "Pipfile.lock", "requirements*.txt"),
         manifests=("pyproject.toml",),
         installs=True,
         variables={

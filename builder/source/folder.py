@@ -207,7 +207,7 @@ def find_link_exclusion(
 
     A symlink is excluded if it points to a credentials file or a database that was not selected.
     """
-    target = link.resolve()
+    target = follow_link(link)
     for directory in (root, application):
         if target.is_relative_to(directory.resolve()):
             relative_target = target.relative_to(directory.resolve())
@@ -364,11 +364,16 @@ def iter_included_files(source: FolderSource, root: Path) -> Iterator[Path]:
             yield path
 
 
+def follow_link(link: Path) -> Path:
+    """Return a symlink's final target. Unlike `Path.resolve`, this accepts a loop."""
+    return Path(os.path.realpath(link))
+
+
 def check_link_target(path: Path, root: Path, application: Path) -> None:
     """Raise PlanError for a symlink that can be neither preserved nor replaced by a copy."""
     if not path.is_symlink() or is_internal_link(path, root):
         return
-    if not path.resolve().is_relative_to(application.resolve()):
+    if not follow_link(path).is_relative_to(application.resolve()):
         raise PlanError(
             str(path),
             "is a symlink that points outside the application directory",
@@ -394,7 +399,7 @@ def is_internal_link(path: Path, root: Path) -> bool:
     return (
         path.is_symlink()
         and not path.readlink().is_absolute()
-        and path.resolve().is_relative_to(root.resolve())
+        and follow_link(path).is_relative_to(root.resolve())
     )
 
 

@@ -252,7 +252,8 @@ def test_an_empty_file_is_valid_or_refused_as_empty(name: str, tmp_path: Path) -
 def test_a_file_beyond_the_limit_is_refused(name: str, tmp_path: Path) -> None:
     file = BY_NAME[name]
     found = file.answer(tmp_path / "shop", file.text.encode() + b" " * PLAN_MAX)
-    assert isinstance(found, SteadError)
+    is_hint = name in {"Dockerfile", ".env.example"}  # A hint is skipped with a note.
+    assert isinstance(found, SteadError) != is_hint
     assert name in str(found)
     assert "is larger than" in str(found)
 

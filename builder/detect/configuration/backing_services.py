@@ -22,21 +22,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from builder.detect.application import Application, Finding
-from builder.detect.configuration import compose, postgresql_image
+from builder.detect.configuration import postgresql_image
 from builder.detect.configuration.variables import find_variables
-from builder.detect.docker_and_procfile import compose_roles, declared
+from builder.detect.docker_and_procfile import hints
 from hart.runtime.backing_services import BACKING_SERVICES, BackingService
 from hart.runtime.postgresql_variant import POSTGRESQL, Variant
 
-# Matches `apt-get install -y ffmpeg curl` and captures the words after `install`.
-INSTALL_COMMAND: Final = re.compile(
-    r"(?:apt-get|apt|apk)(?:\s+-\S+)*\s+(?:install|add)\s+([^\n&;|]+)"
-)
-# Matches a call such as `subprocess.run(["ffmpeg", ...])` and captures the program name.
-SUBPROCESS_CALL: Final = re.compile(
-    r"""(?:exec\w*|spawn\w*|run|call|which|Popen|check_\w+|system|passthru|Command(?:::new)?|LookPath|ProcessBuilder)"""
-    r"""\(\s*\[?\s*["'`]([\w.+-]+)(?=["'`\s])"""
-)
 SSLMODE_DISABLE: Final = "sslmode=disable"
 # Matches a connection parameter that concerns TLS, such as `sslmode=require`.
 TLS_PARAMETER: Final = re.compile(r"(?i)(?:ssl\w*|channel_?binding)=.*")
@@ -178,14 +169,14 @@ def detect_required_services(
 
     `unreachable_bind` is the service that the application couldn't connect to during the trial run.
     """
-    example_file, example = declared.read_env_example(application)
-    compose_services = compose.parse_services(application)
+    example_file, example = hints.read_env_example(application)
+    compose_services = hints.read_compose(application).services.values()
     # In a Compose file, the name of a container is also its hostname.
     services_by_host = {
         service.name: name
         for service in compose_services
         for name, client in CLIENTS.items()
-        if re.fullmatch(client.images, service.image)
+        if re.fullmatch(client.images, service.pulled_name)
     }
     compose_values = {
         name: value
@@ -200,9 +191,7 @@ def detect_required_services(
     variable_locations = {**code_locations, **dict.fromkeys(example.values, example_file)}
 
     # Maps each required service to the location that shows the requirement.
-    required = dict.fromkeys(
-        services_by_host.values(), compose_roles.find_compose_file(application)
-    )
+    required = dict.fromkeys(services_by_host.values(), hints.find_compose_file(application))
     if unreachable_bind in CLIENTS:
         required[unreachable_bind] = ""
     for name, client in CLIENTS.items():
@@ -226,6 +215,11 @@ def detect_required_services(
             is_go=".go" in suffixes,
         )
         if variables:
+            variables |= {  # Without a variable such as APP_DB_TYPE, SQLite may still be selected.
+                variable: value
+                for variable, value in compose_values.items()
+                if DRIVER_VARIABLE.search(variable) and re.fullmatch(CLIENTS[name].schemes, value)
+            }
             first_variable = next(iter(variables))
             requirements.append(
                 ServiceRequirement(
@@ -400,17 +394,19 @@ def report_unpackaged_services(application: Application) -> Iterator[Finding]:
 
     The operator has to provide these services and configure their addresses.
     """
-    file, example = declared.read_env_example(application)
-    compose_services = compose.parse_services(application)
+    file, example = hints.read_env_example(application)
+    compose_services = hints.read_compose(application).services.values()
     definitions = {
-        name: (value, compose_roles.find_compose_file(application))
+        name: (value, hints.find_compose_file(application))
         for service in compose_services
         for name, value in service.environment.items()
     }
     definitions |= {name: (value, file) for name, value in example.values.items()}
     for title, pattern in UNPACKAGED_SERVICES.items():
         hosts = [
-            service.name for service in compose_services if re.fullmatch(pattern, service.image)
+            service.name
+            for service in compose_services
+            if re.fullmatch(pattern, service.pulled_name)
         ]
         variables: list[str] = []
         for name, (value, _) in definitions.items():
@@ -422,31 +418,11 @@ def report_unpackaged_services(application: Application) -> Iterator[Finding]:
             if variables:
                 _, location = definitions[variables[0]]
             else:
-                location = compose_roles.find_compose_file(application)
+                location = hints.find_compose_file(application)
             message = f"needs {title}, which Stead has no package for: install it separately"
             if variables:
                 message += f", and set {', '.join(variables)} to its address"
             yield Finding(what=message, file=location, key="default.toml: env" if variables else "")
-
-
-def report_image_programs(application: Application, suffixes: Sequence[str]) -> Iterator[Finding]:
-    """Report the programs, such as ffmpeg, that the Dockerfile installs and the code calls."""
-    text = declared.read_final_stage(application).replace("\\\n", " ")
-    packages = {
-        word.partition("=")[0]
-        for words in INSTALL_COMMAND.findall(text)
-        for word in words.split()
-        if not word.startswith("-")
-    }
-    called = {
-        source_match.match[1] for source_match in application.search_all(SUBPROCESS_CALL, *suffixes)
-    }
-    if missing := sorted(packages & called):
-        message = (
-            f"calls {', '.join(missing)}, which the package does not include: "
-            "add each one to deps, as conda:NAME"
-        )
-        yield Finding(what=message, file="Dockerfile")
 
 
 def render_exports(requirements: Sequence[ServiceRequirement]) -> Iterator[str]:

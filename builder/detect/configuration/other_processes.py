@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from builder.detect.application import Application, Detected, Finding, StartCommand
 from builder.detect.configuration.toml_text import quote_lines, quote_string
-from builder.detect.docker_and_procfile import compose_roles, declared
+from builder.detect.docker_and_procfile import compose_roles, declared, hints
 from hart.runtime.processes import PROCESS_NAME
 from steadlib.errors import SteadError
 
@@ -95,19 +95,27 @@ def find_other_processes(
     main_name = declared.select_process(application)
     commands_by_file: dict[str, Mapping[str, str]] = {}
     on_demand: frozenset[str] = frozenset()
+    variables: dict[str, dict[str, str]] = {}
     if not commands:  # Without a Procfile, the Compose file or uWSGI may declare processes.
         roles = compose_roles.assign_roles(application)
         commands_by_file = {
-            compose_roles.find_compose_file(application): roles.processes,
+            hints.find_compose_file(application): {
+                service.name: declared.convert_to_shell(application, service)
+                for service in roles.processes
+            },
             **find_uwsgi_daemons(application),
         }
         on_demand = roles.on_demand
+        variables = {
+            service.name: declared.select_own_variables(service, roles.main)
+            for service in roles.processes
+        }
     if declaring_file := next((name for name, entries in commands_by_file.items() if entries), ""):
         file = declaring_file
         main_name = "web"
         main_command = next(declared.read_image_commands(application), main.start.command)
         commands = {main_name: main_command, **commands_by_file[file]}
-        application = add_procfile(application, commands)
+        application = replace(application, process_commands=commands)
     for name, command in commands.items():
         if (
             name in {"release", main_name}
@@ -121,18 +129,12 @@ def find_other_processes(
             and get_program_name(command) != get_program_name(commands.get(main_name, ""))
         ):
             continue  # This process needs a different binary from the one that is built.
-        start = replace(start, file=file)
+        start = replace(start, file=file, variables=variables.get(name, {}))
         if name in on_demand:
             yield OtherProcess(name=name, start=start, is_manual=True)
         else:
             yield classify_by_name(name, start)
     yield from find_scheduled_jobs(application, commands)
-
-
-def add_procfile(application: Application, commands: Mapping[str, str]) -> Application:
-    """Return the application with an in-memory Procfile, where the detectors look for commands."""
-    procfile = "".join(f"{name}: {command}\n" for name, command in commands.items())
-    return replace(application, texts={**application.texts, "Procfile": procfile})
 
 
 def classify_by_name(name: str, start: StartCommand) -> OtherProcess:
@@ -160,7 +162,10 @@ def detect_process_start(
         return None
     if detected is None or (detected.build, detected.install) != (main.build, main.install):
         return None
-    return detected.start
+    if detected.file != main.file or main.runtime not in {"", detected.runtime}:
+        return None  # The package lacks the interpreter.
+    # A command that no file declares is the detector's guess for the main process.
+    return detected.start if detected.start and detected.start.file else None
 
 
 def find_uwsgi_daemons(application: Application) -> dict[str, dict[str, str]]:

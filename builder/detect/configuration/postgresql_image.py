@@ -10,8 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from builder.detect.application import Application, Finding
-from builder.detect.configuration import compose
-from builder.detect.docker_and_procfile.compose_roles import find_compose_file
+from builder.detect.docker_and_procfile.hints import find_compose_file, read_compose
 from hart.runtime.postgresql_variant import Variant, require_supported
 from steadlib.errors import FormatError, with_next
 
@@ -34,10 +33,10 @@ VERSION: Final = re.compile(r"(?:.*\bpg)?(9|[1-9][0-9])(?![0-9])")
 
 
 def detect_variant(application: Application) -> Variant:
-    for service in compose.parse_services(application):
-        if re.fullmatch(IMAGES, service.image):
-            version = VERSION.match(service.tag)
-            image = f"{service.image}:{service.tag}"
+    for service in read_compose(application).services.values():
+        if re.fullmatch(IMAGES, service.pulled_name):
+            image = service.image.partition("@")[0].rpartition("/")[2]
+            version = VERSION.match(image.partition(":")[2])
             names = (name for pattern, name in EXTENSIONS.items() if re.search(pattern, image))
             return Variant(int(version[1]) if version else 0, frozenset(names))
     return Variant()

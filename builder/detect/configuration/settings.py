@@ -17,7 +17,7 @@ from builder.detect.application import Application, Port, StartCommand
 from builder.detect.configuration.backing_services import ServiceRequirement
 from builder.detect.configuration.toml_text import quote_string
 from builder.detect.configuration.variables import Variable, find_variables
-from builder.detect.docker_and_procfile import declared
+from builder.detect.docker_and_procfile import hints
 from builder.detect.port import SHELL_PORT_VARIABLE
 from hart.config.secret_names import is_internal_secret, is_secret
 
@@ -91,7 +91,7 @@ def build_settings(
                 secret=True,
             )
         )
-    file, example = declared.read_env_example(application)
+    file, example = hints.read_env_example(application)
     for name, value in example.values.items():
         handled_variables = {"PORT", variable, *(setting.variable for setting in settings)}
         if not IGNORED_VARIABLE.match(name) and name not in handled_variables:

@@ -12,14 +12,12 @@ import re
 import shlex
 from collections.abc import Iterable, Sequence
 
-from builder.detect.application import StartCommand
+from builder.detect.application import PLACEHOLDER, StartCommand
 from builder.detect.configuration.backing_services import ServiceRequirement, render_exports
 from builder.detect.configuration.settings import EXPORT_ENV_TABLE, Setting
 from builder.detect.servers import split_last_command
 from builder.detect.writes import DataPath
 
-# Matches a placeholder such as {port}, but not ${port} or {{port}}.
-PLACEHOLDER = re.compile(r"(?<![{$])\{(host|port|name|prefix|data)\}")
 # Matches a path in the data directory, such as {data}/app.db, and captures "app.db".
 DATA_PATH = re.compile(r"\{data\}/([\w./-]+)")
 DATA_DIR = "{{sh pkg.svc_data_path}}"
@@ -83,6 +81,7 @@ def render_script(
             for data_path in data_paths
         )
         lines.append(render_mkdir(directories))
+    lines += [f"export {key}={shlex.quote(value)}" for key, value in start.variables.items()]
     lines += [*render_exports(requirements), EXPORT_ENV_TABLE]
     return "\n".join([*lines, insert_exec(fill_placeholders(start.command, name))])
 
@@ -96,13 +95,13 @@ def fill_placeholders(command: str, name: str) -> str:
         "prefix": "{{sh pkg.path}}",
         "data": DATA_DIR,
     }
-    return PLACEHOLDER.sub(lambda match: values[match[1]], command)
+    return PLACEHOLDER.sub(lambda match: values.get(match[1], "{"), command)
 
 
 def format_command(command: str, name: str) -> str:
     """Format a command for display to the user."""
     values = {"host": "HOST", "port": "PORT", "name": name, "prefix": "PACKAGE", "data": "DATA"}
-    return PLACEHOLDER.sub(lambda match: values[match[1]], command)
+    return PLACEHOLDER.sub(lambda match: values.get(match[1], "{"), command)
 
 
 def insert_exec(command: str) -> str:

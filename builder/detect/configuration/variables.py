@@ -19,7 +19,7 @@ NAME: Final = r"([A-Z][A-Z0-9_]+)"
 # These reads fail if the variable is unset: `os.environ["X"]`, Ruby's `ENV.fetch("X")` without a
 # default, and Rust's `env::var("X").unwrap()`.
 REQUIRED_PATTERNS: Final = {
-    (".py",): (rf"""\benviron\[["']{NAME}["']\](?!\s*=[^=])""",),
+    (".py",): (rf"""(?<!del )\bos\.environ\[["']{NAME}["']\](?!\s*=[^=])""",),
     (".rb", ".ru"): (rf"""\bENV\.fetch\(\s*["']{NAME}["']\s*\)(?!\s*(?:\{{|do\b))""",),
     (".rs",): (rf"""\benv::var(?:_os)?\(\s*"{NAME}"\s*\)\s*\.(?:unwrap|expect)\(""",),
 }
@@ -27,6 +27,7 @@ REQUIRED_PATTERNS: Final = {
 OPTIONAL_PATTERNS: Final = {
     (".py",): (
         rf"""\b(?:getenv|environ\.get|(?:get_)?env(?!iron)\w*(?:\.\w+)?|config)\(\s*["']{NAME}["']""",
+        rf"""\benviron\[["']{NAME}["']\](?!\s*=[^=])""",
     ),
     (".js", ".mjs", ".cjs", ".ts", ".mts", ".tsx"): (
         rf"\b(?:process|import\.meta|Bun)\.env\.{NAME}\b",

@@ -93,6 +93,11 @@ class Service:
     network_mode: str = ""
     unread: list[Unread] = field(default_factory=list)
 
+    @property
+    def pulled_name(self) -> str:
+        """The image's name without its registry and tag, or "" if the image is built."""
+        return "" if self.build else self.image.partition("@")[0].rpartition("/")[2].split(":")[0]
+
 
 @dataclass(frozen=True, slots=True)
 class ComposeFile:

@@ -1,61 +1,36 @@
-"""Read an application's language-independent files: Procfile, Dockerfile and example .env.
+"""Adapt the declarations of a Procfile, Dockerfile or Compose file to a native package.
 
 This module performs no I/O.
 """
 
 from __future__ import annotations
 
-import json
 import posixpath
 import re
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from builder.detect import dotenv, shell_commands
-from builder.detect.application import Application, StartCommand
+from builder.detect import shell_commands
+from builder.detect.application import PLACEHOLDER, Application, StartCommand
 from builder.detect.development import strip_development_tools
-from builder.detect.docker_and_procfile import compose_roles
-from builder.detect.dotenv import Settings
-from builder.plan.private_names import is_example
+from builder.detect.docker_and_procfile import compose_roles, hints
+from builder.detect.docker_and_procfile.compose_file import Service
+from builder.detect.docker_and_procfile.dockerfile import Stage
+from builder.detect.docker_and_procfile.procfile import parse_procfile
+from builder.detect.file_names import COMPOSE_FILE_NAME
+from hart.config.secret_names import is_secret
 from steadlib.errors import PlanError
 from steadlib.text import describe_lookalike
 
-# Matches a line such as `web: gunicorn app:app`, and captures the name and the command.
-PROCFILE_ENTRY = re.compile(r"^([A-Za-z0-9_-]+):[^\S\n]*(.+?)[^\S\n]*$", re.MULTILINE)
-# EXPOSE, ENV, CMD, HEALTHCHECK, WORKDIR and VOLUME match instructions in a Dockerfile.
-EXPOSE = re.compile(r"(?im)^EXPOSE\s+(\d+)")
-ENV = re.compile(r"(?im)^ENV[ \t]+(.+)$")
-VARIABLE_ASSIGNMENT = re.compile(r"([A-Z][A-Z0-9_]*)=(.*)", re.DOTALL)
-# Matches a line continuation and any comment lines after it, which aren't part of the instruction.
-LINE_CONTINUATION = re.compile(r"\\[ \t]*\n(?:[ \t]*#.*\n)*")
 IMAGE_ONLY_VARIABLES = frozenset({"PORT", "HOST", "HOME", "PATH", "USER", "LANG"})
-CMD = re.compile(r"(?im)^(CMD|ENTRYPOINT)\s+(.+(?:\\\n.+)*)$")
-# Captures "/health" in `HEALTHCHECK CMD curl http://localhost:8080/health`.
-HEALTHCHECK = re.compile(r"(?im)^HEALTHCHECK(?:.*\\\n)*.*https?://[\w.:$\{\}-]+(/[\w./-]*)")
-# The most common names come first.
-ENV_EXAMPLE_FILES = (
-    ".env.example",
-    ".env.sample",
-    ".env.template",
-    ".env.dist",
-    "env.example",
-    ".env.defaults",
-)
-# Matches file names that refer to a non-production environment.
-NON_PRODUCTION_NAME = re.compile(
-    r"(?:^|[.\-_])(?:test|testing|ci|docker|dev|development)(?:$|[.\-_])"
-)
-WORKDIR = re.compile(r"(?im)^WORKDIR\s+[\"']?(/[^\s\"']*)")
-VOLUME = re.compile(r"(?im)^VOLUME\s+(.+)$")
-COMPOSE_FILE_NAME = re.compile(r"(?:docker-)?compose[\w.-]*\.ya?ml")
-# Captures "/data" in the Compose line `- ./data:/data:rw`.
-VOLUME_MOUNT = re.compile(r"""^\s*-\s*["']?[^\s"':]+:(/[\w./-]+)(?::\w+)?["']?\s*$""", re.MULTILINE)
+# Captures "/health" in `curl http://localhost:8080/health`.
+URL_PATH = re.compile(r"https?://[^/\s]+(/[\w./-]*)")
+# Matches entry points that prepare the container and then execute their arguments.
+WRAPPER_ENTRYPOINT = re.compile(r"entrypoint|wait-for|\.sh\b|\btini\b|dumb-init")
+# Matches a variable's value that contains a reference or an absolute path.
+IMAGE_ONLY_VALUE = re.compile(r"[$\\]|\{\{|(?:^|[\s=:])/(?!/\w)")
 SYSTEM_PATH = re.compile(
     r"/(?:etc|usr|bin|sbin|lib|proc|sys|dev|run|var/run|tmp|root|home)(?:/.*)?"
-)
-# Matches `DB_PATH=/data/app.db` or `DB_PATH: /data/app.db`, and captures the name and the path.
-PATH_ASSIGNMENT = re.compile(
-    r"""(?:^|\s)-?\s*["']?([A-Z][A-Z0-9_]+)(?::\s+|=)["']?(/[\w./-]+)""", re.MULTILINE
 )
 CHAIN_BREAKER = re.compile(r";|\|\|")
 # Matches an absolute path inside the container image.
@@ -64,18 +39,18 @@ CONTAINER_PATH = re.compile(r"(?<![\w.$}])/(?!dev/)\w")
 
 def read_processes(application: Application) -> Mapping[str, str]:
     """Return the commands in the Procfile, keyed by process name."""
-    return {
+    return application.process_commands or {
         name: validate_command(command, "Procfile")
-        for name, command in PROCFILE_ENTRY.findall(application.text("Procfile"))
+        for name, command in parse_procfile(application.text("Procfile")).processes.items()
     }
 
 
 def validate_command(command: str, file: str) -> str:
-    """Return the command, or raise PlanError if it contains lookalikes of shell characters."""
+    """Escape placeholders in a command, or raise PlanError for lookalikes of shell characters."""
     for character in command:
         if problem := describe_lookalike(character):
             raise PlanError(file, f"the command {command!r} contains {problem}")
-    return command
+    return PLACEHOLDER.sub(r"{brace}\1}", command)
 
 
 def select_process(application: Application) -> str:
@@ -122,7 +97,7 @@ def find_start(
         candidate = strip_development_tools(
             StartCommand(
                 command=rewrite_volume_paths(application, strip_shell_wrapper(command)),
-                file="Dockerfile",
+                file=hints.find_dockerfile(application),
             ),
             application,
         )
@@ -139,7 +114,7 @@ def detect_language(application: Application) -> str:
         command = read_processes(application)[name]
     else:
         command = next(read_image_commands(application), "")
-    return shell_commands.detect_command_language(command)
+    return shell_commands.detect_command_language(strip_shell_wrapper(command))
 
 
 def read_image_commands(application: Application) -> Iterator[str]:
@@ -147,14 +122,14 @@ def read_image_commands(application: Application) -> Iterator[str]:
 
     The entry point often only prepares the container. Paths are made relative to WORKDIR.
     """
-    text = read_final_stage(application)
-    commands = {
-        word.upper(): convert_to_shell(validate_command(command, "Dockerfile"))
-        for word, command in CMD.findall(text)
-    }
-    for names in (("ENTRYPOINT", "CMD"), ("CMD",)):
-        if command := " ".join(commands[name] for name in names if commands.get(name)):
-            yield relative_to_workdir(application, command)
+    stage = read_final_stage(application)
+    file = hints.find_dockerfile(application)
+    entrypoint, command = (
+        validate_command(strip_shell_wrapper(shlex.join(words)), file)
+        for words in (stage.entrypoint, stage.command)
+    )
+    for text in filter(None, (f"{entrypoint} {command}".strip(), command)):
+        yield relative_to_workdir(application, text)
 
 
 def relative_to_workdir(application: Application, command: str) -> str:
@@ -168,13 +143,11 @@ def relative_to_workdir(application: Application, command: str) -> str:
 
 def read_workdir(application: Application) -> str:
     """Return the image's WORKDIR without a trailing slash, or "" if it is the root directory."""
-    workdirs: list[str] = WORKDIR.findall(read_final_stage(application))
-    return workdirs[-1].rstrip("/") if workdirs else ""
+    return read_final_stage(application).workdir.rstrip("/")
 
 
-def read_final_stage(application: Application) -> str:
-    """Return the Dockerfile instructions that apply to the final image."""
-    return shell_commands.extract_final_stage(application.text("Dockerfile"))
+def read_final_stage(application: Application) -> Stage:
+    return hints.read_dockerfile(application).find_stage()
 
 
 def find_release_command(application: Application) -> StartCommand | None:
@@ -183,15 +156,9 @@ def find_release_command(application: Application) -> StartCommand | None:
         file = "Procfile"
         command = strip_shell_wrapper(read_processes(application).get("release", ""))
     else:
-        file = compose_roles.find_compose_file(application)
-        command = chain_commands(
-            [
-                validate_command(part, file)
-                for part in compose_roles.assign_roles(application).release
-            ]
-        )
-        # Compose escapes a dollar sign as `$$`.
-        command = relative_to_workdir(application, command.replace("$$", "$"))
+        file = hints.find_compose_file(application)
+        services = compose_roles.assign_roles(application).release
+        command = chain_commands([convert_to_shell(application, service) for service in services])
     if not command:
         return None
     return strip_development_tools(StartCommand(command=command, file=file), application)
@@ -210,67 +177,71 @@ def chain_commands(commands: Sequence[str]) -> str:
     return " && ".join(parts)
 
 
-def convert_to_shell(text: str) -> str:
-    """Convert a Dockerfile command in exec form or shell form to one line of shell code."""
-    try:
-        words = json.loads(text)
-    except ValueError:
-        return " ".join(text.replace("\\\n", " ").split())
-    return shlex.join(map(str, words)) if isinstance(words, list) else text
+def convert_to_shell(application: Application, service: Service) -> str:
+    """Return a Compose service's entry point and command as shell code, omitting any wrapper."""
+    words = service.command or ()
+    if service.entrypoint and not (
+        words and WRAPPER_ENTRYPOINT.search(" ".join(service.entrypoint))
+    ):
+        words = (*service.entrypoint, *words)
+    # The shell expands the references that Compose would take from its own environment.
+    command = " ".join(
+        f'"{word}"' if "$" in word and set(word).isdisjoint(' \n"`\\(') else shlex.quote(word)
+        for word in words
+    )
+    command = rewrite_volume_paths(
+        application, validate_command(command, hints.find_compose_file(application))
+    )
+    return relative_to_workdir(application, command)
 
 
 def strip_shell_wrapper(command: str) -> str:
     """Strip `exec` and `sh -c` from a command, since the run script provides both."""
-    if match := re.fullmatch(r"(?:/bin/)?(?:ba)?sh -l?c (['\"])(?P<script>.*)\1", command):
-        command = match["script"]
-    return command.removeprefix("exec ").strip()
+    match shell_commands.split_words(command):
+        case ["sh" | "bash" | "/bin/sh" | "/bin/bash", "-c" | "-lc", script] if (
+            "\n" not in script.strip()
+        ):
+            return strip_shell_wrapper(script.strip())
+        case _:
+            return command.removeprefix("exec ").strip()
 
 
 def read_exposed_port(application: Application) -> int | None:
-    """Return the last port that the Dockerfile exposes, or None."""
-    ports = EXPOSE.findall(read_final_stage(application))
-    return int(ports[-1]) if ports else None
+    """Return the first port that the Dockerfile exposes, or None."""
+    ports = read_final_stage(application).ports
+    return ports[0] if ports else None
 
 
-def read_environment(application: Application) -> dict[str, str]:
-    """Return the Dockerfile's ENV variables that also make sense outside the image."""
-    variables = dict[str, str]()
-    for text in ENV.findall(LINE_CONTINUATION.sub(" ", read_final_stage(application))):
-        words = shell_commands.split_words(text)
-        # Handle the `ENV NAME value` form.
-        if "=" not in words[0]:
-            words = [words[0] + "=" + " ".join(words[1:])]
-        for word in words:
-            if assignment := VARIABLE_ASSIGNMENT.fullmatch(word):
-                name, value = assignment.groups()
-                variables[name] = value
-    # A value with a variable reference or a path is only valid inside the image.
+def select_portable(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables of a container that also make sense outside it."""
     return {
         name: value
         for name, value in variables.items()
-        if value and name not in IMAGE_ONLY_VARIABLES and not re.search(r"[$/\\]", value)
+        if name.isidentifier() and name.isupper() and name not in IMAGE_ONLY_VARIABLES
+        if value and not IMAGE_ONLY_VALUE.search(value)
     }
 
 
-def find_health_path(application: Application) -> str | None:
-    """Return the URL path that the Dockerfile's HEALTHCHECK requests, or None."""
-    match = HEALTHCHECK.search(read_final_stage(application))
-    return match[1] if match else None
+def select_own_variables(service: Service, main: Service | None) -> dict[str, str]:
+    """Return the variables that distinguish a Compose service from the main one, except secrets."""
+    shared = main.environment if main else {}
+    return {
+        name: value
+        for name, value in select_portable(service.environment).items()
+        if shared.get(name) != value and not is_secret(name, value)
+    }
 
 
-def read_env_example(application: Application) -> tuple[str, Settings]:
-    """Return the name and the parsed contents of the example .env file."""
-    candidates = [
-        path
-        for path in application.files
-        if "/" not in path and is_example(path) and "schema" not in path.lower()
-    ]
-    file = application.find_first(*ENV_EXAMPLE_FILES) or min(
-        candidates,
-        key=lambda name: (bool(NON_PRODUCTION_NAME.search(name.lower())), len(name), name),
-        default="",
-    )
-    return file, dotenv.read(application.text(file))
+def find_health_path(application: Application) -> tuple[str, str]:
+    """Return the URL path that the container's health check requests, and the declaring file."""
+    main = compose_roles.assign_roles(application).main
+    for words, file in (
+        (read_final_stage(application).healthcheck, hints.find_dockerfile(application)),
+        (main.healthcheck if main else None, hints.find_compose_file(application)),
+    ):
+        if match := URL_PATH.search(" ".join(words or ())):
+            return match[1], file
+    return "", ""
 
 
 def find_example_port(application: Application, variable: str) -> tuple[int, str] | None:
@@ -278,7 +249,7 @@ def find_example_port(application: Application, variable: str) -> tuple[int, str
 
     The variable's value may be a port number or a host:port address.
     """
-    file, example = read_env_example(application)
+    file, example = hints.read_env_example(application)
     match = re.fullmatch(r"(?:\S*:)?(\d{2,5})", example.values.get(variable, ""))
     if match is None:
         return None
@@ -286,23 +257,20 @@ def find_example_port(application: Application, variable: str) -> tuple[int, str
     return (port, file) if 0 < port < 65536 else None
 
 
-def read_compose_files(application: Application) -> str:
-    """Return the concatenated contents of all Compose files."""
-    return "\n".join(
-        application.texts.get(path, "")
-        for path in application.files
-        if COMPOSE_FILE_NAME.fullmatch(path)
-    )
+def read_all_services(application: Application) -> Iterator[Service]:
+    """Yield the services of all top-level Compose files."""
+    for path in filter(COMPOSE_FILE_NAME.fullmatch, application.files):
+        yield from hints.read_compose(application, path).services.values()
 
 
 def find_volumes(application: Application) -> list[str]:
     """Return the container paths of all volumes in the Dockerfile and the Compose files."""
-    dockerfile_volumes: list[str] = [
-        path
-        for line in VOLUME.findall(read_final_stage(application))
-        for path in re.findall(r"/[\w./-]+", line)
+    return read_final_stage(application).volumes + [
+        mount.target
+        for service in read_all_services(application)
+        for mount in service.volumes
+        if mount.source and not mount.is_read_only
     ]
-    return dockerfile_volumes + VOLUME_MOUNT.findall(read_compose_files(application))
 
 
 def find_external_volumes(application: Application) -> list[str]:
@@ -333,10 +301,17 @@ def find_volume_variables(application: Application) -> Iterator[tuple[str, str]]
 
     The path is relative to the data directory, and it ends with a slash if it is a directory.
     """
-    text = f"{read_final_stage(application)}\n{read_compose_files(application)}"
-    for name, path in PATH_ASSIGNMENT.findall(text):
-        for volume in find_external_volumes(application):
-            if path == volume or path.startswith(f"{volume}/"):
+    variables = list(read_final_stage(application).environment.items())
+    for service in read_all_services(application):
+        variables += service.environment.items()
+    volumes = find_external_volumes(application)
+    for name, path in variables:
+        for volume in volumes:
+            if (
+                f"{path}/".startswith(f"{volume}/")
+                and name.isidentifier()
+                and shlex.quote(path) == path
+            ):
                 path_in_volume = path[len(volume) + 1 :]
                 data_path = posixpath.join(posixpath.basename(volume), path_in_volume).rstrip("/")
                 _, extension = posixpath.splitext(data_path)

@@ -47,6 +47,7 @@ class Stage:
     entrypoint: tuple[str, ...] = ()
     command: tuple[str, ...] = ()
     inherits_command: bool = False
+    has_run_steps: bool = False
     healthcheck: tuple[str, ...] = ()
 
 
@@ -79,6 +80,8 @@ def parse_dockerfile(text: str, build_args: Mapping[str, str] | None = None) -> 
                     values = ChainMap(given_args, {name: default} if has_default else preamble.args)
                     if name in values:
                         stage.args[name] = values[name]
+            elif keyword == "RUN":
+                stage.has_run_steps = True
             elif keyword not in IGNORED_INSTRUCTIONS:
                 apply_instruction(stage, keyword, rest)
         except ValueError as error:

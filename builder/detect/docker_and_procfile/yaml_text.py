@@ -1,26 +1,11 @@
-"""Parse an application's YAML files, such as its Compose file, keeping scalars as strings.
-
-These files only provide hints, so invalid YAML isn't an error.
-"""
+"""Parse the YAML of a Compose file, keeping scalars as strings."""
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Any
 
 import yaml
-
-
-def parse_yaml(text: str) -> Any:
-    class StringLoader(yaml.SafeLoader):
-        """A loader that supports merge keys (`<<`) but loads `8080` and `yes` as strings."""
-
-        # Override PyYAML's table of implicit types, keeping only the entry for merge keys.
-        yaml_implicit_resolvers = {"<": yaml.SafeLoader.yaml_implicit_resolvers["<"]}  # noqa: RUF012
-
-    try:
-        return yaml.load(text, StringLoader)  # noqa: S506  a SafeLoader subclass
-    except (yaml.YAMLError, RecursionError):
-        return {}
 
 
 class _Loader(yaml.SafeLoader):
@@ -42,6 +27,7 @@ for _tag in ("!override", *(f"tag:yaml.org,2002:{name}" for name in ("bool", "in
     _Loader.add_constructor(_tag, _Loader.construct_untagged)
 
 
+@lru_cache(maxsize=8)
 def load_documents(text: str) -> list[Any]:
-    """Return the documents of a YAML file, or raise YAMLError."""
+    """Return the documents of a YAML file, which must not be modified, or raise YAMLError."""
     return list(yaml.load_all(text, _Loader))

@@ -27,6 +27,7 @@ from builder.detect.languages.static import (
 from builder.detect.port import detect_port
 from builder.detect.runtime_version import build_runtime_dependency
 from builder.detect.servers import FILE_SERVER
+from builder.detect.shell_commands import split_words
 
 SUFFIXES = (".js", ".mjs", ".cjs", ".ts", ".mts", ".tsx")
 # Maps each lock file to its package manager, the install command, and the command that removes
@@ -70,10 +71,13 @@ OUTPUT_DIRS_BY_BUNDLER = {
     "@docusaurus/core": "build",
     "vitepress": ".vitepress/dist",
 }
+# The servers that the builds of these frameworks write.
+BUILT_SERVERS = {"@sveltejs/adapter-node": "build/index.js", "nuxt": ".output/server/index.mjs"}
 # Matches a command that starts a bundler's development server, such as `vite` or `ng serve`.
 DEV_SERVER = re.compile(
     r"^(?:vite(?! preview)|react-scripts start|vue-cli-service serve|parcel|astro dev"
-    r"|gatsby develop|webpack(?:-dev-server| serve)|ng serve|docusaurus start)\b"
+    r"|gatsby develop|webpack(?:-dev-server| serve)|ng serve|docusaurus start"
+    r"|.*eleventy .*--serve)\b"
 )
 # Matches a command that belongs to the build, such as `npm run build`, `tsc` or `rm -rf dist`.
 BUILD_COMMAND = re.compile(
@@ -134,7 +138,7 @@ def detect(application: Application) -> Detected | None:
         if static_bundle is not None or start is None:
             return static_bundle
 
-    program = shlex.split(start.command, comments=False)[0] if start.command else ""
+    program = split_words(start.command)[0] if start.command else ""
     lock, lock_command, dependency_steps, prune_steps = choose_dependency_steps(
         application, manifest
     )
@@ -200,7 +204,19 @@ def choose_start(
     start = declared.find_start(application, "node", dependencies)
     if start is None or SCRIPT_CALL.match(start.command):
         start = infer_start(application, manifest, scripts, start)
-    return None if start is None else inline_scripts(application, scripts, start)
+    if start is not None:
+        return inline_scripts(application, scripts, start)
+    for name, path in BUILT_SERVERS.items():
+        if name in dependencies and "build" in scripts:
+            return StartCommand(command=f"node {path}", note="package.json")
+    return None
+
+
+def has_own_start(application: Application) -> bool:
+    """Return whether package.json starts a program, regardless of any Procfile or Dockerfile."""
+    manifest = application.read_table("package.json")
+    scripts = {str(name): str(text) for name, text in (manifest.get("scripts") or {}).items()}
+    return infer_start(application, manifest, scripts, None) is not None
 
 
 def infer_start(

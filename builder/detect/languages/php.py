@@ -17,6 +17,7 @@ from builder.detect.runtime_version import build_runtime_dependency
 ROUTER = "router.php"
 # In the default location, sessions would be readable by other services and lost on reboot.
 SERVER_COMMAND = "php -d session.save_path={data}/php-sessions -S"
+WORKERS = 8  # By default, the server handles only one request at a time.
 AUTOLOADER = re.compile(r"vendor/autoload\.php")
 DOCUMENT_ROOTS = ("public", "web", "www", "htdocs", "html", ".", "src")
 
@@ -59,9 +60,10 @@ def detect(application: Application) -> Detected | None:
         install_steps.append(f'cp "$plan_dir/{ROUTER}" "$out/"')
         files[ROUTER] = Path(__file__).with_name(ROUTER).read_text("utf-8")
         warning = (
-            "runs on PHP's built-in web server: for production, use php-fpm behind a web server"
+            f"runs on PHP's built-in web server with {WORKERS} workers, each of which handles "
+            "one request at a time"
         )
-        findings.append(Finding(what=warning, guessed=True))
+        findings.append(Finding(what=warning, key="[environment.set]"))
     return Detected(
         kind="PHP application",
         file="composer.json" if composer else index,
@@ -75,6 +77,7 @@ def detect(application: Application) -> Detected | None:
         build=build_steps,
         install=tuple(install_steps),
         start=start,
+        environment={"PHP_CLI_SERVER_WORKERS": str(WORKERS)},
         files=files,
         pre_start_command=declared.find_release_command(application),
         port=Port(number=8000),

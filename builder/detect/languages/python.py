@@ -1,8 +1,8 @@
 """Detect Python applications.
 
 This covers Django, ASGI frameworks such as FastAPI and Starlette, Flask, Streamlit, console
-scripts and plain scripts. Dependencies are installed in `lib` and the application in `app`. Both
-directories are on PYTHONPATH.
+scripts and plain scripts. Dependencies are installed in the virtual environment `venv`. The
+application runs from its source files in `app`, which is on PYTHONPATH.
 
 This module performs no I/O.
 """
@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 import shlex
 from dataclasses import replace
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 from builder.detect import toolchains, workspace
@@ -77,7 +77,7 @@ MAIN_SCRIPT_NAMES = (
 DJANGO_SETTINGS_MODULE = re.compile(r"""DJANGO_SETTINGS_MODULE["']\s*,\s*["']([\w.]+)["']""")
 # Writing `-mpip` without a space stops pyenv from trying to update its own files afterwards.
 PIP_INSTALL = (
-    'python3 -mpip install --no-warn-script-location --root-user-action ignore --target "$out/lib"'
+    "python3 -mpip install --no-warn-script-location --root-user-action ignore --target .packages"
 )
 INSTALL_LOCKED = f'{PIP_INSTALL} --requirement "$sources/python.txt"'
 PRINT_DEPENDENCIES = (
@@ -94,16 +94,21 @@ CREATES_TABLES = re.compile(r"""\bcommand\(\s*["'](init-?db|create-?db)["']""")
 PRESTART_SCRIPTS = ("prestart.sh", "scripts/prestart.sh", "app/prestart.sh")
 PACKAGES_DIR = ".packages"
 COPY_APP = 'cp -R . "$out/app"'
-PREINSTALLED_STEPS = (f'mv {PACKAGES_DIR} "$out/lib"', 'mkdir -p "$out/lib/bin"', COPY_APP)
-INSTALL_STEPS = (
-    'mkdir -p "$out/lib/bin"',
-    COPY_APP,
-    # Rewrite shebangs that point to the build's interpreter. They span three lines if the path is
-    # long or contains spaces.
+VENV_SCRIPT = "venv.sh"  # This script is stored next to the plan.
+CREATE_VENV = f'. "$plan_dir/{VENV_SCRIPT}"'
+HOST_SITE_PACKAGES = "$prefix/venv/lib/python3/site-packages"
+# Building the project runs its hooks. As in an editable installation, the environment gets only its
+# metadata and scripts. Many applications declare a build system that they never use.
+INSTALL_PROJECT = (
+    'if python3 -mpip wheel --no-deps --wheel-dir "$TMPDIR/wheel" .; then',
     (
-        r"""{ grep -rlIZ python "$out/lib/bin" || true; } | xargs -0r sed -zEi """
-        r"""'1s@^#!(/bin/sh\n.{3}exec[^\n]*\n. .{3}|[^\n]*python[^\n]*)@#!/usr/bin/env python3@'"""
+        "  python3 -mpip install --no-deps --no-index --no-compile "
+        '--target "$TMPDIR/project" "$TMPDIR"/wheel/*'
     ),
+    '  rm -rf build/lib build/bdist.* "$TMPDIR"/project/*.dist-info/{RECORD,direct_url.json}',
+    '  mkdir -p .packages "$TMPDIR/project/bin"',
+    '  cp -R "$TMPDIR"/project/{bin,*.dist-info} .packages/',
+    "else echo 'the project cannot be built, so its files are used as they are'; fi",
 )
 
 
@@ -142,11 +147,12 @@ def detect(application: Application) -> Detected | None:
     toolchain = toolchains.choose_for_python(dependencies, locked_packages, runtime)
     # If all dependencies are wheels, the builder installs them before the steps run.
     is_preinstalled = lock is not None and has_only_wheels(root, lock) and not toolchain.tools
-    install_steps = choose_install_steps(
-        is_preinstalled=is_preinstalled, has_dependencies=bool(dependency_steps)
-    )
+    if dependency_steps and not parent_workspace and needs_own_build(pyproject):
+        dependency_steps += INSTALL_PROJECT
+        is_preinstalled = False  # Only a step can use the project's build tools.
+    install_steps = (CREATE_VENV, COPY_APP) if dependency_steps else (COPY_APP,)
     release = declared.find_release_command(application)
-    python_path = ":".join(["$prefix/lib", *list_import_paths(application, parent_workspace)])
+    python_path = ":".join(list_import_paths(application, parent_workspace))
     release_command = release.command if release else ""
     static_steps = build_collectstatic_steps(
         application, f"{start.command} {release_command}", python_path
@@ -167,24 +173,39 @@ def detect(application: Application) -> Detected | None:
         lock_command=lock_command,
         build=() if is_preinstalled else dependency_steps,
         install=(*adapt_install_steps(install_steps, parent_workspace), *static_steps),
-        bin_dirs=("lib/bin",) if dependency_steps else (),
+        bin_dirs=("venv/bin",) if dependency_steps else (),
         environment={"PYTHONPATH": python_path, "PYTHONUNBUFFERED": "1"},
+        host_environment={"PYTHONPATH": f"{python_path}:{HOST_SITE_PACKAGES}"}
+        if dependency_steps
+        else {},
+        files={VENV_SCRIPT: Path(__file__).with_name(VENV_SCRIPT).read_text("utf-8")}
+        if dependency_steps
+        else {},
         start=start,
         pre_start_command=(
             use_python3(release) if release else infer_migration(application, start, dependencies)
         ),
         port=port,
-        assets=assets.find_django_assets(application) if static_steps else {},
+        assets=assets.find_django_assets(application)
+        if static_steps and application.has("manage.py")
+        else {},
         source_suffixes=(".py",),
         findings=tuple(report_development_server(start)),
         workspace=parent_workspace,
     )
 
 
-def choose_install_steps(*, is_preinstalled: bool, has_dependencies: bool) -> tuple[str, ...]:
-    if is_preinstalled:
-        return PREINSTALLED_STEPS
-    return INSTALL_STEPS if has_dependencies else (COPY_APP,)
+def needs_own_build(pyproject: dict[str, Any]) -> bool:
+    is_package = pyproject.get("tool", {}).get("poetry", {}).get("package-mode", True)
+    return "build-system" in pyproject and bool(is_package)
+
+
+def find_manage_script(application: Application) -> str:
+    """Return the path of Django's manage.py at the top or in a subdirectory, or ""."""
+    if application.has("manage.py"):
+        return "manage.py"
+    paths = (match.file for match in application.search_all(DJANGO_SETTINGS_MODULE, ".py"))
+    return next((path for path in paths if path.partition("/")[2] == "manage.py"), "")
 
 
 def get_project_version(pyproject: dict[str, Any]) -> str:
@@ -250,7 +271,9 @@ def list_import_paths(application: Application, parent_workspace: Workspace | No
         paths.append(root)
         if has_src_layout(project):
             paths.append(f"{root}/src")
-    return paths
+    if django_dir := find_manage_script(application).rpartition("/")[0]:
+        paths.insert(0, f"$prefix/app/{django_dir}")
+    return list(dict.fromkeys(paths))
 
 
 def read_dependencies(application: Application, pyproject: dict[str, Any]) -> dict[str, str]:
@@ -331,10 +354,10 @@ def choose_dependency_steps(
         )
     if file is not None:
         return None, "stead plan pin", (f"{PIP_INSTALL} .",)
+    if application.has("Pipfile.lock"):
+        return "Pipfile.lock", "", (INSTALL_LOCKED,)
     if application.has("Pipfile"):
-        raise PlanError(
-            "Pipfile", "is not supported", next="pipenv requirements > requirements.txt"
-        )
+        raise PlanError("Pipfile", "has no Pipfile.lock", next="pipenv lock")
     return None, "", ()
 
 
@@ -391,9 +414,7 @@ def infer_start(
         if detected_port
         else Port(number=8000)
     )
-    if application.has("manage.py") and (
-        settings := DJANGO_SETTINGS_MODULE.search(application.text("manage.py"))
-    ):
+    if settings := DJANGO_SETTINGS_MODULE.search(application.text(find_manage_script(application))):
         # The settings module "mysite.settings" belongs to the package "mysite".
         settings_module = settings[1]
         package = settings_module.rpartition(".")[0] or settings_module
@@ -518,7 +539,8 @@ def build_django_start(
 
     Fall back to Django's development server.
     """
-    package_dir = package.replace(".", "/")
+    manage = find_manage_script(application)
+    package_dir = manage.removesuffix("manage.py") + package.replace(".", "/")
     wsgi_file = f"{package_dir}/wsgi.py"
     asgi_file = f"{package_dir}/asgi.py"
     if "gunicorn" in dependencies and application.has(wsgi_file):
@@ -528,7 +550,7 @@ def build_django_start(
     if "daphne" in dependencies and application.has(asgi_file):
         return StartCommand(command=f"daphne {package}.asgi:application", note=asgi_file)
     return StartCommand(
-        command="python3 manage.py runserver --noreload {host}:{port}", note="manage.py"
+        command=f"python3 {manage} runserver --noreload {{host}}:{{port}}", note=manage
     )
 
 
@@ -540,11 +562,8 @@ def build_collectstatic_steps(
     Pages can fail without the static files. However, a failure of this step doesn't fail the build,
     because the settings may need values that aren't available at build time.
     """
-    if (
-        not application.has("manage.py")
-        or "collectstatic" in commands
-        or not application.search(STATIC_ROOT, ".py")
-    ):
+    manage = find_manage_script(application)
+    if not manage or "collectstatic" in commands or not application.search(STATIC_ROOT, ".py"):
         return ()
     # Set a dummy value for each variable without which the settings may fail to load.
     assignments = "".join(
@@ -552,10 +571,10 @@ def build_collectstatic_steps(
         for variable in find_variables(application, ".py")
         if variable.is_required or variable.name.endswith("SECRET_KEY")
     )
-    build_time_path = python_path.replace("$prefix", "$out")
+    build_time_path = python_path.replace("$prefix", "$out") + ":${site_packages-}"
     collect = (
         f'cd "$out/app" && {assignments}PYTHONPATH="{build_time_path}" python3 '
-        "manage.py collectstatic --noinput"
+        f"{manage} collectstatic --noinput"
     )
     return (f"({collect}) || echo 'no static files were collected'",)
 
@@ -579,10 +598,10 @@ def infer_migration(
         and application.has("alembic.ini")
     ):
         return StartCommand(command="alembic upgrade head", note="alembic.ini")
-    if application.has("manage.py") and application.search(
+    if (manage := find_manage_script(application)) and application.search(
         re.compile(r"db\.backends\.sqlite3"), ".py"
     ):
-        return StartCommand(command="python3 manage.py migrate --noinput", note="manage.py")
+        return StartCommand(command=f"python3 {manage} migrate --noinput", note=manage)
     app_match = FLASK_APP.match(start.command)
     if app_match is None or "flask" not in dependencies:
         return None
@@ -660,7 +679,7 @@ def has_src_layout(application: Application) -> bool:
 def report_development_server(start: StartCommand) -> list[Finding]:
     """Return a warning if the inferred command uses a server that isn't meant for production."""
     is_declared = bool(start.file)
-    if is_declared or not re.match(r"flask |python3 manage.py runserver", start.command):
+    if is_declared or not re.match(r"flask |python3 \S+ runserver", start.command):
         return []
     return [
         Finding(

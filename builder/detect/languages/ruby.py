@@ -29,7 +29,7 @@ def detect(application: Application) -> Detected | None:
     is_rails = application.has("config/application.rb")
     declared_start = declared.find_start(application, "ruby", GEM.findall(gemfile))
     # Ignore the command in a Rails Dockerfile, which also prepares the database and adds a proxy.
-    should_infer = declared_start is None or (is_rails and declared_start.file == "Dockerfile")
+    should_infer = declared_start is None or (is_rails and declared_start.file != "Procfile")
     start = infer_start(application, gemfile, rails=is_rails) if should_infer else declared_start
     if start is None:
         return None

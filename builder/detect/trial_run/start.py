@@ -11,7 +11,8 @@ import json
 import os
 import stat
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -26,8 +27,9 @@ from builder.detect.trial_run.core.conclusions import (
     NONEXISTENT_PATH,
     Facts,
 )
-from builder.detect.trial_run.inside import SecondTask, Task
+from builder.detect.trial_run.inside import SQLITE_MAGIC, SecondTask, Task
 from builder.detect.trial_run.layer import Layer, create_layer
+from builder.detect.writes import DATABASE_SUFFIXES
 from builder.execution import process
 from builder.execution.builddir import remove
 from builder.execution.environment import HOST_PATH, SERVICE_DIRECTORIES
@@ -132,9 +134,26 @@ def run_trial(
         for script in (INSIDE_SCRIPT, VISITOR_SCRIPT):
             (work_dir / "task" / script.name).write_bytes(script.read_bytes())
     observations = run_inside_script(session, base_view, work_dir, layer, environ)
-    observations = msgspec.structs.replace(observations, written=tuple(layer.list_changes()))
+    observations = msgspec.structs.replace(
+        observations,
+        written=tuple(layer.list_changes()),
+        temporary_databases=tuple(find_databases(work_dir / "tmp")),
+    )
     remove(work_dir)
     return observations
+
+
+def find_databases(tmp_dir: Path) -> Iterator[str]:
+    """Yield the databases that the program has left in its /tmp, except for caches."""
+    for path in sorted(tmp_dir.rglob("*")):
+        name = f"{TMP}/{path.relative_to(tmp_dir)}"
+        if path.is_symlink() or not path.is_file() or "cache" in name.lower():
+            continue
+        header = b""
+        with suppress(OSError), path.open("rb") as stream:
+            header = stream.read(len(SQLITE_MAGIC))
+        if header == SQLITE_MAGIC or name.endswith(DATABASE_SUFFIXES):
+            yield name
 
 
 def create_work_dir(work_dir: Path) -> None:

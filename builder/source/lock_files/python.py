@@ -27,16 +27,17 @@ from builder.source.cache import sha256_of
 from builder.source.lock_files import build_tools, interpreter
 from builder.source.lock_files.interpreter import Interpreter
 from builder.source.lock_files.locked import LockFetch
-from builder.source.lock_files.python_formats import poetry, pylock, requirements, uv
+from builder.source.lock_files.python_formats import pipenv, poetry, pylock, requirements, uv
 from builder.source.lock_files.python_formats.package import (
     LockedPackage,
     PackageSelector,
     normalize_name,
 )
-from builder.source.lock_files.requires_python import check_python_conflict
+from builder.source.lock_files.requires_python import IGNORED_RELEASE, check_python_conflict
 from builder.source.scheme import FetchContext
 from builder.source.tool import extract_error, run_tool
 from builder.source.uv_sources import check_pip_can_resolve
+from hart.config import json_text
 from hart.installed.c_library import OLDEST_GLIBC
 from hart.target import host_target
 from hart.toml import loads
@@ -249,6 +250,8 @@ def read_locked_packages(
             )
         parsed = requirements.read(file.name, load, selector)
         return parsed.packages, parsed.options
+    if file.name == "Pipfile.lock":
+        return pipenv.read(json_text.loads(load(file.name), thing=file.name), selector), ()
     try:
         data = tomllib.loads(load(file.name))
         if file.name == POETRY_LOCK:
@@ -308,6 +311,9 @@ def download(
                 f"lock file {lock.source.path}",
                 f"pip could not fetch the packages: {extract_error(output)}",
             )
+        if pending and IGNORED_RELEASE.search(output):
+            # pip lists the ignored releases of all packages without their names.
+            _, output = _download_wheels([package], pip_options, python, lock)
         check_python_conflict(output, local_version=python.markers["python_full_version"])
         if (
             python.cross_platforms

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from dataclasses import replace
 from typing import Any
@@ -61,6 +62,7 @@ CASES = {
         {
             "requirements.txt": "fastapi[standard]==0.115\n",
             "main.py": FASTAPI + '@app.get("/health")\ndef health(): ...\n',
+            "Dockerfile": "HEALTHCHECK CMD curl http://localhost:8000/health",
         },
         ("exec uvicorn main:app --host HOST --port PORT ${LISTEN_FDS:+--fd 3}", 8000, "/health"),
     ),
@@ -102,7 +104,7 @@ CASES = {
                 'HTTPServer(("", args.port), H).serve_forever()\n'
             )
         },
-        ("exec python3 serve.py --port=PORT", 7001, ""),
+        ("exec python3 serve.py", None, ""),
     ),
     "a Procfile with a fixed port": (
         {
@@ -288,7 +290,7 @@ CASES = {
             "main.go": GO
             + 'addr := flag.String("addr", ":8090", "")\nhttp.ListenAndServe(*addr, nil)',
         },
-        ("exec PATH/bin/shop --addr=:PORT", 8090, ""),
+        ("exec PATH/bin/shop", 8090, ""),
     ),
     "Go with a flag whose default is computed": (
         {
@@ -301,7 +303,7 @@ CASES = {
                 'http.ListenAndServe(":"+*port, nil)'
             ),
         },
-        ("exec PATH/bin/shop --port=PORT", 8080, ""),
+        ("exec PATH/bin/shop", 8080, ""),
     ),
     "Go with a flag whose default is a setting": (
         {
@@ -310,7 +312,7 @@ CASES = {
             "main.go": GO
             + 'addr := flag.String("listen", settings.Listen, "")\nhttp.ListenAndServe(*addr, nil)',
         },
-        ("exec PATH/bin/shop --listen=:PORT", 8083, ""),
+        ("exec PATH/bin/shop", 8083, ""),
     ),
     "Go with a flag whose default is an address": (
         {
@@ -318,7 +320,7 @@ CASES = {
             "main.go": GO
             + 'on := flag.String("l", ":8085", "Address")\nhttp.ListenAndServe(*on, nil)',
         },
-        ("exec PATH/bin/shop --l=:PORT", 8085, ""),
+        ("exec PATH/bin/shop", 8085, ""),
     ),
     "Go with cobra": (
         {
@@ -326,7 +328,7 @@ CASES = {
             "main.go": GO
             + 'rootCmd.Flags().IntP("port", "p", 8081, "")\nhttp.ListenAndServe(addr, nil)',
         },
-        ("exec PATH/bin/shop --port=PORT", 8081, ""),
+        ("exec PATH/bin/shop", None, ""),
     ),
     "Node with a tool in Go": (
         {
@@ -416,7 +418,7 @@ CASES = {
             ),
             "compose.yml": "services:\n  web:\n    volumes:\n      - files:/datastore\n",
         },
-        ("exec python3 ./run.py -d SVC_DATA_PATH/datastore -p PORT", 5000, ""),
+        ("exec python3 ./run.py -d SVC_DATA_PATH/datastore", 5000, ""),
     ),
     "a bundle that is served by a server for files": (
         {
@@ -516,21 +518,21 @@ CASES = {
             "Makefile": "shopd: main.c\n\t$(CC) -o $@ $^\n",
             "main.c": C + "int port = argc > 1 ? atoi(argv[1]) : 8070;",
         },
-        ("exec PATH/bin/shop PORT", 8070, ""),
+        ("exec PATH/bin/shop", None, ""),
     ),
     "C with a letter for the port": (
         {
             "Makefile": "shopd: main.c\n",
             "main.c": C + 'int port = 8060;\nwhile ((c = getopt(argc, argv, "hp:")) != -1) {}',
         },
-        ("exec PATH/bin/shop -p PORT", 8060, ""),
+        ("exec PATH/bin/shop", 8060, ""),
     ),
     "Node with an argument": (
         {
             "package.json": '{"scripts": {"start": "node a.js"}}',
             "a.js": "const port = process.argv[2] || 3030;\nserver.listen(port);",
         },
-        ("exec node a.js PORT", 3030, ""),
+        ("exec node a.js", None, ""),
     ),
     "Node with an argument in its start script": (
         {
@@ -580,14 +582,14 @@ CASES = {
                 "HTTPServer(('', port), H).serve_forever()\n"
             )
         },
-        ("exec python3 s.py PORT", 8050, ""),
+        ("exec python3 s.py", None, ""),
     ),
 }
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_the_plan_starts_the_application_as_it_expects(name: str) -> None:
-    """Command, port and check."""
+    """Command, port and check before the trial run, which finds any option for the port."""
     files, expected = CASES[name]
     assert summary(files) == expected
 
@@ -718,7 +720,7 @@ def test_variables_that_differ_in_letter_case_are_two_keys() -> None:
         "variable_site": "b",
         "variable_port": "c",
     }
-    assert "skipped lines that are not variable assignments: 4" in str(written.findings)
+    assert "lines that are not variable assignments: 4" in str(written.findings)
 
 
 def test_variables_that_the_code_reads_can_be_set() -> None:
@@ -1054,7 +1056,7 @@ def test_static_files_of_django_are_collected_when_it_is_built() -> None:
     """Its pages fail without them. The settings are read then, too."""
     settings = 'SECRET_KEY = os.environ["SECRET_KEY"]\nSTATIC_ROOT = BASE_DIR / "staticfiles"\n'
     files = CASES["Django"][0] | {"site1/settings.py": settings}
-    collect = 'SECRET_KEY=build PYTHONPATH="$out/lib:$out/app" python3 manage.py collectstatic'
+    collect = 'SECRET_KEY=build PYTHONPATH="$out/app:${site_packages-}" python3 manage.py collect'
     assert collect in plan_of(files).files["plan.toml"]
     assert (
         collect
@@ -1089,7 +1091,7 @@ def test_a_command_of_a_dockerfile_gets_the_variables_beside_it() -> None:
     environment = loads(plan_of(files).files["plan.toml"], thing="")["environment"]["set"]
     assert environment == {
         "FLASK_APP": "shop.web",
-        "PYTHONPATH": "$prefix/lib:$prefix/app",
+        "PYTHONPATH": "$prefix/app",
         "PYTHONUNBUFFERED": "1",
     }
 
@@ -1202,3 +1204,32 @@ def test_a_program_that_writes_data_has_two_copies_only_if_both_were_seen_to_use
         loads(written.files["plan.toml"], thing="plan.toml")["service"].get("overlap", False)
         is shares
     )
+
+
+def build_manifest(tool: str, start: str = "") -> dict[str, str]:
+    manifest = {"scripts": {"build": "b", "start": start}, "devDependencies": {tool: "1"}}
+    return {"package.json": json.dumps(manifest)}
+
+
+DJANGO_BELOW = {
+    "requirements.txt": "django\ngunicorn\n",
+    "web/manage.py": 'setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")',
+    "web/shop/wsgi.py": "",
+}
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        (build_manifest("@sveltejs/adapter-node"), "exec node build/index.js"),
+        (build_manifest("nuxt"), "exec node .output/server/index.mjs"),
+        (build_manifest("@11ty/eleventy", "npx @11ty/eleventy --serve"), "_site"),
+        (build_manifest("sass") | {"app.py": FLASK, "Procfile": "web: sh a.sh"}, "conda:python"),
+        (DJANGO_BELOW, "exec gunicorn shop.wsgi"),
+        (DJANGO_BELOW, "$prefix/app/web:"),
+        ({"app.py": FLASK, "Pipfile": "", "Pipfile.lock": ""}, 'lock = "Pipfile.lock"'),
+        ({"index.php": ""}, "PHP_CLI_SERVER_WORKERS"),
+    ],
+)
+def test_a_common_layout_gets_a_plan(files: dict[str, str], expected: str) -> None:
+    assert expected in plan_of(files).files["plan.toml"]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from builder.detect.plan_text import report_omitted_processes
+from builder.detect.omissions import report_omitted_processes
 from builder.detect.reader import read_snapshot
 from steadlib.errors import FormatError
 

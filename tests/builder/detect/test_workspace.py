@@ -205,7 +205,7 @@ def test_a_member_of_a_uv_workspace_gets_the_versions_of_its_lock_file(tmp_path:
     plan = read_plan(written.files["plan.toml"], thing="")
     assert [(source.path, source.member) for source in plan.locks] == [("uv.lock", "backend")]
     assert (
-        "$prefix/lib:$prefix/app:$prefix/members/libs/common:$prefix/members/libs/common/src"
+        "$prefix/app:$prefix/members/libs/common:$prefix/members/libs/common/src"
         in written.files["plan.toml"]
     )
 

@@ -24,7 +24,8 @@ from hart.runtime.backing_services import BACKING_SERVICES
 
 COMMON_HEALTH_PATHS: Final = (
     "/health", "/healthz", "/api/health", "/ready", "/readyz", "/livez", "/up", "/ping", "/status",
-    "/_health", "/-/healthy", "/actuator/health", "/health/", "/ping/",
+    "/_health", "/-/healthy", "/actuator/health", "/health/", "/ping/", "/healthcheck",
+    "/api/healthz", "/api/ping",
 )  # fmt: skip
 NONEXISTENT_PATH: Final = "/stead-asks-for-no-such-page"
 KNOWN_PORTS: Final = {
@@ -127,6 +128,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     written: tuple[str, ...] = ()  # Paths relative to the package. Directories end with a slash.
     second: SecondInstance | None = None
     init_timed_out: bool = False
+    temporary_databases: tuple[str, ...] = ()
 
     @property
     def is_listening(self) -> bool:
@@ -137,12 +139,15 @@ def should_try_other_port_settings(observations: Facts) -> bool:
     """Return whether to look for another way to set the program's port.
 
     Call this only if the program did not listen on the configured port. It has then ignored that
-    setting if it listens at all, or if it was denied access, presumably to a privileged port.
+    setting if it listens at all, or if it was denied access, presumably to a privileged port. A
+    program that exits and mentions a port may require it as an argument.
     """
     if observations.is_listening:
         return True
     has_exited = observations.exit_code is not None
-    return has_exited and PERMISSION_ERROR.search(observations.output) is not None
+    output = observations.output
+    asks_for_port = re.search(r"(?i)\bport\b", output) and not CONNECTION_ERROR.search(output)
+    return has_exited and bool(asks_for_port or PERMISSION_ERROR.search(output))
 
 
 def choose_main_port(observations: Facts, preferred: Collection[int]) -> int | None:
@@ -159,6 +164,13 @@ def choose_main_port(observations: Facts, preferred: Collection[int]) -> int | N
 
 def is_error(status: int) -> bool:
     return 500 <= status < 600
+
+
+def guess_health_path(source_texts: Iterable[str]) -> str | None:
+    """Return a conventional path that the code mentions, for the trial run to verify."""
+    code = "".join(source_texts).replace("'", '"')
+    paths = (path for path in COMMON_HEALTH_PATHS if path != "/status")  # This is often a page.
+    return next((path for path in paths if f'{path}"' in code), None)
 
 
 def choose_health_path(statuses: Mapping[str, int], guessed: str | None) -> str | None:

@@ -38,7 +38,7 @@ CANDIDATE_VARIABLE: Final = re.compile(
 )
 PORT_VARIABLE: Final = re.compile(r"(?:.*_)?PORT(?:_NUMBER)?")
 ADDRESS_VARIABLE: Final = re.compile(r"(?:.*_)?(?:ADDR|ADDRESS|LISTEN|BIND)")
-CONVENTIONAL_OPTIONS: Final = ("--port={port}", "-p {port}")
+CONVENTIONAL_OPTIONS: Final = ("--port={port}", "-p {port}", "{port}")
 # Subcommands that typically start a server.
 SERVE_SUBCOMMANDS: Final = ("serve", "server", "web", "start", "run", "daemon", "http")
 # Captures "serve" in an indented line of a help text, such as "  serve   Start the server".

@@ -161,20 +161,6 @@ def test_a_service_of_which_there_is_no_plan_is_named() -> None:
     )
 
 
-def test_programs_that_only_the_image_has_are_named() -> None:
-    """The service would start without them, and fail at its first picture."""
-    code = 'execFile("ffmpeg", ["-i", file]);\nspawn(`pandoc ${file}`);\nexecFile("node", []);\n'
-    image = "FROM node:22 AS made\nRUN apt-get install git\n"
-    image += (
-        "FROM node:22\nRUN apt-get update && apt-get install -y \\\n  ffmpeg=7:5 \\\n"
-        "  pandoc curl\n"
-    )
-    found = "\n".join(
-        map(str, plan_of(FILES | {"index.js": EXPRESS + code, "Dockerfile": image}).findings)
-    )
-    assert "calls ffmpeg, pandoc, which the package does not include" in found
-
-
 def test_fields_of_pydantic_are_variables() -> None:
     """Those without a default are needed, but for what a bind sets."""
     settings = (

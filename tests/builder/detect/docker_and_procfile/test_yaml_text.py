@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from builder.detect.docker_and_procfile.yaml_text import parse_yaml
+from builder.detect.docker_and_procfile.compose_file import parse_compose
+from builder.detect.docker_and_procfile.yaml_text import load_documents
 
 COMPOSE = """\
 x-common: &common
@@ -38,7 +39,7 @@ services:
 
 
 def test_a_compose_file_with_anchors_is_read() -> None:
-    services = parse_yaml(COMPOSE)["services"]
+    services = load_documents(COMPOSE)[0]["services"]
     assert services["web"]["environment"] == {
         "TZ": "UTC",
         "GREETING": "hello # world",
@@ -67,4 +68,4 @@ def test_what_is_no_yaml_is_no_error() -> None:
         "a: &a *a",
         "\n".join(" " * n + "a:" for n in range(3000)),
     ):
-        parse_yaml(text)
+        assert not parse_compose("a", {"a": text}, {}).services

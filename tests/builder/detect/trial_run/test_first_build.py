@@ -14,6 +14,7 @@ from builder.detect.trial_run import first_build, start
 from builder.execution.sandbox.host import find_bubblewrap
 from builder.plan.marker import render_marker
 from hart.toml import loads
+from steadlib.errors import PlanError
 from tests.builder.workshop import Workshop
 
 pytestmark = pytest.mark.slow
@@ -203,3 +204,25 @@ exec sleep 600
 """
     workshop.build(workshop.plan(plan, server_dot_py=SERVER), environ=os.environ)
     assert [(result.problem, bool(result.base_problem)) for result in results] == [("", needs_perl)]
+
+
+def test_a_database_in_tmp_stops_every_build(workshop: Workshop, tmp_path: Path) -> None:
+    code = 'import sqlite3\nsqlite3.connect("/tmp/visits").execute("create table t (n)")\n'
+    plan = written(tmp_path / "shop", code + SERVER)
+    for _ in range(2):  # The second build uses the cached result.
+        with pytest.raises(PlanError) as caught:
+            workshop.build(plan.parent, environ=os.environ)
+        assert caught.value.data["paths"] == ["/tmp/visits"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "option"), [('"--port", default=7001', "--port="), ('"port"', "")]
+)
+def test_the_trial_finds_the_option_for_the_port(
+    workshop: Workshop, tmp_path: Path, arguments: str, option: str
+) -> None:
+    code = f"import argparse\np = argparse.ArgumentParser()\np.add_argument({arguments})\n"
+    server = SERVER.replace('number("SHOP_PORT")', "int(p.parse_args().port)")
+    plan = written(tmp_path / "shop", code + server)
+    workshop.build(plan.parent, environ=os.environ)
+    assert f"server.py {option}{{{{sh cfg.port}}}}" in (plan / "plan.toml").read_text()

@@ -15,6 +15,7 @@ from builder.detect.trial_run.core.conclusions import (
     filter_data_paths,
     find_concurrency_problem,
     find_missing_variable,
+    guess_health_path,
     should_try_other_port_settings,
 )
 
@@ -259,3 +260,9 @@ def test_two_copies_may_run_only_if_neither_harms_the_data(
         )
         == found
     )
+
+
+@pytest.mark.parametrize(("status", "path"), [(200, "/health"), (503, "/health"), (404, "/")])
+def test_the_trial_verifies_a_path_that_the_code_mentions(status: int, path: str) -> None:
+    statuses = {"/": 200, NONEXISTENT_PATH: 200, "/health": status}
+    assert choose_health_path(statuses, guess_health_path(["get('/health')"])) == path

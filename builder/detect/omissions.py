@@ -1,0 +1,100 @@
+"""Report what an application declares but its native plan lacks.
+
+This module performs no I/O.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Collection, Iterator
+
+from builder.detect.application import Application, Finding
+from builder.detect.configuration.start_script import DATA_DIR
+from builder.detect.configuration.variables import SYSTEM_VARIABLE
+from builder.detect.docker_and_procfile import compose_roles, declared, hints
+from builder.detect.file_names import find_misnamed_files
+from builder.detect.runtime_version import report_unknown_versions
+
+LISTED_ITEMS_MAX = 3  # The maximum number of names or line numbers in one message.
+
+
+def report_omitted_processes(
+    application: Application, included: Collection[str] = ()
+) -> Iterator[Finding]:
+    """Yield a finding for each declared process, except for those that are `included`."""
+    names = list(declared.read_processes(application))
+    file, advice = "Procfile", "to create a separate plan: stead plan init --process {}"
+    if not names:
+        names = [service.name for service in compose_roles.assign_roles(application).processes]
+        file, advice = hints.find_compose_file(application), "to run it, add [process.{}]"
+    main = declared.select_process(application)
+    for name in names:
+        if name not in {"release", main, *application.planned_processes, *included}:
+            message = f"process {name} is not part of this plan; {advice.format(name)}"
+            yield Finding(what=message, file=file, skipped=True)
+
+
+def report_container_settings(application: Application, plan_text: str) -> Iterator[Finding]:
+    """Yield findings for the containers' steps, variables and volumes that a plan omits."""
+    stage = declared.read_final_stage(application)
+    dockerfile = hints.find_dockerfile(application)
+    if stage.has_run_steps:
+        message = "the RUN steps: add any program that they install, as conda:NAME"
+        yield Finding(what=message, file=dockerfile, key="[package] deps", skipped=True)
+    roles = compose_roles.assign_roles(application)
+    services = list(filter(None, (roles.main, *roles.release, *roles.processes)))
+    assigned = set(re.findall(r"\b(\w+) ?=", plan_text))
+    external = declared.find_external_volumes(application)
+    for file, variables, volumes in (
+        (dockerfile, list(stage.environment), stage.volumes),
+        (
+            hints.find_compose_file(application),
+            [name for service in services for name in (*service.environment, *service.env_files)],
+            [
+                mount.target
+                for service in services
+                for mount in service.volumes
+                if mount.source != "."
+            ],
+        ),
+    ):
+        if names := sorted(
+            name for name in set(variables) - assigned if not SYSTEM_VARIABLE.fullmatch(name)
+        ):
+            message = f"the container's variables {', '.join(names)}: set those that you need"
+            yield Finding(what=message, file=file, key="default.toml: env", skipped=True)
+        for volume in dict.fromkeys(map(posixpath.normpath, volumes)):
+            if volume in external and f"{DATA_DIR}/{posixpath.basename(volume)}" not in plan_text:
+                message = (
+                    f"the volume {volume}: its data is kept only if the program "
+                    f"stores it in {DATA_DIR}"
+                )
+                yield Finding(what=message, file=file, key="[service] run", skipped=True)
+
+
+def report_skipped_files(application: Application) -> Iterator[Finding]:
+    """Yield findings for the files and lines that detection skipped."""
+    yield from hints.list_unread(application)
+    yield from report_unknown_versions(application)
+    for name, correct_name in find_misnamed_files(application.files).items():
+        yield Finding(
+            what=f"{name} is ignored because it must be named {correct_name}", skipped=True
+        )
+    file, example = hints.read_env_example(application)
+    if skipped_lines := example.invalid_lines:  # These are line numbers.
+        lines = ", ".join(map(str, skipped_lines[:LISTED_ITEMS_MAX]))
+        if len(skipped_lines) > LISTED_ITEMS_MAX:
+            lines += ", …"
+        yield Finding(
+            what=f"lines that are not variable assignments: {lines}", file=file, skipped=True
+        )
+    for cause in dict.fromkeys(application.skip_reasons.values()):
+        names = [name for name, reason in application.skip_reasons.items() if reason == cause]
+        listing = ", ".join(names[:LISTED_ITEMS_MAX])
+        if len(names) > LISTED_ITEMS_MAX:
+            listing += f" and {len(names) - LISTED_ITEMS_MAX} more"
+        yield Finding(
+            what=f"source files not scanned for ports and data paths ({cause}): {listing}",
+            skipped=True,
+        )
