@@ -46,6 +46,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # A shell starts background jobs with SIGINT ignored, which tested programs would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     config.stash[ISOLATION] = possible()
+    os.environ["STEAD_IMAGE_BUILDER"] = "none"  # Tests that need a builder select their own.
     if config.getoption("suite") == "fast" and in_memory():
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY))
 

@@ -11,11 +11,15 @@ from typing import Any
 
 import click
 
+from builder.cli.plan_image import apply_to_existing_plan
 from builder.cli.plan_update import update_plan
 from builder.detect.folder_plan import generate_locked_plan
+from builder.detect.image.generate import generate_image_plan, resolve_image_option
+from builder.detect.monorepo.former_plan import FormerPlan
 from builder.detect.monorepo.plan_location import get_plan_directory
 from builder.detect.plan_text import GeneratedPlan
-from builder.plan.folder import PlanPlace, read_text
+from builder.plan.folder import PlanPlace, locate, read_text
+from builder.plan.model import Plan
 from builder.plan.render import build_example_context, read_mock, render
 from builder.plan.template import starter
 from builder.source.scheme import FetchContext
@@ -24,6 +28,7 @@ from builder.steps.pin import create_lock
 from hart.config.layers import merge
 from hart.ident import NAME, ORIGIN
 from hart.root import Root
+from hart.target import host_target
 from hart.toml import loads
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, standard_output, warn
@@ -50,6 +55,13 @@ from steadlib.limits import PLAN_MAX, TEMPLATE_MAX
 @click.option(
     "--sh", "shell", is_flag=True, help="Create the example as a plan.sh instead of a plan.toml."
 )
+@click.option(
+    "--image",
+    default="",
+    metavar="IMAGE",
+    help="Package this registry reference, Dockerfile or image archive.",
+)
+@click.option("--native", is_flag=True, help="Build the source code without its Dockerfile.")
 @click.option(
     "--kind",
     metavar="KIND",
@@ -81,6 +93,8 @@ def plan_init(
     origin: str | None,
     minimal: bool,
     shell: bool,
+    image: str,
+    native: bool,
     kind: str | None,
     process: str | None,
     host_runtime: bool,
@@ -90,8 +104,10 @@ def plan_init(
 ) -> None:
     """Create a plan in ./habitat for the application in the current directory.
 
-    The first `stead pkg build` starts the application once in a sandbox without network access, and
-    corrects any settings that the plan had to guess.
+    The plan builds the application's Dockerfile if Docker, Podman or Buildah works on this machine.
+    --native, --kind, --process, --host-runtime and --no-run choose a native build instead. The
+    first native build starts the application once in a sandbox without network access, and corrects
+    any settings that the plan had to guess. --image also changes the image of an existing plan.
 
     If you pass NAME, a plan for a small example service is created in a new directory of that name.
     In an empty directory, the example is created in ./habitat. The plan builds without changes.
@@ -103,8 +119,23 @@ def plan_init(
     if origin is not None and not ORIGIN.fullmatch(origin):
         raise UsageError(f"origin {origin!r}", "is not valid (must match [a-z0-9][a-z0-9_-]*)")
     directory = Path(name) if name else Path("habitat", process or "")
+    native = bool(native or kind or process or host_runtime or no_run)
+    if image and (native or name or shell or update):
+        raise UsageError(
+            "--image", "cannot be combined with NAME, --sh, --update or a native build's options"
+        )
+    if image and (changed := change_existing_plan(image)):
+        if as_json:
+            show_json(
+                {"plan": str(changed.parent), "written": [str(changed)], "kept": [], "findings": []}
+            )
+        return
     detect = partial(
-        generate_application_plan, allow_trial_run=not no_run, own_runtime=not host_runtime
+        generate_application_plan,
+        image=image,
+        native=native,
+        allow_trial_run=not no_run,
+        own_runtime=not host_runtime,
     )
     if update:
         if name or shell or minimal:
@@ -175,20 +206,50 @@ def check_no_plan_exists(directory: Path) -> None:
         )
 
 
+def create_fetch_context() -> FetchContext:
+    cache = Root.choose(None, os.environ).sources
+    return FetchContext(plan_dir=Path.cwd(), cache=cache, environ=dict(os.environ), report=say)
+
+
+def change_existing_plan(image: str) -> Path | None:
+    """Apply --image or --native to the current directory's plan. Return its path, if it exists."""
+    try:
+        place = locate(Path(), host_target())
+    except NotFoundError:
+        return None
+    apply_to_existing_plan(place, image, create_fetch_context())
+    return Path(os.path.relpath(place.file))
+
+
 def generate_application_plan(
-    origin: str | None, kind: str | None, process: str | None, **choices: Any
+    origin: str | None,
+    kind: str | None,
+    process: str | None,
+    *,
+    image: str = "",
+    native: bool = False,
+    former: Plan | None = None,
+    **choices: Any,
 ) -> GeneratedPlan | None:
     """Generate a plan for the application in the current directory, if there is one."""
     cwd = Path.cwd()
-    cache = Root.choose(None, os.environ).sources
-    fetch_context = FetchContext(
-        plan_dir=cwd, cache=cache, environ=dict(os.environ), allow_private=False, report=say
-    )
+    fetch_context = create_fetch_context()
+    if former and former.image:
+        if native:
+            raise UsageError("--update", "cannot turn the plan of an image into a native plan")
+        return generate_image_plan(
+            cwd, fetch_context, origin=origin, image=former.image, former=former
+        )
+    if not native and former is None:
+        chosen = resolve_image_option(image, cwd, fetch_context) if image else None
+        if plan := generate_image_plan(cwd, fetch_context, origin=origin, image=chosen):
+            return plan
     plan_options = {
         "origin": origin,
         "kind": kind,
         "process": process,
         "excluded_dirs": [cwd / "results"],
+        "existing_plan": FormerPlan.from_plan(former) if former else None,
         **choices,
     }
     tools = None if choices["own_runtime"] else ()

@@ -9,7 +9,6 @@ from pathlib import Path
 
 from builder.detect.monorepo.former_plan import (
     GENERATED_HOOK_HEADER,
-    FormerPlan,
     merge_former_values,
 )
 from builder.detect.monorepo.plan_location import find_plan, get_plan_directory
@@ -103,12 +102,7 @@ def regenerate_plan(
     # A generated plan starts with a marker comment that names the kind of application.
     marker = MARKER.match(text)
     previous_kind = marker["kind"] if marker else None
-    detected = detect(
-        origin or plan.origin,
-        kind or previous_kind,
-        process,
-        existing_plan=FormerPlan.from_plan(plan),
-    )
+    detected = detect(origin or plan.origin, kind or previous_kind, process, former=plan)
     if detected is None:
         raise PlanError(
             os.path.relpath(plan_file),

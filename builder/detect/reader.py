@@ -17,6 +17,7 @@ from typing import Final
 
 from builder.detect.application import TEST_PATH, Application
 from builder.detect.file_names import SOURCE_SUFFIXES, allows_latin1, is_essential, is_hint
+from builder.plan.source import FolderSource
 from builder.source.folder import WHOLE_DIRECTORY, select_files
 from steadlib.errors import FormatError, SteadError
 from steadlib.files import read_text
@@ -49,11 +50,13 @@ SKIPPED_DIRECTORIES: Final = frozenset(
 )
 
 
-def read_snapshot(app_dir: Path, *, without: Collection[Path] = ()) -> Application:
+def read_snapshot(
+    app_dir: Path, *, without: Collection[Path] = (), source: FolderSource = WHOLE_DIRECTORY
+) -> Application:
     """Read a directory into an Application."""
     names = [
         path.relative_to(app_dir).as_posix()
-        for path in select_files(WHOLE_DIRECTORY, app_dir, without=without).files
+        for path in select_files(source, app_dir, without=without).files
     ]
     # habitat/plan.toml belongs to the web process, and habitat/NAME/plan.toml to the process NAME.
     plan_names = {name.split("/")[1] for name in names if PLAN_FILE.fullmatch(name)}

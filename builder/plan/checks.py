@@ -102,6 +102,7 @@ def check_plan_directory(plan: Plan, plan_files: Folder, *, strict: bool) -> lis
     if config is not None:
         findings += check_literal_defaults(config)
         findings += check_exports(plan, config)
+        findings += check_image_ports(plan, config)
         findings += check_probed_ports(plan, config, plan_files)
     if strict:
         findings += check_environment(plan)
@@ -141,6 +142,8 @@ def check_tests(text: str, *, strict: bool, file: str = PACKAGED_CHECKS) -> list
 
 def check_sources(plan: Plan) -> list[PlanFinding]:
     """Return a warning for each source that lacks a required checksum."""
+    if plan.image and plan.image.reference and "@" not in plan.image.reference:
+        return [make_warning("plan.toml", "the image has no digest; to add it: stead plan pin")]
     return [
         make_warning(
             "plan.toml",
@@ -200,6 +203,14 @@ def check_exports(plan: Plan, config: Mapping[str, object]) -> list[PlanFinding]
                 )
             )
     return findings
+
+
+def check_image_ports(plan: Plan, config: Mapping[str, object]) -> list[PlanFinding]:
+    return [
+        make_error("default.toml", f"{key} is in [image] ports, so it must be a port of the host")
+        for key in (plan.image and plan.image.ports) or ()
+        if not is_port(get_dotted_key(config, key))
+    ]
 
 
 def check_literal_defaults(config: Mapping[str, object]) -> list[PlanFinding]:

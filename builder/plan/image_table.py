@@ -14,7 +14,10 @@ from builder.plan.conda_dependency import CondaDependency
 from builder.plan.model import Image, Plan, Problem, Service, StepTexts
 from builder.plan.source import RELATIVE, FolderSource
 from builder.plan.table_reader import TableReader, brief
+from hart.config.toml_lines import find_key_lines
 from hart.image.settings import is_storable_path
+from hart.toml import dumps
+from steadlib.errors import PlanError
 
 REFERENCE: Final = re.compile(
     r"(?P<name>(?:[a-zA-Z0-9][a-zA-Z0-9.-]*(?::[0-9]+)?/)?[a-z0-9][a-z0-9._/-]*)"
@@ -49,6 +52,8 @@ def read_image(table: TableReader) -> Image:
         reference=table.take_text("reference", pattern=REFERENCE, what="an image reference") or "",
         archive=table.take_text("archive", pattern=RELATIVE, what=INSIDE) or "",
         ports=ports if has_ports else None,
+        share_volumes=table.take("share_volumes", bool, default=False),
+        directory=table.take_text("directory") or "",
         user=table.take_text("user") or "",
         **{key: _take_paths(table, key) for key in PATH_KEYS},
     )
@@ -103,3 +108,16 @@ def add_image(plan: Plan, image: Image) -> Plan:
         conda_deps=(*plan.conda_deps, *(tool for tool in RUNTIME if tool.name not in named)),
         folders=(context,) if image.dockerfile else (),
     )
+
+
+def replace_source(text: str, image: Image, *, thing: str) -> str:
+    """Return the text of a plan with the source of another image, preserving all comments."""
+    entry = dumps({key: image.source for key in SOURCE_KEYS if getattr(image, key)}).strip()
+    numbers = find_key_lines(text)
+    lines = text.split("\n")
+    for key in SOURCE_KEYS:
+        index = numbers.get(("image", key), 0) - 1
+        if match := re.match(rf"""\s*{key}\s*=\s*("[^"]+"|'[^']+')""", lines[index]):
+            lines[index] = entry + lines[index][match.end() :]
+            return "\n".join(lines)
+    raise PlanError(thing, "has an [image] table that Stead cannot edit", next=f"set {entry}")

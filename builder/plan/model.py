@@ -132,7 +132,9 @@ class Image:
     volumes: tuple[str, ...] = ()
     data_files: tuple[str, ...] = ()
     disposable: tuple[str, ...] = ()
+    share_volumes: bool = False
     user: str = ""
+    directory: str = ""
 
     @property
     def source(self) -> str:

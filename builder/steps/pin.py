@@ -21,11 +21,13 @@ from builder.detect.application import Detected
 from builder.detect.kinds import detect
 from builder.detect.monorepo.plan_location import find_plan
 from builder.detect.monorepo.workspace_search import read_application
+from builder.image.registry import pin_reference
 from builder.plan.accepted_version import INCLUDED_ORIGIN
 from builder.plan.conda_dependency import CONDA_PREFIX, CondaDependency
 from builder.plan.folder import read_text
+from builder.plan.image_table import replace_source
 from builder.plan.lock_kinds import KINDS, kind_of
-from builder.plan.model import Plan
+from builder.plan.model import Image, Plan
 from builder.plan.pinned_text import use_lock
 from builder.plan.plan_toml import read_plan
 from builder.plan.runtime_series import RUNTIME_PACKAGES
@@ -111,6 +113,10 @@ def pin(
     bom, text = read_for_editing(location.file)
     plan = read_plan(text, thing=str(location.file))
     new_text, hashes = add_missing_hashes(text, plan, fetch_context, thing=str(location.file))
+    if plan.image and (tag := plan.image.reference) and "@" not in tag:
+        reference = pin_reference(tag, fetch_context)
+        new_text = replace_source(new_text, Image(reference=reference), thing=str(location.file))
+        hashes = {tag: reference.rpartition(":")[2]}
     conda_lock = upgrade(conda_path, plan)
     lock, new_text = add_lock(new_text, plan, location.application, fetch_context)
     if new_text != text:
@@ -145,7 +151,7 @@ def add_lock(
     )
     if old_lock is None and plan.locks:
         return None, text  # All lock files are up to date.
-    if not old_lock and not plan.folders:
+    if plan.image or not (old_lock or plan.folders):
         return None, text  # The plan does not package an application directory.
     tools = select_tools(
         fetch_context,

@@ -45,7 +45,7 @@ from stead.project.steps import (
     states,
     web,
 )
-from stead.project.steps.build import Builder
+from stead.project.steps.build import Builder, PlanChoice
 from stead.project.steps.postgresql_releases import warn_about_mismatch
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
@@ -75,6 +75,7 @@ class Request:
 
     command_name: str = "up"  # The name of the command, for messages.
     should_build: bool = True
+    plan_choice: PlanChoice | None = None
     should_refresh: bool = False  # Whether to rebuild outdated runtimes and databases.
     assume_yes: bool = False
     force: bool = False
@@ -172,6 +173,7 @@ def build_and_lock(
             checkout,
             needs_builder=request.should_build,
             before_new_hosts=lambda: check_can_add_hosts(hosts, request),
+            plan_choice=request.plan_choice,
             may_skip_build=request.restore_options is not None,
         )
         if not (checkout.path / PROJECT_FILE).exists() and request.restore_options is None:

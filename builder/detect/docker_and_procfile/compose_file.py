@@ -81,6 +81,7 @@ class Service:
     entrypoint: tuple[str, ...] | None = None
     command: tuple[str, ...] | None = None
     healthcheck: tuple[str, ...] | None = None
+    health_options: dict[str, str] = field(default_factory=dict)  # Such as `interval`.
     user: str = ""
     working_dir: str = ""
     profiles: list[str] = field(default_factory=list)
@@ -199,6 +200,8 @@ class _Parser:
                 service.build = self.read_build(value, path, service.build)
             case "healthcheck":
                 service.healthcheck = self.read_healthcheck(value, service.healthcheck)
+                for name in value.keys() - {"test"}:
+                    service.health_options[name] = self.read_fields(value)(name)
             case "depends_on" if isinstance(value, dict):
                 for name, entry in value.items():
                     service.depends_on[name] = self.read_fields(entry or {})("condition")

@@ -49,7 +49,7 @@ def build_settings(
         entrypoint=() if config.entrypoint == ("",) else config.entrypoint or (),
         command=config.cmd or (),
         environment={"PATH": DEFAULT_PATH, "HOME": home, **variables, **plan.environment},
-        directory="/" + (config.working_dir or "").strip("/"),
+        directory="/" + (image.directory or config.working_dir or "").strip("/"),
         uid=uid,
         gid=gid,
         groups=groups,

@@ -137,8 +137,12 @@ class OpenWorkplace(Operation[str], tag="workplace"):
 
 
 class InitPlan(Operation[None], tag="init_plan"):
+    """Generate a plan, or apply --image or --native to the existing one."""
+
     home: str
     source: str
+    image: str = ""
+    native: bool = False
 
 
 class BuildPackage(Operation[str], tag="build_package"):

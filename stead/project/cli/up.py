@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 import click
 
 from hart.ident import Ident
@@ -9,6 +11,7 @@ from stead.project.cli.options import env_option, hosts_option, yes_option
 from stead.project.configuration import project_directory
 from stead.project.configuration.project_file import Login
 from stead.project.database import upgrade
+from stead.project.steps.build import PlanChoice
 from stead.project.up import Request, Result
 from stead.project.up import up as bring_up
 from steadlib.cli import declare
@@ -53,6 +56,13 @@ from steadlib.errors import UsageError
         "the first host]."
     ),
 )
+@click.option(
+    "--image",
+    default="",
+    metavar="IMAGE",
+    help="Deploy this registry reference, Dockerfile or image archive, and save it in the plan.",
+)
+@click.option("--native", is_flag=True, help="Generate a plan that does not use the Dockerfile.")
 @env_option
 @click.option(
     "--refresh",
@@ -74,6 +84,8 @@ from steadlib.errors import UsageError
 def up(
     environment: str,
     *,
+    image: str,
+    native: bool,
     refresh: bool,
     force: bool,
     leave_data: bool,
@@ -94,15 +106,24 @@ def up(
     Examples:
       stead up --host deploy@web1.example.org --domain shop.example.org
       stead up
+      stead up --image ghcr.io/example/wiki:2.1
       stead up --env staging --host deploy@test.example.org
     """
+    if image and native:
+        raise UsageError("--image", "cannot be combined with --native")
     checkout = project_directory.find_project(
         environment,
         {key: value for key, value in values.items() if value},
         local_command="stead svc start",
     )
+    if image.startswith(("/", "./", "../")):  # The builder works in the project's directory.
+        image = f"./{os.path.relpath(image, checkout.path)}"
     request = Request(
-        should_refresh=refresh, assume_yes=yes, force=force, may_abandon_data=leave_data
+        plan_choice=PlanChoice(image, native),
+        should_refresh=refresh,
+        assume_yes=yes,
+        force=force,
+        may_abandon_data=leave_data,
     )
     show_result(bring_up(checkout, request, upgrade.apply_settings), as_json=as_json)
 

@@ -15,8 +15,9 @@ import tarfile
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Final, NamedTuple
 
+from builder.plan.plan_toml import read_plan
 from hart.archive.entry_reader import read_tar_stream
 from hart.archive.members import MemberKind
 from hart.archive.tree_writer import move_tree, open_staging_dir, write_entries
@@ -43,11 +44,11 @@ from steadlib.cli.console import say
 from steadlib.errors import FormatError
 from steadlib.files import read_text, walk, write_atomic
 from steadlib.git import require_complete_checkout
-from steadlib.limits import LOCK_FILE_MAX
+from steadlib.limits import LOCK_FILE_MAX, PLAN_MAX
 
 PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.sh")
 # The paths that `plan init` and the first build create.
-GENERATED_PATHS: Final = ("habitat", "pylock.toml", "conda.lock")
+GENERATED_PATHS: Final = ("habitat", "plan.toml", "pylock.toml", "conda.lock")
 # Paths that are never sent to a remote builder, such as `.git/config` or `web/.env.local`.
 EXCLUDED_PATH: Final = re.compile(
     r"(?:^|/)(?:\.git|\.venv|node_modules|__pycache__|\.env(?:\.local|\.production)?)(?:/|$)"
@@ -68,6 +69,13 @@ def find_conda_lock(project_dir: Path) -> Path | None:
     return next(filter(Path.exists, locks), None)
 
 
+class PlanChoice(NamedTuple):
+    """The options --image and --native."""
+
+    image: str = ""
+    native: bool = False
+
+
 class Builder:
     """The machine that builds a project's packages.
 
@@ -75,8 +83,13 @@ class Builder:
     """
 
     def __init__(
-        self, hosts: Hosts, ssh: Ssh | None, glibc_by_host: Mapping[Login, str] | None = None
+        self,
+        hosts: Hosts,
+        ssh: Ssh | None,
+        glibc_by_host: Mapping[Login, str] | None = None,
+        choice: PlanChoice | None = None,
     ) -> None:
+        self._choice = choice or PlanChoice()
         self._glibc_by_host = glibc_by_host
         self._is_locked = False
         self._project = hosts.project
@@ -119,13 +132,19 @@ class Builder:
         say(f"building on {self.agent.label}")
         original_files = read_plan_files(self._project_dir)
         if self._is_remote:
+            names = list_source_files(self._project_dir)
+            names += list_image_files(self._project_dir, self._choice.image)
             self.agent.call(
                 Unpack(self._source_dir),
-                source=stream_archive(self._project_dir, list_source_files(self._project_dir)),
+                source=stream_archive(self._project_dir, dict.fromkeys(names)),
             )
         try:
-            if not any((self._project_dir / name).exists() for name in PLAN_PATHS):
-                self.agent.call(InitPlan(self._build_dir, self._source_dir), told=show_indented)
+            has_plan = any((self._project_dir / name).exists() for name in PLAN_PATHS)
+            if any(self._choice) or not has_plan:
+                request = InitPlan(self._build_dir, self._source_dir, *self._choice)
+                self.agent.call(request, told=show_indented)
+                self._choice = PlanChoice()  # A tag must not move during one deployment.
+            if not has_plan:
                 say(
                     "created habitat/, which defines how the application is built and started; "
                     "commit this directory"
@@ -237,6 +256,22 @@ def list_source_files(directory: Path) -> list[str]:
         for name in names
         if not EXCLUDED_PATH.search(name) and os.path.lexists(directory / name)
     ]
+
+
+def list_image_files(directory: Path, image_option: str) -> Iterator[str]:
+    """Yield the files that an image is built from, even if Git ignores them."""
+    names = [image_option] if (directory / image_option).is_file() else []
+    plan = next(filter(Path.exists, (directory / name for name in PLAN_PATHS)), None)
+    if (
+        plan
+        and plan.suffix == ".toml"
+        and (image := read_plan(read_text(plan, limit=PLAN_MAX), thing=str(plan)).image)
+    ):
+        names += [image.archive, *image.include]
+    for top in (directory / name for name in names if name not in ("", ".git")):
+        for path in filter(Path.is_file, (top, *top.rglob("*"))):
+            if not (name := os.path.relpath(path, directory)).startswith("../"):
+                yield name
 
 
 def stream_archive(directory: Path, names: Iterable[str]) -> Iterator[bytes]:

@@ -15,7 +15,7 @@ from stead.project.hosts import Hosts
 from stead.project.preflight import Survey, check_host_requirements
 from stead.project.ssh_transport.ssh import Ssh
 from stead.project.steps import install, removal
-from stead.project.steps.build import Builder, choose_builder
+from stead.project.steps.build import Builder, PlanChoice, choose_builder
 from steadlib.errors import ConflictError, UnavailableError
 
 
@@ -26,6 +26,7 @@ def connect(
     needs_builder: bool,
     before_new_hosts: Callable[[], None],
     may_skip_build: bool = False,
+    plan_choice: PlanChoice | None = None,
 ) -> tuple[Builder | None, set[int]]:
     """Start an agent on every host, and return the builder and the ports in use.
 
@@ -48,7 +49,7 @@ def connect(
     builds_locally = needs_builder and builder_ssh is None and not may_skip_build
     if builds_locally and archives and has_newer_glibc(glibc_by_host):
         # The hosts may refuse the package, so find that out before anything is installed there.
-        builder = Builder(hosts, None, glibc_by_host)
+        builder = Builder(hosts, None, glibc_by_host, plan_choice)
         builder.build_application()
     existing_connections = [ssh for ssh in connections if surveys[ssh].stead_release]
     new_connections = [ssh for ssh in connections if ssh not in existing_connections]
@@ -65,7 +66,7 @@ def connect(
     # Restore the order of stead.toml, in which the first host is the default data host.
     hosts.configured.sort(key=lambda host: connections.index(host.ssh))
     if needs_builder and builder is None:
-        builder = Builder(hosts, builder_ssh, glibc_by_host)
+        builder = Builder(hosts, builder_ssh, glibc_by_host, plan_choice)
     return builder, ports
 
 

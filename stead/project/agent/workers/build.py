@@ -9,6 +9,7 @@ from pathlib import Path
 from builder.build import build
 from builder.cli.package import default_options
 from builder.cli.plan import (
+    change_existing_plan,
     check_no_plan_exists,
     example_files,
     generate_application_plan,
@@ -30,8 +31,18 @@ from stead.project.agent_protocol.replies import PackageUpdate
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 
 
-def init_plan(_: InitPlan) -> None:
-    detected = generate_application_plan(None, None, None, allow_trial_run=True, own_runtime=True)
+def init_plan(request: InitPlan) -> None:
+    if (request.image or request.native) and change_existing_plan(request.image):
+        return
+    detected = generate_application_plan(
+        None,
+        None,
+        None,
+        image=request.image,
+        native=request.native,
+        allow_trial_run=True,
+        own_runtime=True,
+    )
     if detected and detected.relative_root:
         plan_dir = get_plan_directory(Path(), detected.relative_root, None)
     else:

@@ -1,0 +1,240 @@
+"""Find the Compose services that run an application's image. This module performs no I/O."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from builder.detect.application import Application
+from builder.detect.configuration.backing_services import CLIENTS, UNPACKAGED_SERVICES
+from builder.detect.docker_and_procfile import declared
+from builder.detect.docker_and_procfile.compose_file import (
+    COMPOSE_FILES,
+    ComposeFile,
+    Mount,
+    Service,
+    parse_compose,
+)
+from builder.detect.file_names import SOURCE_SUFFIXES
+from builder.detect.image.dockerfiles import (
+    PACKAGING_WORDS,
+    PRODUCTION_WORDS,
+    is_for_production,
+    split_words,
+)
+from builder.image.core.configuration import ENGINE_SOCKETS
+from builder.plan.model import Image
+from builder.plan.private_names import DATABASE_FILE_NAME, TOOL_GENERATED
+from hart.image.settings import is_storable_path, is_within
+from steadlib.errors import PlanError
+
+COMPOSE_FILE: Final = re.compile(
+    r"(?:.*/)?(?:docker-)?compose(?:[._-][\w.-]+)?\.ya?ml(?:\.(?:example|sample|dist))?"
+)
+MAIN_NAMES: Final = ("web", "app", "server", "api")
+HOST_PATHS: Final = (
+    "/dev", "/etc/localtime", "/etc/ssl", "/etc/timezone", "/proc", "/run", "/sys",
+    "/usr/share/zoneinfo", "/var/run",
+)  # fmt: skip
+BUILD_OUTPUT: Final = TOOL_GENERATED | {".next", ".nuxt", "bundle", "site-packages", "vendor"}
+FILE_NAME: Final = re.compile(r".*\.(?:cfg|conf|crt|env|ini|js|json|key|pem|php|py|toml|xml|ya?ml)")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Composition:
+    """A Compose file's view of the application. Without a file, it declares nothing.
+
+    `siblings` are the other services with the same image, and `foreign` those with another one.
+    """
+
+    path: str = ""
+    file: ComposeFile = field(default_factory=lambda: ComposeFile({}, ()))
+    main: Service = field(default_factory=lambda: Service(name=""))
+    siblings: tuple[Service, ...] = ()
+    foreign: tuple[Service, ...] = ()
+    is_development: bool = False
+
+
+def read_compose_files(application: Application) -> dict[str, ComposeFile]:
+    """Parse the Compose files that may describe a deployment, starting with the most likely."""
+    usual_words = PACKAGING_WORDS | {"compose", "example", "examples"}
+    paths = [
+        path
+        for path in filter(COMPOSE_FILE.fullmatch, application.files)
+        if is_for_production(path) and split_words(posixpath.dirname(path)) <= usual_words
+    ]
+    paths.sort(
+        key=lambda path: (
+            path.count("/"),
+            PRODUCTION_WORDS.isdisjoint(split_words(path)),
+            posixpath.basename(path) not in COMPOSE_FILES,
+            len(path),
+        )
+    )
+    example_file, example = declared.read_env_example(application)
+    # Authors expect their users to copy the example.
+    texts = {".env": application.texts.get(example_file, ""), **application.texts}
+    return {path: parse_compose(path, texts, example.values) for path in paths}
+
+
+def get_dockerfile(service: Service) -> str:
+    build = service.build
+    return posixpath.normpath(posixpath.join(build.context, build.dockerfile)) if build else ""
+
+
+def get_image_name(reference: str) -> str:
+    """Return a reference without its registry, namespace, tag and digest."""
+    return re.split("[:@]", reference.rpartition("/")[2])[0]
+
+
+def is_backing_service(service: Service) -> bool:
+    patterns = (*(client.images for client in CLIENTS.values()), *UNPACKAGED_SERVICES.values())
+    return any(re.fullmatch(pattern, get_image_name(service.image)) for pattern in patterns)
+
+
+def is_started(service: Service) -> bool:
+    return not service.profiles and service.replicas > 0
+
+
+def list_awaited(file: ComposeFile) -> set[str]:
+    """Return the services that must finish before another one starts."""
+    return {
+        name
+        for service in filter(is_started, file.services.values())
+        for name, condition in service.depends_on.items()
+        if condition == "service_completed_successfully"
+    }
+
+
+def find_composition(
+    application: Application, files: Mapping[str, ComposeFile], image: Image, ports: Collection[int]
+) -> Composition:
+    """Return the first file that runs the image, preferring those that mount no source code."""
+    compositions = []
+    for path, file in files.items():
+        own = _list_own_services(application, list(file.services.values()), image, ports)
+        if not own:
+            continue
+        awaited = list_awaited(file)
+        main = min(
+            own,
+            key=lambda service: (
+                service.name in awaited,
+                not is_started(service),
+                not is_for_production(service.name),
+                not (service.ports or service.expose),
+                service.name not in MAIN_NAMES,
+                bool(service.command),
+            ),
+        )
+        siblings = [
+            service
+            for service in own
+            if service is not main
+            and (service.command or service.entrypoint)
+            and (not service.build or not main.build or service.build == main.build)
+            and service.user == main.user
+            and is_for_production(service.name)
+        ]
+        others = (service for service in file.services.values() if service not in (main, *siblings))
+        build_name = f"{main.build.dockerfile} {main.build.target}" if main.build else ""
+        compositions.append(
+            Composition(
+                path=path,
+                file=file,
+                main=main,
+                siblings=tuple(siblings),
+                foreign=tuple(filter(is_started, others)),
+                is_development=not is_for_production(build_name)
+                or any(_is_source(application, path, mount) for mount in main.volumes),
+            )
+        )
+    return min(compositions, key=lambda entry: entry.is_development, default=Composition())
+
+
+def _list_own_services(
+    application: Application, services: list[Service], image: Image, ports: Collection[int]
+) -> list[Service]:
+    def simplify(name: str) -> str:
+        return re.sub(r"[^a-z0-9]", "", name.lower())
+
+    name = simplify(get_image_name(image.reference) or application.name)
+    named = [service for service in services if simplify(get_image_name(service.image)) == name]
+    if not image.dockerfile:
+        return named
+    # An official image, such as nginx, has no namespace.
+    published = [
+        service
+        for service in services
+        if "/" in service.image and not service.build and not is_backing_service(service)
+    ]
+    title = simplify(application.texts.get("README.md", "")[:500])
+    matches = (
+        [service for service in services if get_dockerfile(service) == image.dockerfile]
+        or [service for service in named if service.image]
+        or [
+            service
+            for service in published
+            if simplify(service.name) in (name, *MAIN_NAMES)
+            or simplify(get_image_name(service.image)) in title
+            or (len(services) == 1 and any(port.target in ports for port in service.ports))
+        ][:1]
+        or [service for service in services if not is_for_production(get_dockerfile(service))][:1]
+    )
+    images = {service.image for service in matches} - {""}
+    return [service for service in services if service in matches or service.image in images]
+
+
+def require_unprivileged(composition: Composition) -> None:
+    for service in (composition.main, *filter(is_started, composition.siblings)):
+        paths = (path for mount in service.volumes for path in (mount.source, mount.target))
+        socket = next((path for path in paths if path.endswith(ENGINE_SOCKETS)), "")
+        if service.privileged or socket:
+            raise PlanError(
+                f"service {service.name} in {composition.path}",
+                f"asks for {socket or 'privileged mode'}, which would give it control of the host",
+                next="if the application works without it, remove that line and try again",
+                privileged=True,
+            )
+
+
+def list_mounted_files(application: Application, compose_path: str, mount: Mount) -> list[str]:
+    """Return the application's files that a mount puts into the container."""
+    if mount.kind != "bind":
+        return []
+    source = re.sub(r"^\$\{?PWD\}?", ".", mount.source)
+    source = posixpath.normpath(posixpath.join(posixpath.dirname(compose_path), source))
+    return [
+        path
+        for path in application.files
+        if (source == "." or is_within(path, source)) and not path.endswith(("keep", ".gitignore"))
+    ]
+
+
+def _is_source(application: Application, compose_path: str, mount: Mount) -> bool:
+    files = list_mounted_files(application, compose_path, mount)
+    has_code = any(posixpath.splitext(path)[1] in SOURCE_SUFFIXES for path in files)
+    return compose_path in files or (has_code and not FILE_NAME.fullmatch(mount.target))
+
+
+def classify_mount(application: Application, composition: Composition, mount: Mount) -> str:
+    """Return the key of [image] to which a mount belongs, or "" if it holds no data."""
+    name = posixpath.basename(mount.target)
+    if not is_storable_path(mount.target) or mount.is_read_only or name in BUILD_OUTPUT:
+        return ""
+    if mount.kind == "tmpfs":
+        return "disposable"
+    if mount.kind != "bind":  # In development, anonymous volumes shield build output.
+        return "" if composition.is_development and not mount.source else "volumes"
+    if mount.source == "/" or is_within(mount.source, *HOST_PATHS):
+        return ""
+    if DATABASE_FILE_NAME.fullmatch(name):
+        return "data_files"
+    # A volume would hide the later versions of the repository's files.
+    has_files = list_mounted_files(application, composition.path, mount)
+    if has_files and (_is_source(application, composition.path, mount) or "data" not in name):
+        return ""
+    return "" if FILE_NAME.fullmatch(name) else "volumes"

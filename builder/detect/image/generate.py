@@ -1,0 +1,197 @@
+"""Decide whether a directory gets an image plan, and read what that plan needs."""
+
+from __future__ import annotations
+
+import glob
+import os
+import posixpath
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from builder.detect.application import Application, Finding
+from builder.detect.docker_and_procfile.compose_file import ComposeFile
+from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile
+from builder.detect.folder_plan import avoid_reserved_name
+from builder.detect.image import dockerfiles
+from builder.detect.image.composition import (
+    COMPOSE_FILE,
+    Composition,
+    find_composition,
+    get_dockerfile,
+    read_compose_files,
+    require_unprivileged,
+)
+from builder.detect.image.plan_files import render_image_plan
+from builder.detect.monorepo.plan_location import derive_package_name
+from builder.detect.plan_text import GeneratedPlan
+from builder.detect.reader import read_snapshot
+from builder.image.engine import find_engine
+from builder.image.registry import pin_reference
+from builder.plan.image_table import REFERENCE
+from builder.plan.model import Image, Plan
+from builder.plan.private_names import find_exclusion_reason
+from builder.plan.source import RELATIVE, FolderSource
+from builder.source.folder import PRIVATE_REASONS
+from builder.source.scheme import FetchContext
+from hart.image.settings import is_within
+from steadlib.errors import NotFoundError, SteadError, UsageError
+from steadlib.files import read_text
+from steadlib.limits import PLAN_MAX
+
+ARCHIVE_NAME = re.compile(r".*\.(?:tar(?:\.\w+)?|tgz|oci)")
+
+
+def resolve_image_option(text: str, app_dir: Path, context: FetchContext) -> Image:
+    """Interpret the value of --image. A reference is returned with its digest."""
+    path = app_dir / text
+    name = os.path.relpath(path, app_dir)
+    is_archive = ARCHIVE_NAME.fullmatch(text) or (path / "oci-layout").is_file()
+    is_dockerfile = dockerfiles.DOCKERFILE.fullmatch(text) and path.is_file()
+    if not (is_archive or is_dockerfile or text.startswith(".")) and REFERENCE.fullmatch(text):
+        return Image(reference=pin_reference(text, context))
+    if not RELATIVE.fullmatch(name) or not (path.exists() if is_archive else path.is_file()):
+        raise UsageError(
+            f"--image {text}",
+            "is neither an image reference nor a file in the application's directory",
+            next="pass NAME:TAG, or the relative path of a Dockerfile or a .tar archive",
+        )
+    return Image(archive=name) if is_archive else Image(dockerfile=name)
+
+
+def generate_image_plan(
+    app_dir: Path,
+    context: FetchContext,
+    *,
+    origin: str | None = None,
+    image: Image | None = None,
+    former: Plan | None = None,
+) -> GeneratedPlan | None:
+    """Return the plan for `image`, or by default for the application's Dockerfile.
+
+    Return None if the application should be built natively. `former` is the plan to regenerate.
+    """
+    application = _read_application(app_dir, image)
+    files = read_compose_files(application)
+    if image is not None:
+        findings = [Finding(what=f"runs the image of {image.source}", key="[image]")]
+    elif choice := _find_dockerfile(app_dir, application, files, context):
+        image = Image(dockerfile=choice[0])
+        summary = f"a Dockerfile, which {choice[1]} builds; --native generates a plan without it"
+        findings = [Finding(what=summary, file=image.dockerfile, key="[image]")]
+    else:
+        return None
+    text = application.texts.get(image.dockerfile, "")
+    exposed = parse_dockerfile(text).find_stage().ports
+    composition = find_composition(application, files, image, exposed)
+    require_unprivileged(composition)
+    if image.dockerfile and former is None:
+        image = _add_build_settings(app_dir, application, image, composition)
+    package = {
+        "name": former.name if former else avoid_reserved_name(derive_package_name(app_dir)),
+        **({"origin": origin} if origin else {}),
+        "version": former.version if former else "0.1.0",
+    }
+    dockerfile = parse_dockerfile(text, image.args)
+    plan = render_image_plan(
+        application, image, dockerfile.find_stage(image.target), composition, package
+    )
+    findings += plan.findings
+    unread = {image.dockerfile: dockerfile.unread} | {path: files[path].unread for path in files}
+    for path, entries in unread.items():
+        findings += [Finding(what=str(entry), file=path, skipped=True) for entry in entries]
+    if files and not composition.path:
+        reason = "the settings of all services, because none seems to run this image"
+        findings.append(Finding(what=reason, file=", ".join(files), skipped=True))
+    return replace(plan, findings=tuple(findings))
+
+
+def _read_application(app_dir: Path, image: Image | None) -> Application:
+    source = FolderSource(path=".", keeps_links=True)
+    application = read_snapshot(app_dir, without=[app_dir / "results"], source=source)
+    texts = dict(application.texts)
+    for name in application.files:
+        if (
+            name in (".dockerignore", "README.md", image and image.dockerfile)
+            or dockerfiles.DOCKERFILE.fullmatch(name)
+            or COMPOSE_FILE.fullmatch(name)
+        ):
+            with suppress(
+                SteadError
+            ):  # The image builder reports a Dockerfile that it cannot read.
+                texts[name] = read_text(app_dir / name, limit=PLAN_MAX)
+    return replace(application, texts=texts, read_errors={})
+
+
+def _find_dockerfile(
+    app_dir: Path, application: Application, files: Mapping[str, ComposeFile], context: FetchContext
+) -> tuple[str, str] | None:
+    """Return the Dockerfile and the name of its builder, or report why there is none to use."""
+    builds = {
+        get_dockerfile(service): service.build.context
+        for file in files.values()
+        for service in file.services.values()
+        if service.build
+    }
+    # Other contexts beside the whole directory hold sidecars, such as a proxy.
+    built = [path for path in builds if builds[path] == "."] or list(builds)
+    candidates = dockerfiles.list_dockerfiles(application, built)
+    if not candidates:
+        for path in filter(dockerfiles.DOCKERFILE.fullmatch, application.files):
+            if dockerfiles.is_for_production(path):
+                context.report(
+                    f"not using {path}; if it builds the application, pass it to --image"
+                )
+        return None
+    try:
+        engine = find_engine(context.environ)
+    except NotFoundError as error:
+        context.report(f"not using {candidates[0]}, because no image builder works: {error.cause}")
+        return None
+    find = partial(glob.glob, root_dir=app_dir, include_hidden=True)
+    for path in list(candidates):
+        text = application.texts.get(path, "")
+        directory = builds.get(path) or dockerfiles.choose_context(path, text, find)
+        missing = dockerfiles.find_missing_paths(text, directory, find)
+        # A builder skips the stages that it does not need.
+        if missing and len(parse_dockerfile(text).stages) == 1:
+            context.report(f"not using {path}, because it copies {missing[0]}, which is missing")
+            candidates.remove(path)
+    return (dockerfiles.choose_dockerfile(candidates, built), engine.name) if candidates else None
+
+
+def _add_build_settings(
+    app_dir: Path, application: Application, image: Image, composition: Composition
+) -> Image:
+    text = application.texts.get(image.dockerfile, "")
+    find = partial(glob.glob, root_dir=app_dir, include_hidden=True)
+    image = replace(image, context=dockerfiles.choose_context(image.dockerfile, text, find))
+    build = composition.main.build
+    if build and get_dockerfile(composition.main) == image.dockerfile:
+        args = dict(build.args)
+        if composition.is_development:
+            args = {name: args[name] for name in args if dockerfiles.is_for_production(args[name])}
+        target = "" if composition.is_development else build.target
+        image = replace(image, context=build.context, target=target, args=args)
+    stages = [stage.name for stage in parse_dockerfile(text).stages]
+    if stages and not image.target and not dockerfiles.is_for_production(stages[-1]):
+        production = (name for name in stages if name in dockerfiles.PRODUCTION_WORDS)
+        image = replace(image, target=next(production, ""))
+    copied = {
+        posixpath.normpath(path)
+        for pattern in dockerfiles.list_copied_paths(text)
+        if not pattern.startswith(("*", ".*"))
+        for path in find(f"{image.context}/{pattern}")
+    }
+    include = [
+        path
+        for path in sorted(copied - {".", ".git"})
+        if not any(is_within(name, path) for name in application.files)
+        and find_exclusion_reason(path.split("/")) not in PRIVATE_REASONS
+    ]
+    if (app_dir / ".git").exists() and dockerfiles.needs_history(application, text):
+        include.append(".git")
+    return replace(image, include=tuple(include))

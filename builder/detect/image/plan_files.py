@@ -1,0 +1,311 @@
+"""Render the plan of an image. This module performs no I/O."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, replace
+from graphlib import CycleError, TopologicalSorter
+from typing import Final
+
+from builder.detect.application import Application, Finding
+from builder.detect.configuration import postgresql_image
+from builder.detect.configuration.backing_services import (
+    CLIENTS,
+    ServiceRequirement,
+    render_exports,
+)
+from builder.detect.configuration.settings import (
+    ANY_ADDRESS,
+    Setting,
+    render_default_toml,
+    render_schema,
+)
+from builder.detect.configuration.toml_text import quote_lines, quote_string
+from builder.detect.docker_and_procfile.compose_file import Service
+from builder.detect.docker_and_procfile.dockerfile import Stage
+from builder.detect.image import environment
+from builder.detect.image.composition import (
+    Composition,
+    classify_mount,
+    get_image_name,
+    is_started,
+    list_awaited,
+)
+from builder.detect.plan_text import GeneratedPlan, report_required_service
+from builder.image.core.configuration import choose_port, convert_healthcheck, quote_command
+from builder.image.core.documents import Healthcheck
+from builder.plan.hooks import EXPORT_ENV_TABLE
+from builder.plan.image_table import PATH_KEYS
+from builder.plan.model import Image
+from hart.image.settings import RUN_IMAGE
+
+DEFAULT_PORT: Final = 8080
+FIRST_UNPRIVILEGED_PORT: Final = 1024
+SERVER_WORD: Final = re.compile(r"(?i)(?<![a-z])port|listen|serve|http|nginx|apache|caddy|0\.0\.0")
+NANOSECONDS: Final = {"h": 3600e9, "m": 60e9, "s": 1e9, "ms": 1e6, "us": 1e3}
+
+
+def render_image_plan(
+    application: Application,
+    image: Image,
+    stage: Stage,
+    composition: Composition,
+    package: Mapping[str, str],
+) -> GeneratedPlan:
+    """Return the plan. The settings that `image` already has take precedence over Compose's."""
+    main = _select_production_settings(composition, stage)
+    image = _complete_image(application, image, stage, replace(composition, main=main))
+    requirements = list(environment.find_requirements(application, composition, stage.environment))
+    variables = environment.list_variables(application, composition, requirements)
+    names = {variable.name for variable in variables}
+    values = {key: text for key, text in environment.select_values(main).items() if key in names}
+    has_port = bool(image.ports) or _may_listen(application, stage)
+    settings = _list_settings(image, main) if has_port else []
+
+    lines = ["[package]", *_render_entries(package), "", "[image]"]
+    defaults = asdict(Image())
+    lines += _render_entries(
+        {k: value for k, value in asdict(image).items() if value != defaults[k]}
+    )
+    lines += ["", "[service]"]
+    if has_port:
+        lines.append("overlap = true  # update without downtime, unless the image stores data")
+    lines.append(f"run = {quote_lines(_render_script(main, main, requirements))}")
+    lines += _render_probes(main, has_port=has_port)
+    if has_port:
+        lines += ["", "[exports]", 'port = "port"', 'exposes = ["port"]']
+    if requirements:
+        lines += ["", "[binds_optional]"]
+        lines += [f'{requirement.service.name} = ["port"]' for requirement in requirements]
+    lines += _render_processes(composition, requirements)
+    unset = [variable for variable in variables if variable.name not in values]
+    files = {
+        "plan.toml": "\n".join(lines) + "\n",
+        "default.toml": render_default_toml(settings, unset, requirements)
+        + "".join(f"{line}\n" for line in _render_entries(values)),
+        "config.schema.json": render_schema(settings, variables, requirements),
+    }
+    if release := _combine_release_services(composition, stage):
+        script = _render_script(release, main, requirements)
+        files["hooks/release"] = "\n".join(["#!/bin/sh", "set -e", *script, ""])
+    findings = [*_report_image(image, main, composition.path, has_port=has_port)]
+    for text, listed in (
+        ("sets", list(values)),
+        ("needs secret values for", [entry.name for entry in unset if entry.failed_trial]),
+    ):
+        if listed:
+            findings.append(Finding(what=f"{text} {', '.join(listed)}", key="default.toml: env"))
+    findings += _report_services(application, composition, requirements)
+    taken = {*values, *(entry.name for entry in unset if entry.failed_trial)}
+    taken.update(*(requirement.variables for requirement in requirements))
+    omitted = [*_list_omissions(application, composition, main, requirements)]
+    if others := [name for name in composition.main.environment if name not in taken]:
+        omitted.append(f"the variables {', '.join(others)}; set those that you need")
+    findings += [Finding(what=text, file=composition.path, skipped=True) for text in omitted]
+    return GeneratedPlan(files=files, findings=tuple(findings))
+
+
+def _select_production_settings(composition: Composition, stage: Stage) -> Service:
+    """Return the main service. In a development setup, the image's own settings are preferred."""
+    main = composition.main
+    if not composition.is_development or not (stage.command or stage.entrypoint or stage.ports):
+        return main
+    if stage.command or stage.entrypoint or (main.build and main.build.target):
+        main = replace(main, command=None, entrypoint=None, user="", working_dir="")
+    if stage.ports and not main.command:
+        ports = [port for port in main.ports if port.target in stage.ports]
+        values = {name: text for name, text in main.environment.items() if name != "PORT"}
+        main = replace(main, ports=ports, expose=[], environment=values, healthcheck=None)
+    return main
+
+
+def _complete_image(
+    application: Application, image: Image, stage: Stage, composition: Composition
+) -> Image:
+    main = composition.main
+    paths = {key: dict.fromkeys(getattr(image, key)) for key in PATH_KEYS}
+    for service in (main, *filter(is_started, composition.siblings)):
+        for mount in service.volumes:
+            key = classify_mount(application, composition, mount)
+            if key and not any(mount.target in listed for listed in paths.values()):
+                paths[key][mount.target] = None
+    declared = [port.target for port in main.ports or main.expose if port.protocol == "tcp"]
+    port = choose_port(declared or stage.ports)
+    return replace(
+        image,
+        ports=image.ports or ({"port": port} if port else None),
+        user=image.user or (main.user if re.fullmatch(r"[\w.-]+(:[\w.-]+)?", main.user) else ""),
+        directory=image.directory or main.working_dir,
+        volumes=tuple(paths["volumes"]),
+        data_files=tuple(paths["data_files"]),
+        disposable=tuple(paths["disposable"]),
+    )
+
+
+def _may_listen(application: Application, stage: Stage) -> bool:
+    has_own_command = stage.command or stage.entrypoint
+    return not has_own_command or any(map(SERVER_WORD.search, application.texts.values()))
+
+
+def _list_settings(image: Image, main: Service) -> list[Setting]:
+    settings = []
+    for key, inner in {"port": 0, **(image.ports or {})}.items():
+        published = next((port.published for port in main.ports if port.target == inner), "")
+        number = (int(published) if published.isdecimal() else inner) or DEFAULT_PORT
+        if number < FIRST_UNPRIVILEGED_PORT:
+            number += 8000
+        settings.append(Setting(key=key, value=number, note="the port on the host"))
+    note = "use 127.0.0.1 to accept local connections only"
+    return [*settings, Setting(key="host", value=ANY_ADDRESS, note=note)]
+
+
+def _render_entries(table: Mapping[str, object]) -> list[str]:
+    def render(value: object) -> str:
+        if isinstance(value, dict):
+            return f"{{ {', '.join(_render_entries(value))} }}"
+        if isinstance(value, tuple):
+            return f"[{', '.join(map(render, value))}]"
+        return quote_string(value) if isinstance(value, str) else str(value).lower()
+
+    return [
+        f"{key if re.fullmatch('[A-Za-z0-9_-]+', key) else quote_string(key)} = {render(value)}"
+        for key, value in table.items()
+    ]
+
+
+def _render_script(
+    service: Service, main: Service, requirements: Sequence[ServiceRequirement]
+) -> list[str]:
+    bound = {name for requirement in requirements for name in requirement.variables}
+    own_exports = [
+        f"export {name}={quote_command([value])}"
+        for name, value in environment.select_values(service).items()
+        if name not in bound and value != main.environment.get(name)
+    ]
+    words = [*(service.entrypoint or ()), *(service.command or ())]
+    if words and service.entrypoint is not None:
+        words.insert(0, "--exec")
+    command = f"exec {quote_command([RUN_IMAGE, *words])}"
+    return [*render_exports(requirements), EXPORT_ENV_TABLE, *own_exports, command]
+
+
+def _render_probes(main: Service, *, has_port: bool) -> Iterator[str]:
+    def read_duration(key: str) -> int:
+        parts = re.findall(r"([0-9]+(?:\.[0-9]+)?)(ms|us|[hms])", main.health_options.get(key, ""))
+        return int(sum(float(number) * NANOSECONDS[unit] for number, unit in parts))
+
+    retries = main.health_options.get("retries", "")
+    check = Healthcheck(
+        test=("CMD", *(main.healthcheck or ())),
+        interval=read_duration("interval"),
+        timeout=read_duration("timeout"),
+        start_period=read_duration("start_period"),
+        retries=int(retries) if retries.isdecimal() else 0,
+    )
+    for key, probe in zip(("ready", "health"), convert_healthcheck(check) or (), strict=False):
+        command = " ".join(probe.target.replace("\\\n", " ").splitlines())
+        yield from ("", f"[service.{key}]", *_render_entries({"exec": command, **probe.numbers}))
+    if main.healthcheck == () and has_port:  # Compose disables the image's check.
+        yield from ("", "[service.health]", 'tcp = "127.0.0.1:{{cfg.port}}"')
+
+
+def _render_processes(
+    composition: Composition, requirements: Sequence[ServiceRequirement]
+) -> Iterator[str]:
+    for service in composition.siblings:
+        if service.name in list_awaited(composition.file):
+            continue
+        yield from ("", f"[process.{re.sub('[^A-Za-z0-9_-]', '-', service.name)}]")
+        if (instances := _count_instances(service)) != 1:
+            yield f"instances = {instances}"
+        yield f"run = {quote_lines(_render_script(service, composition.main, requirements))}"
+
+
+def _count_instances(service: Service) -> int:
+    return service.replicas if is_started(service) and service.restart != "no" else 0
+
+
+def _combine_release_services(composition: Composition, stage: Stage) -> Service | None:
+    """Return the one-time services as one, because a hook enters the image only once."""
+    awaited = list_awaited(composition.file)
+    services = [service for service in composition.siblings if service.name in awaited]
+    if len(services) < 2:
+        return services[0] if services else None
+    graph = {name: service.depends_on for name, service in composition.file.services.items()}
+    with suppress(CycleError):
+        order = list(TopologicalSorter(graph).static_order())
+        services.sort(key=lambda service: order.index(service.name))
+    commands, values = [], {}
+    for service in services:
+        entrypoint = stage.entrypoint if service.entrypoint is None else service.entrypoint
+        commands.append(shlex.join([*entrypoint, *(service.command or ())]))
+        values.update(environment.select_values(service))
+    return Service(name="", entrypoint=("/bin/sh", "-c", " && ".join(commands)), environment=values)
+
+
+def _report_image(image: Image, main: Service, file: str, *, has_port: bool) -> Iterator[Finding]:
+    if image.ports:
+        source = file if main.ports or main.expose else image.dockerfile
+        port = next(iter(image.ports.values()))
+        yield Finding(what=f"listens on port {port}", file=source, key="[image] ports")
+    elif has_port:
+        text = "serves the port that the image exposes or opens; if it has none, remove [exports]"
+        yield Finding(what=text, key="[image] ports", guessed=True)
+    else:
+        yield Finding(what="listens on no port", key="[exports]", guessed=True)
+    if paths := (*image.volumes, *image.data_files):
+        yield Finding(what=f"keeps data in {', '.join(paths)}", file=file, key="[image] volumes")
+    if words := (*(main.entrypoint or ()), *(main.command or ())):
+        yield Finding(what=f"starts with {shlex.join(words)}", file=file, key="[service] run")
+    if main.healthcheck:
+        yield Finding(what="has a health check", file=file, key="[service.health]")
+
+
+def _report_services(
+    application: Application, composition: Composition, requirements: Sequence[ServiceRequirement]
+) -> Iterator[Finding]:
+    yield from map(report_required_service, requirements)
+    if any(requirement.variant for requirement in requirements):
+        narrowed = environment.narrow_application(application, composition)
+        for finding in postgresql_image.report_variant(narrowed, is_bound=True):
+            yield replace(finding, file=composition.path or finding.file)
+    for service in composition.siblings:
+        text, key = f"also runs {service.name}", f"[process.{service.name}]"
+        if service.name in list_awaited(composition.file):
+            text, key = f"runs {service.name} once for each release", "hooks/release"
+        elif not _count_instances(service):
+            text = f"does not start {service.name} automatically"
+        yield Finding(what=text, file=composition.path, key=key)
+
+
+def _list_omissions(
+    application: Application,
+    composition: Composition,
+    main: Service,
+    requirements: Sequence[ServiceRequirement],
+) -> Iterator[str]:
+    """Yield the parts of the Compose file that the plan does not reflect."""
+    if main != composition.main:
+        yield f"the development settings of {main.name}, in favor of the image's own"
+    for service in (main, *composition.siblings):
+        yield from map(str, service.unread)
+        for key in ("cap_add", "devices", "network_mode"):
+            if getattr(service, key):
+                yield f"services.{service.name}.{key}: is not supported"
+    for mount in main.volumes:
+        if not classify_mount(application, composition, mount):
+            yield f"the mount at {mount.target}; if it holds data, add it to [image] volumes"
+    for file in main.env_files:
+        if file not in application.texts:
+            yield f"{file}, which is private or missing; set its variables with `stead set`"
+    main_port = choose_port(port.target for port in main.ports if port.protocol == "tcp")
+    for port in main.ports:
+        if (port.target, port.protocol) != (main_port, "tcp"):
+            yield f"port {port.target}/{port.protocol}; [image] ports can publish more TCP ports"
+    bound = [CLIENTS[requirement.service.name].images for requirement in requirements]
+    for service in composition.foreign:
+        if not any(re.fullmatch(images, get_image_name(service.image)) for images in bound):
+            yield f"the service {service.name}; if the application needs it, run it separately"
