@@ -27,6 +27,7 @@ from builder.steps.step_cache import get_cache_dir
 from hart.ident import Ident
 from hart.keys.format import generate_signing_pair
 from hart.target import host_target
+from steadlib.errors import UsageError
 from steadlib.files import translate_os_errors
 
 # All studios use this fixed release, so a plan's studio can be found again and never collides with
@@ -47,6 +48,12 @@ def run(plan_dir: Path, command: Sequence[str], options: Options, reporter: Repo
     plan, folder, text = load(
         location, origin=options.origin, release=STUDIO_RELEASE, target=target, options=options
     )
+    if plan.image is not None:
+        raise UsageError(
+            str(location.file),
+            "packages an image, so it has no steps to run in a studio",
+            next="stead pkg build -v",
+        )
     origin = choose_origin(options.origin or plan.origin, location)
     ident = Ident(origin, plan.name, plan.version, STUDIO_RELEASE)
     # A throwaway key is enough because a studio signs nothing.

@@ -35,6 +35,7 @@ PROGRAMS: Final = {
         "benchmarks/package_memory.py habitat --megabytes 60",
     ),
     "updates": Program("Download size of updates", "benchmarks/updates.py"),
+    "image-update": Program("Update of a 300 MB image", "benchmarks/large/image_update.py"),
     "change": Program("Time from a code change to the new response", "benchmarks/change.py"),
     "workspace": Program("Parallel workspace builds", "benchmarks/workspace.py --plans 40"),
     "template": Program("Templates", "benchmarks/template.py"),

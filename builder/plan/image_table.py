@@ -84,8 +84,6 @@ def find_conflicts(plan: Plan) -> Iterator[Problem]:
         ("service", "listen"): (service.listen, "use ports in [image]"),
         ("service", "data"): (service.data, "use volumes or data_files in [image]"),
         ("service", "assets"): (service.assets, "let the image serve these files"),
-        ("service", "readable_paths"): (service.readable_paths, "add the files to the image"),
-        ("service", "writable_paths"): (service.writable_paths, "use volumes in [image]"),
         ("service", "ready"): (
             service.ready and service.ready.kind in ("fd", "notify"),
             "use an http, tcp or exec probe",

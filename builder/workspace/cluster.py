@@ -29,6 +29,7 @@ from builder.execution.reporter import Reporter
 from builder.inputs.describe import PROXY_VARIABLES, BuildInputs
 from builder.plan.folder import locate
 from builder.plan.model import Plan
+from builder.plan.source import FolderSource
 from builder.steps import buildcache
 from builder.steps.assemble import BuiltArtifact, copy_to_results
 from builder.workspace.cluster_address import require_worker_tls, scheduler_address
@@ -233,10 +234,13 @@ class ClusterWorkers:
                 reused=True,
             )
         temporary_key = generate_signing_pair(origin, TEMPORARY_KEY_REVISION)
+        sources = plan.folders
+        if plan.image and plan.image.archive:  # Git usually ignores the archive.
+            sources = (FolderSource(path=".", include=(plan.image.archive,)),)
         job = Job(
             plan=task.plan,
             topic=self.topic,
-            files=read_files(task.context, options.output_dirs, plan.folders, location.application),
+            files=read_files(task.context, options.output_dirs, sources, location.application),
             root=options.root.path,
             origin=origin,
             release=release,

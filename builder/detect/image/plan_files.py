@@ -65,7 +65,7 @@ def render_image_plan(
     has_port = bool(image.ports) or _may_listen(application, stage)
     settings = _list_settings(image, main) if has_port else []
 
-    lines = ["[package]", *_render_entries(package), "", "[image]"]
+    lines = ["# By stead plan init", "[package]", *_render_entries(package), "", "[image]"]
     defaults = asdict(Image())
     lines += _render_entries(
         {k: value for k, value in asdict(image).items() if value != defaults[k]}
@@ -292,9 +292,8 @@ def _list_omissions(
         yield f"the development settings of {main.name}, in favor of the image's own"
     for service in (main, *composition.siblings):
         yield from map(str, service.unread)
-        for key in ("cap_add", "devices", "network_mode"):
-            if getattr(service, key):
-                yield f"services.{service.name}.{key}: is not supported"
+        keys = (key for key in ("cap_add", "devices", "network_mode") if getattr(service, key))
+        yield from (f"services.{service.name}.{key}: is not supported" for key in keys)
     for mount in main.volumes:
         if not classify_mount(application, composition, mount):
             yield f"the mount at {mount.target}; if it holds data, add it to [image] volumes"

@@ -58,6 +58,7 @@ def build_settings(
         volumes=volumes,
         data_files=data_files,
         disposable=disposable,
+        share_volumes=image.share_volumes,
     )
 
 

@@ -22,11 +22,13 @@ from depot.client.install import install, install_file
 from hart.archive.members import moved, service_of
 from hart.file_list import UNLISTED, WRITTEN_AT_INSTALL
 from hart.ident import Ident
+from hart.image.settings import read_image_settings
 from hart.installed.added_files import get_latest_mtime_ns
 from hart.installed.relocation import list_relocations, move_installed_data
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import DEFAULT_ROOT
+from steadlib.errors import UsageError
 from steadlib.files import translate_os_errors, walk
 
 
@@ -159,6 +161,13 @@ def select_packages(
         member.ident: member for package in roots for member in reversed(tree.closure(package))
     }
     packages = tuple(ordered.values())
+    for package in packages:
+        if read_image_settings(package.metadata):
+            raise UsageError(
+                f"package {package.ident}",
+                "holds a container image, and cannot be exported",
+                next="use the original image, or copy the .hart file and run `stead pkg install`",
+            )
     return ExportSet(
         requested=tuple(requested),
         stead_package=stead,

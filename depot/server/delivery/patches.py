@@ -9,22 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Final
 
 from depot.server.storage.interfaces import Blobs
 from depot.threads import run_to_completion
-from hart.archive.archive_index import decode
-from hart.archive.block_reader import stored_index
-from hart.archive.members import DEFAULT
-from hart.archive.patch_writer import UnpackedContent, patches
-from hart.artifact import read_header
+from hart.package_patch import generate_patch
 from steadlib.files import make_dirs, translate_os_errors, write_atomic
 from steadlib.limits import GIB
 
-# The largest unpacked release to generate a patch for, which takes a few seconds.
-MAX_PATCHED_BYTES: Final = 2 * GIB
 MAX_CACHE_BYTES: Final = 4 * GIB  # The total size of the patch cache, in bytes.
 # Each patch counts as one disk block more than its size, so that empty files count too.
 _FILE_OVERHEAD_BYTES: Final = 4096
@@ -78,22 +71,3 @@ class PatchCache:
             remaining -= path.stat().st_size + _FILE_OVERHEAD_BYTES
             if remaining < 0:
                 path.unlink()
-
-
-def generate_patch(old: BinaryIO, new: BinaryIO) -> Iterator[bytes]:
-    """Yield the patch between two Stead-format packages, or nothing if it is impossible."""
-    old_content, new_content = _open_content(old), _open_content(new)
-    if not new_content.index.first or new_content.index.content > MAX_PATCHED_BYTES:
-        return
-    # A patch begins with an unchanged copy of the new package, up to the end of its first block.
-    start = new.tell() + new_content.index.blocks[0].length
-    new.seek(0)
-    yield new.read(start)
-    yield from patches(old_content, new_content)
-
-
-def _open_content(package: BinaryIO) -> UnpackedContent:
-    subject = str(read_header(package).key)
-    stored = stored_index(package, thing=subject)
-    assert stored is not None, "the depot has verified it"
-    return UnpackedContent(package, decode(stored, DEFAULT, thing=subject), thing=subject)

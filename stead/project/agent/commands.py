@@ -10,6 +10,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -21,6 +22,8 @@ from hart.archive.tar_sink import open_tar_sink
 from hart.ident import Ident
 from hart.installed.c_library import parse_required_glibc
 from hart.package import read_beginning
+from hart.package_patch import generate_patch, restore_package
+from hart.root import DEFAULT_ROOT, Root
 from hart.target import host_target
 from stead.project.agent.channel import Channel
 from stead.project.agent.old_builds import delete_old_builds
@@ -174,6 +177,33 @@ def send_file(request: operations.ReadFile, channel: Channel) -> None:
             channel.write(chunk)
 
 
+def send_patch(request: operations.ReadPatch, channel: Channel) -> str:
+    path = Path(request.path)
+    for base in request.bases:
+        old_path = path.with_name(Ident.parse_full(base).archive_name(host_target()))
+        if old_path.is_file():
+            with translate_os_errors(path), old_path.open("rb") as old, path.open("rb") as new:
+                for part in generate_patch(old, new):
+                    for start in range(0, len(part), CHUNK_SIZE):
+                        channel.write(part[start : start + CHUNK_SIZE])
+            return base
+    return ""
+
+
+def receive_patch(request: operations.WritePatched, channel: Channel) -> None:
+    path, chunks = Path(request.path), channel.receive_chunks()
+    try:
+        previous = Root(DEFAULT_ROOT).package(Ident.parse_full(request.base))
+        make_dirs(path.parent, mode=0o700)
+        with translate_os_errors(path), tempfile.TemporaryFile(dir=path.parent) as patch:
+            patch.writelines(chunks)
+            patch.seek(0)
+            with open_atomic(path, mode=0o600) as file:
+                file.writelines(restore_package(patch, previous))
+    finally:
+        drain(chunks)
+
+
 def pack(request: operations.Pack, channel: Channel) -> None:
     """Send the requested files and directories as a tar archive, skipping missing ones."""
     names = [name for name in request.names if Path(request.folder, name).exists()]
@@ -240,6 +270,8 @@ def create_build_directory(request: operations.OpenWorkplace) -> str:
 OPERATIONS = (
     receive_file,
     send_file,
+    send_patch,
+    receive_patch,
     pack,
     unpack,
     list_artifacts,

@@ -30,6 +30,7 @@ from stead.project.agent_protocol.protocol import (
     ARCHIVER,
     DATABASE_ACCESS,
     ISOLATION,
+    PATCHES,
     PROJECT_HEALTH,
     PROTOCOL_VERSION,
     SIGNING,
@@ -78,6 +79,7 @@ def serve(channel: Channel, host_id: str) -> None:
                 ADDRESSES,
                 DATABASE_ACCESS,
                 ARCHIVER,
+                PATCHES,
             ],
         )
     )

@@ -118,6 +118,23 @@ class ReadFile(Operation[None], tag="send"):
     path: str
 
 
+class ReadPatch(Operation[str], tag="send_patch"):
+    """Send an archive as a patch against the first of `bases` whose archive is beside it.
+
+    Return that release, or "" if there is none.
+    """
+
+    path: str
+    bases: Sequence[str]
+
+
+class WritePatched(Operation[None], tag="receive_patch"):
+    """Restore an archive from its patch against the installed release `base`."""
+
+    path: str
+    base: str
+
+
 class Pack(Operation[None], tag="pack"):
     folder: str
     names: Sequence[str]

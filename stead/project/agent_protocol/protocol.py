@@ -37,6 +37,7 @@ SIGNING: Final = "signing"  # An agent with this capability knows the operation 
 ISOLATION: Final = "isolation"  # A host with this capability can isolate services.
 ADDRESSES: Final = "addresses"  # A host with this capability can be given its ring address.
 DATABASE_ACCESS: Final = "database-access"  # The agent supports `stead database`.
+PATCHES: Final = "patches"  # An agent with this capability sends and receives archives as patches.
 ARCHIVER: Final = "archiver"  # A host with this capability can run a project's archiver.
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0

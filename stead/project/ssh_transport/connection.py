@@ -23,6 +23,7 @@ from stead.project.agent_protocol.protocol import (
     GREETING,
     HEARTBEAT_INTERVAL_S,
     ISOLATION,
+    PATCHES,
     PROJECT_HEALTH,
     PROTOCOL_VERSION,
     SIGNING,
@@ -90,6 +91,7 @@ class Agent:
         self._lacks_typed_commands = TYPED_COMMANDS not in hello.abilities
         self.supports_project_health = PROJECT_HEALTH in hello.abilities
         self.supports_isolation = ISOLATION in hello.abilities
+        self.supports_patches = PATCHES in hello.abilities
         self.supports_archiver = ARCHIVER in hello.abilities
         self.supports_addresses = ADDRESSES in hello.abilities
         self.supports_database_access = DATABASE_ACCESS in hello.abilities

@@ -10,25 +10,29 @@ from __future__ import annotations
 import math
 import os
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
+from itertools import compress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
+from hart.ident import Ident
 from stead.project.agent_protocol import operations
-from stead.project.agent_protocol.protocol import CHUNK_SIZE, PACKAGES_DIR
+from stead.project.agent_protocol.protocol import CHUNK_SIZE, PACKAGES_DIR, Operation
 from stead.project.agent_protocol.replies import Artifact, Inventory
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.ssh_transport.connection import Agent
 from stead.project.steps.build import Builder
 from steadlib.cli.console import warn
-from steadlib.errors import NotFoundError, UsageError
+from steadlib.errors import FormatError, NotFoundError, TrustError, UsageError
+from steadlib.limits import MIB
 
 # The number of hosts that keep package archives for hosts that join later.
 ARCHIVE_HOLDER_COUNT: Final = 3
 # The number of signing keys to keep in addition to those of retained packages. A removed key is
 # imported again the next time it is used.
 KEYS_KEPT: Final = 20
+PATCHED_SIZE_MIN: Final = 4 * MIB  # For a smaller archive, a patch saves no time.
 HOST_KEYS_DIR: Final = "/hab/cache/keys"
 
 
@@ -145,22 +149,71 @@ def copy_artifacts(
         )
     with tempfile.TemporaryDirectory(prefix="stead-") as temp_dir:
         files_by_host = dict[Host, dict[str, Path]]()
+        patched = set[tuple[Host, Path]]()
         for artifact in artifacts:
             file = Path(temp_dir, PurePosixPath(artifact.path).name)
-            for host, inventory in inventories.items():
-                needs_archive = (
-                    host in list_archive_holders(hosts) and file.name not in inventory.packages
-                )
-                if artifact.ident not in inventory.installed or needs_archive:
-                    files_by_host.setdefault(host, {})[artifact.ident] = file
-            is_needed = any(artifact.ident in files for files in files_by_host.values())
-            if is_needed and not hosts.project.depot_url:
+            receivers = {
+                host: inventory
+                for host, inventory in inventories.items()
+                if artifact.ident not in inventory.installed
+                or (host in list_archive_holders(hosts) and file.name not in inventory.packages)
+            }
+            for host in receivers:
+                files_by_host.setdefault(host, {})[artifact.ident] = file
+            if hosts.project.depot_url:
+                continue
+            for host in send_patch(source, artifact, receivers, file):
+                patched.add((host, file))
+            if any((host, file) not in patched for host in receivers):
                 with file.open("wb") as sink:
                     source.call(operations.ReadFile(artifact.path), sink=sink.write)
-        map_concurrently(files_by_host, lambda host: install(hosts, host, files_by_host[host]))
+        map_concurrently(
+            files_by_host, lambda host: install(hosts, host, files_by_host[host], patched)
+        )
 
 
-def install(hosts: Hosts, host: Host, files: Mapping[str, Path]) -> None:
+def send_patch(
+    source: Agent, artifact: Artifact, inventories: Mapping[Host, Inventory], file: Path
+) -> list[Host]:
+    """Send an archive as a patch to the hosts with an older release. Return those that have it."""
+    if artifact.size < PATCHED_SIZE_MIN or not source.supports_patches:
+        return []
+    family = f"{Ident.parse(artifact.ident).family}/"
+    installed = {ident for inventory in inventories.values() for ident in inventory.installed}
+    bases = [ident for ident in installed if ident.startswith(family)]
+    bases.sort(key=lambda ident: ident.rpartition("/")[2], reverse=True)
+    patch = file.with_suffix(".patch")
+    try:
+        with patch.open("wb") as sink:
+            base = source.call(operations.ReadPatch(artifact.path, bases), sink=sink.write)
+    except (FormatError, TrustError):  # The old archive is damaged or in Habitat's format.
+        return []
+    size = patch.stat().st_size
+
+    def send(host: Host) -> bool:
+        if not (size and host.supports_patches and base in inventories[host].installed):
+            return False
+        host.say(f"sending the changes since {base.split('/', 1)[1]}, {math.ceil(size / 1000)} kB")
+        host.call(operations.MarkSent([file.name]))
+        try:
+            upload(host, operations.WritePatched(f"{PACKAGES_DIR}/{file.name}", base), patch)
+        except (FormatError, TrustError):
+            host.say("the changes do not reproduce the package, so it is sent in full")
+            return False
+        return True
+
+    return list(compress(inventories, map_concurrently(inventories, send)))
+
+
+def upload(host: Host, request: Operation[None], file: Path) -> None:
+    with file.open("rb") as content:
+        host.call(request, source=iter(partial(content.read, CHUNK_SIZE), b""))
+
+
+def install(
+    hosts: Hosts, host: Host, files: Mapping[str, Path], patched: Collection[tuple[Host, Path]]
+) -> None:
+    """Install archives, and first upload those that the host has not received as a patch."""
     host.call(operations.MarkSent([file.name for file in files.values()]))
     names = " and ".join(ident.split("/", 1)[1] for ident in files)  # Omit each ident's origin.
     if hosts.project.depot_url:
@@ -168,14 +221,11 @@ def install(hosts: Hosts, host: Host, files: Mapping[str, Path]) -> None:
         # The release comes last, after its dependencies, which the depot supplies automatically.
         install_from_depot(hosts, list(files)[-1], host)
         return
-    total_bytes = sum(file.stat().st_size for file in files.values())
-    host.say(f"installing {names}, {math.ceil(total_bytes / 10**6)} MB")
-    for file in files.values():
-        with file.open("rb") as content:
-            host.call(
-                operations.WriteFile(f"{PACKAGES_DIR}/{file.name}"),
-                source=iter(partial(content.read, CHUNK_SIZE), b""),
-            )
+    unsent = [file for file in files.values() if (host, file) not in patched]
+    megabytes = math.ceil(sum(file.stat().st_size for file in unsent) / 10**6)
+    host.say(f"installing {names}, {megabytes} MB" if unsent else f"installing {names}")
+    for file in unsent:
+        upload(host, operations.WriteFile(f"{PACKAGES_DIR}/{file.name}"), file)
     try:
         host.call(
             operations.InstallFiles([f"{PACKAGES_DIR}/{file.name}" for file in files.values()])

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from depot.server.delivery.patches import generate_patch
 from hart.archive import archive_index, block_writer
 from hart.archive.archive_index import ArchiveIndex
 from hart.archive.members import MemberKind, TarMember
@@ -20,6 +19,7 @@ from hart.archive.patch import MARGIN, OLD_MAX, Part, decode, encode, similar
 from hart.artifact import sign_blocks
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
+from hart.package_patch import generate_patch, restore_package
 from hart.root import Root
 from steadlib.errors import FormatError, SteadError
 from steadlib.limits import MIB
@@ -204,3 +204,12 @@ def test_a_byte_at_the_front_of_a_large_file_costs_little(tmp_path) -> None:
     data = RANDOM.randbytes(9 * MIB)
     old, new = package(tmp_path, OLD, {"data": data}), package(tmp_path, NEW, {"data": b"+" + data})
     assert sum(map(len, generate_patch(io.BytesIO(old), io.BytesIO(new)))) < len(new) / 200
+
+
+@pytest.mark.usefixtures("small_blocks")
+def test_a_patch_restores_the_exact_package_or_fails(tmp_path) -> None:
+    host = Host(tmp_path)
+    assert b"".join(restore_package(io.BytesIO(host.patch), host.previous.path)) == host.whole
+    (host.previous.path / "lib/same").write_bytes(TEXT.replace(b"1", b"2"))
+    with pytest.raises(SteadError):
+        list(restore_package(io.BytesIO(host.patch), host.previous.path))

@@ -1,0 +1,170 @@
+"""`stead plan init` for applications with a Dockerfile, and with --image."""
+
+import json
+import tomllib
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from builder.cli.plan import plan_init
+from builder.image.engine import Engine
+from builder.plan.checks import check_plan_directory
+from builder.plan.folder import read_folder
+from builder.plan.model import Plan
+from builder.plan.plan_toml import read_plan
+from stead.project.steps.build import list_image_files
+from steadlib.errors import ConflictError, PlanError, UsageError
+
+DOCKERFILE = 'FROM base AS web\nCOPY index.html /\nEXPOSE 443 80\nCMD ["serve"]\n'
+COMPOSE = """
+services:
+  web:
+    build: &build {context: ., target: web, args: {EDITION: free}}
+    ports: ["9001:3000"]
+    user: "1000:1000"
+    command: [serve, "{{x}}"]
+    volumes: ["./uploads:/uploads", "./a.db:/a.db", "/etc/localtime:/etc/localtime", /a/node_modules]
+    healthcheck: {test: [CMD, ok], timeout: 1m30s, retries: 9}
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    environment:
+      TITLE: Shop
+      SECRET_KEY: changeme
+      ADMIN_PASSWORD: changeme
+      DB_TYPE: postgres
+      STORE_HOST: postgres
+      STORE_PASS: changeme
+      DATABASE_URL: postgres://a:changeme@postgres/a
+  worker: {build: *build, user: "1000:1000", entrypoint: work, environment: {QUEUE: mail}}
+  migrate: {build: *build, user: "1000:1000", command: migrate}
+  postgres: {image: "postgres:16"}
+  cache: {image: redis, profiles: [large]}
+"""
+
+
+@pytest.fixture(autouse=True)
+def _application(tmp_path, monkeypatch) -> None:
+    (tmp_path / "shop").mkdir()
+    monkeypatch.chdir(tmp_path / "shop")
+    monkeypatch.setattr("builder.detect.image.generate.find_engine", lambda _: Engine("podman", ""))
+    Path("index.html").write_text("hello")
+
+
+def init(files: dict[str, str], *options: str) -> Plan:
+    for name, text in files.items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(text)
+    assert CliRunner().invoke(plan_init, options, catch_exceptions=False).exit_code == 0
+    plan = read_plan(Path("habitat/plan.toml").read_text(), thing="plan")
+    folder = read_folder(Path("habitat"), schema_file=plan.schema_file)
+    assert check_plan_directory(plan, folder, strict=True) == []
+    return plan
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        ["Dockerfile", "Dockerfile.alpine", "docker/Dockerfile"],
+        ["Containerfile", ".devcontainer/Dockerfile"],
+        ["Dockerfile.prod", "Dockerfile"],
+        ["docker/Dockerfile", "Dockerfile.dev", "tests/Dockerfile", "docker/nginx/Dockerfile"],
+    ],
+)
+def test_the_production_dockerfile_is_preferred(names) -> None:
+    image = init(dict.fromkeys(names, DOCKERFILE)).image
+    assert (image.dockerfile, image.context, image.ports) == (names[0], ".", {"port": 80})
+
+
+def test_an_ambiguous_choice_is_left_to_the_user() -> None:
+    with pytest.raises(PlanError) as caught:
+        init(dict.fromkeys(["Dockerfile.a", "Dockerfile.b"], DOCKERFILE))
+    assert caught.value.data["choices"] == ["Dockerfile.a", "Dockerfile.b"]
+    assert init({}, "--image", "Dockerfile.b").image.dockerfile == "Dockerfile.b"
+
+
+@pytest.mark.parametrize("option", ["--native", "--no-run", "--host-runtime", "--kind=static"])
+def test_a_native_plan_stays_native(option) -> None:
+    assert init({"Dockerfile": DOCKERFILE}, option).image is None
+    assert init({}, "--update").image is None
+    with pytest.raises(ConflictError):
+        init({}, "--image", "Dockerfile")
+
+
+def test_the_plan_is_native_without_a_builder(monkeypatch, tmp_path) -> None:
+    monkeypatch.undo()
+    monkeypatch.chdir(tmp_path / "shop")
+    assert init({"Dockerfile": DOCKERFILE}).image is None
+
+
+def test_the_plan_is_native_if_the_dockerfile_needs_a_prebuilt_program() -> None:
+    assert init({"Dockerfile": "FROM scratch\nCOPY dist/shop /\n"}).image is None
+
+
+def test_compose_supplies_the_settings_but_no_placeholder_secret() -> None:
+    plan = init({"Dockerfile": DOCKERFILE, "compose.yaml": COMPOSE})
+    image, service = plan.image, plan.service
+    assert (image.target, image.args, image.user) == ("web", {"EDITION": "free"}, "1000:1000")
+    assert (image.ports, image.volumes, image.data_files) == (
+        {"port": 3000},
+        ("/uploads",),
+        ("/a.db",),
+    )
+    assert service.health.numbers == {"interval_s": 10, "timeout_s": 90, "failures": 9}
+    assert list(service.processes) == ["worker"]
+    assert service.processes["worker"].run.endswith("QUEUE=mail\nexec run-image --exec work\n")
+    assert Path("habitat/hooks/release").read_text().endswith("exec run-image migrate\n")
+    assert list(plan.binds_optional) == ["postgresql"]
+    for text in (
+        "DB_TYPE=postgres\n",
+        "STORE_HOST=$",
+        "STORE_PORT={{",
+        "STORE_PASS={{",
+        "DATABASE_URL",
+    ):
+        assert f"export {text}" in service.run
+    defaults = tomllib.loads(Path("habitat/default.toml").read_text())
+    assert (defaults["port"], defaults["env"]) == (9001, {"TITLE": "Shop"})
+    assert defaults["postgresql"]["server_version"] == 16
+    schema = json.loads(Path("habitat/config.schema.json").read_text())
+    assert schema["properties"]["env"]["required"] == ["SECRET_KEY", "ADMIN_PASSWORD"]
+    assert not any("changeme" in path.read_text() for path in Path("habitat").glob("*.*"))
+
+
+def test_a_service_with_the_published_image_counts() -> None:
+    compose = "services: {x: {image: 'ghcr.io/me/shop:2', volumes: ['data:/data']}}"
+    assert init({"Dockerfile": DOCKERFILE, "docker/compose.yml": compose}).image.volumes == (
+        "/data",
+    )
+
+
+def test_a_development_setup_does_not_override_the_image() -> None:
+    compose = "services: {x: {build: ., command: watch, ports: [5173], volumes: ['.:/a', 'd:/d']}}"
+    plan = init({"Dockerfile": DOCKERFILE, "compose.yml": compose})
+    assert (plan.image.volumes, plan.image.ports) == (("/d",), {"port": 80})
+    assert "watch" not in plan.service.run
+
+
+@pytest.mark.parametrize("entry", ["privileged: true", "volumes: ['/run/docker.sock:/s:ro']"])
+def test_control_of_the_host_is_refused(entry) -> None:
+    with pytest.raises(PlanError) as caught:
+        init({"Dockerfile": DOCKERFILE, "compose.yml": f"services: {{x: {{build: ., {entry}}}}}"})
+    assert caught.value.data["privileged"]
+
+
+def test_a_new_image_and_an_update_keep_the_volumes() -> None:
+    old, new = (f"localhost:1/wiki@sha256:{digit * 64}" for digit in "12")
+    init({}, "--image", old)
+    text = Path("habitat/plan.toml").read_text().replace("[image]", '[image]\nvolumes = ["/d"]')
+    init({"habitat/plan.toml": text}, "--image", new)
+    assert Path("habitat/plan.toml").read_text() == text.replace(old, new)
+    image = init({"Dockerfile": DOCKERFILE}, "--update").image
+    assert (image.reference, image.volumes) == (new, ("/d",))
+    for options in (["--update", "--native"], ["--image", "missing.tar"]):
+        with pytest.raises(UsageError):
+            init({}, *options)
+
+
+def test_copied_build_output_reaches_a_remote_builder_but_secrets_do_not() -> None:
+    files = dict.fromkeys(["pom.xml", "target/a.jar", ".env"], "")
+    init(files | {"Dockerfile": "FROM base\nCOPY target/*.jar .env /\n"})
+    assert list(list_image_files(Path.cwd(), "")) == ["target/a.jar"]

@@ -1,0 +1,289 @@
+"""Builds with real tools: Buildah and crane from conda-forge, the others from Debian."""
+
+from __future__ import annotations
+
+import base64
+import io
+import json
+import os
+import random
+import shutil
+import socket
+import subprocess
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from builder.conda.tools import link_tools
+from builder.image.flatten import FlatImage
+from builder.outputs.export.packages import select_packages
+from builder.plan.conda_dependency import CondaDependency
+from builder.source.scheme import FetchContext
+from builder.steps.pin import pin
+from hart.archive.package_format import PackageFormat
+from hart.evidence.bundle import beside
+from hart.image.settings import ROOT_ARCHIVE, read_image_settings
+from hart.installed.tree import InstalledTree
+from steadlib.errors import BuildError, FormatError, PlanError, UnavailableError, UsageError
+from supervisor.model.template_rendering.release import parse_signal
+from tests.builder.workshop import Workshop
+from tests.oci_archive import (
+    PLATFORM,
+    Layout,
+    directory,
+    file,
+    hard_link,
+    host_programs,
+    make_layer,
+    symlink,
+)
+from tests.waiting import until
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.network,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(
+        os.geteuid() != 0 or not shutil.which("apt-get"), reason="requires root on Debian"
+    ),
+]
+HTPASSWD = "ann:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n"  # ann:secret
+DOCKERFILE = """
+FROM base AS web
+ARG WORD
+RUN read id </proc/sys/kernel/random/uuid; echo $WORD $id >/built
+COPY . /app
+HEALTHCHECK CMD ["/check"]
+STOPSIGNAL SIGQUIT
+FROM web
+RUN exit 1
+"""
+
+
+def run(*argv, **options) -> None:
+    subprocess.run(argv, check=True, timeout=200, **options)
+
+
+@pytest.fixture(scope="module")
+def tools(tmp_path_factory) -> Iterator[dict[str, str]]:
+    """Yield an environment with the tools, which keep all their state in a temporary home."""
+    home = tmp_path_factory.mktemp("tools")
+    run("apt-get", "download", "docker-registry", "netavark", "umoci", cwd=home)
+    for package in home.glob("*.deb"):
+        run("dpkg-deb", "--extract", package, home)
+    (config := home / ".config/containers").mkdir(parents=True)
+    (config / "policy.json").write_text('{"default": [{"type": "insecureAcceptAnything"}]}')
+    (config / "storage.conf").write_text(
+        f'[storage]\ndriver = "vfs"\ngraphroot = "{home}/graph"\nrunroot = "{home}/run"'
+    )
+    (config / "containers.conf").write_text(
+        '[containers]\ndefault_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]\n'
+        f'[engine]\nhelper_binaries_dir = ["{home}/usr/lib/podman"]\n'
+        f'[network]\nnetwork_config_dir = "{home}/networks"'
+    )
+    context = FetchContext(plan_dir=home, cache=home / "cache", environ=dict(os.environ))
+    with link_tools(map(CondaDependency, ["buildah", "crane"]), context) as linked:
+        yield dict(linked.environ) | {
+            "PATH": f"{linked.environ['PATH']}:{home}/usr/bin",
+            "HOME": str(home),
+            "BUILDAH_ISOLATION": "chroot",
+            "CONTAINERS_CONF": str(config / "containers.conf"),
+            "CONTAINERS_REGISTRIES_CONF": str(home / "registries.conf"),
+            "CONTAINERS_STORAGE_CONF": str(config / "storage.conf"),
+            "DOCKER_CONFIG": str(home / ".docker"),
+            "STEAD_IMAGE_BUILDER": "buildah",
+        }
+    shutil.rmtree(home)
+
+
+@pytest.fixture(scope="module")
+def base(tools) -> Iterator[str]:
+    """Yield the name of an image in a private registry that stands in for Docker Hub."""
+    home = Path(tools["HOME"])
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    address = f"127.0.0.1:{port}"
+    (home / "htpasswd").write_text(HTPASSWD)
+    (home / "registry.yml").write_text(
+        f"version: 0.1\nhttp: {{addr: '{address}'}}\nlog: {{level: error}}\n"
+        f"storage: {{filesystem: {{rootdirectory: {home}/registry}}}}\n"
+        f"auth: {{htpasswd: {{realm: test, path: {home}/htpasswd}}}}"
+    )
+    (home / "registries.conf").write_text(
+        f'[[registry]]\nprefix = "docker.io"\nlocation = "{address}"\ninsecure = true'
+    )
+    layout = Layout()
+    layer = make_layer(*host_programs("/bin/sh"), file("lib/apk/db/installed", b"P:musl\nV:1\n"))
+    images = [
+        layout.add_image([layer], {"Cmd": [name]}, platform=name)
+        for name in ("linux/s390x", PLATFORM)
+    ]
+    layout.write(home / "base.tar", layout.add_document("index", manifests=images))
+    run("tar", "-xf", "base.tar", "--one-top-level", cwd=home)
+
+    def is_listening() -> bool:
+        with socket.socket() as client:
+            return client.connect_ex(("127.0.0.1", port)) == 0
+
+    command = ["docker-registry", "serve", home / "registry.yml"]
+    with subprocess.Popen(command, env=tools, stdout=subprocess.DEVNULL) as server:
+        try:
+            until(is_listening)
+            run("crane", "auth", "login", address, "-u", "ann", "-p", "secret", env=tools)
+            run("crane", "push", home / "base", f"{address}/library/base", env=tools)
+            yield f"{address}/library/base"
+        finally:
+            server.kill()
+
+
+@pytest.fixture(scope="module")
+def workshop(tools) -> Workshop:
+    return Workshop(Path(tools["HOME"], "workshop"))
+
+
+def write_plan(workshop: Workshop, name: str, table: str, **files: str) -> Path:
+    text = f'[package]\norigin = "acme"\nname = "{name}"\nversion = "1"\n[image]\n{table}\n'
+    return workshop.plan("", name=name, file="stead.toml", habitat__plan_dot_toml=text, **files)
+
+
+def build(workshop: Workshop, application: Path, environ: dict[str, str]):
+    formats = (PackageFormat.STEAD,)
+    return workshop.build(
+        application, environ=environ, if_changed=True, release=None, formats=formats
+    )
+
+
+def read_files(package) -> dict[str, bytes]:
+    with tarfile.open(package.path / ROOT_ARCHIVE) as archive:
+        return {entry.name: archive.extractfile(entry).read() for entry in archive if entry.isreg()}
+
+
+@pytest.mark.usefixtures("base")
+def test_a_dockerfile_is_rebuilt_only_when_its_sources_change(workshop, tools) -> None:
+    table = 'dockerfile = "Dockerfile"\ntarget = "web"\nargs = { WORD = "hi" }'
+    ignores = {"_dot_gitignore": "private\n", "_dot_dockerignore": "notes\n.*ignore\nDockerfile\n"}
+    sources = dict.fromkeys(["code", "notes", "private", "_dot_env"], "1")
+    application = write_plan(workshop, "web", table, Dockerfile=DOCKERFILE, **ignores, **sources)
+    (application / "link").symlink_to("/data")
+    run("git", "init", "-q", cwd=application)
+    first = workshop.install(build(workshop, application, tools))
+    files = read_files(first)
+    assert [name for name in files if name.startswith("app/")] == ["app/code"]
+    assert files["built"].startswith(b"hi ")
+    assert "run-image --exec /check" in first.metadata.service
+    assert read_image_settings(first.metadata).stop_signal == "QUIT"
+    with pytest.raises(FormatError):  # Every released supervisor does this before it starts one.
+        parse_signal(first.metadata.shutdown_signal, subject="")
+    with pytest.raises(UsageError):
+        select_packages([first], None, InstalledTree(workshop.root))
+
+    (application / "stead.toml").write_text("hosts = []")
+    assert build(workshop, application, tools).reused
+    (application / "habitat/default.toml").write_text("a = 1")
+    second = workshop.install(build(workshop, application, tools))
+    assert read_image_settings(second.metadata) == read_image_settings(first.metadata)
+    (application / "code").write_text("2")
+    third = workshop.install(build(workshop, application, tools))
+    assert read_files(third) == files | {"app/code": b"2"}
+
+    write_plan(workshop, "web", 'dockerfile = "Dockerfile"')
+    with pytest.raises(BuildError):
+        build(workshop, application, tools)
+
+
+@pytest.mark.usefixtures("base")
+def test_the_included_history_has_no_remote(workshop, tools) -> None:
+    table = 'dockerfile = "Dockerfile"\ninclude = [".git"]'
+    application = write_plan(workshop, "git", table, Dockerfile="FROM base\nCOPY .git /git\n")
+    for words in ("init", "commit --allow-empty -m a", "tag v1", "remote add origin /secret"):
+        run("git", "-c", "user.name=a", "-c", "user.email=a@b", *words.split(), cwd=application)
+    files = read_files(workshop.install(build(workshop, application, tools)))
+    assert b"refs/tags/v1" in files["git/packed-refs"]
+    assert b"remote" not in files["git/config"]
+
+
+def test_a_reference_needs_its_digest_and_a_login_but_no_builder(workshop, tools, base) -> None:
+    environ = tools | {"STEAD_IMAGE_BUILDER": "none"}
+    application = write_plan(workshop, "ready", f'reference = "{base}:latest"')
+    with pytest.raises(PlanError):
+        build(workshop, application, environ)
+    pinned = pin(
+        application, cache=workshop.root.sources, environ=environ, allow_private=False, say=print
+    )
+    with pytest.raises(UnavailableError):
+        build(workshop, application, environ | {"DOCKER_CONFIG": str(application)})
+    built = build(workshop, application, environ)
+    assert read_image_settings(workshop.install(built).metadata).command == (PLATFORM,)
+    envelopes = map(json.loads, beside(built.path).read_text().splitlines())
+    sbom, provenance = (base64.b64decode(envelope["payload"]).decode() for envelope in envelopes)
+    assert "pkg:apk/linux/musl@1" in sbom
+    assert pinned.hashes[f"{base}:latest"] in provenance
+    (application / "stead.toml").write_text("hosts = []")
+    assert build(workshop, application, environ).reused
+    write_plan(workshop, "ready", f'reference = "{base}:latest@sha256:{"0" * 64}"')
+    with pytest.raises(UnavailableError):
+        build(workshop, application, environ)
+
+
+def generate_layers(rng: random.Random) -> list[bytes]:
+    """Return layers whose members collide often. Each member's parent directory exists."""
+    image, layers = FlatImage([]), []
+    for number in range(4):
+        members = []
+        for step in range(14):
+            entries = dict(image.tree.walk())
+            parents = [
+                path
+                for path in entries
+                if (node := image.tree.find(path)) and node.children is not None
+            ]
+            parent, name = rng.choice([".", *parents]), rng.choice("abcdef")
+            path = f"{parent}/{name}"
+            replaced = f"{image.tree.resolve(parent)}/{name}".lstrip("/")
+            others = [other for other in entries if not other.startswith(replaced)]
+            files = [other for other in others if entries[other].type == tarfile.REGTYPE]
+            attributes = {"uid": rng.randrange(3), "mode": rng.choice([0o700, 0o755, 0o1777])}
+            choices = [
+                file(path, rng.randbytes(3), **attributes),
+                *[directory(path, **attributes)] * 2,
+            ]
+            choices += [hard_link(path, other) for other in files[:1]]
+            # A link sorts after its target, which rules out loops.
+            choices += [symlink(path, f"/{top}") for top in "ab" if top < replaced[0]]
+            if step < 2:
+                choices = [file(f"{parent}/.wh.{name}"), file(f"{parent}/.wh..wh..opq")]
+            members.append(rng.choice(choices))
+            image.tree.apply(members[-1][0], number)
+        layers.append(make_layer(*members))
+    return layers
+
+
+def describe_tree(root: Path) -> dict[Path, tuple]:
+    entries = {}
+    for parent, directories, files in os.walk(root):
+        for path in (Path(parent, name) for name in (*directories, *files)):
+            status = path.lstat()
+            content = path.readlink() if path.is_symlink() else path.is_dir() or path.read_bytes()
+            entries[path.relative_to(root)] = (
+                status.st_mode,
+                status.st_uid,
+                status.st_nlink,
+                content,
+            )
+    return entries
+
+
+@pytest.mark.parametrize("seed", range(100))
+def test_flattening_gives_the_same_tree_as_umoci(tools, tmp_path, seed) -> None:
+    layers, layout = generate_layers(random.Random(seed)), Layout()
+    name = {"annotations": {"org.opencontainers.image.ref.name": "latest"}}
+    layout.write(tmp_path / "layout.tar", layout.add_image(layers, {}) | name)
+    with (tmp_path / "ours.tar").open("wb") as sink:
+        FlatImage(map(io.BytesIO, layers)).write(sink)
+    for stem in ("layout", "ours"):
+        (tmp_path / stem).mkdir()
+        run("tar", "-xf", f"{stem}.tar", "-C", stem, cwd=tmp_path)
+    run("umoci", "raw", "unpack", "--image", "layout", "theirs", cwd=tmp_path, env=tools)
+    assert describe_tree(tmp_path / "ours") == describe_tree(tmp_path / "theirs")
