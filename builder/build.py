@@ -45,6 +45,7 @@ from builder.steps import buildcache, plan_sh_steps, plan_steps
 from builder.steps.assemble import BuiltArtifact, copy_to_results
 from builder.steps.conda_dependencies import resolve_with_conda
 from builder.steps.isolate import run_isolated
+from hart.archive.package_format import PackageFormat
 from hart.ident import ORIGIN, RELEASE, Ident
 from hart.root import Root
 from hart.target import Target, host_target
@@ -227,6 +228,8 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
     release = choose_release(options)
     plan, folder, text = _load_validated(place, release, options, target, reporter)
     assert plan.origin is not None
+    if plan.image is not None:
+        options = _select_stead_format(options)
     signing_key = options.keys.latest_secret(plan.origin)
     resolved = resolve_deps(plan, options, target, reporter, place=place)
     inputs = BuildInputs(place, plan, resolved, replace(options, target=target))
@@ -281,6 +284,13 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
         is_cacheable=is_cacheable,
         host_files=tuple(inputs.host_files.items()),
     )
+
+
+def _select_stead_format(options: Options) -> Options:
+    """Skip Habitat's format, which is slow to compress, for a package that Habitat cannot run."""
+    if PackageFormat.STEAD not in options.formats:
+        raise UsageError("--format habitat", "cannot hold an image", next="use --format stead")
+    return replace(options, formats=(PackageFormat.STEAD,))
 
 
 def _load_validated(

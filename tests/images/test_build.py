@@ -22,7 +22,6 @@ from builder.outputs.export.packages import select_packages
 from builder.plan.conda_dependency import CondaDependency
 from builder.source.scheme import FetchContext
 from builder.steps.pin import pin
-from hart.archive.package_format import PackageFormat
 from hart.evidence.bundle import beside
 from hart.image.settings import ROOT_ARCHIVE, read_image_settings
 from hart.installed.tree import InstalledTree
@@ -130,7 +129,7 @@ def base(tools) -> Iterator[str]:
     command = ["docker-registry", "serve", home / "registry.yml"]
     with subprocess.Popen(command, env=tools, stdout=subprocess.DEVNULL) as server:
         try:
-            until(is_listening)
+            until("the registry listens", is_listening)
             run("crane", "auth", "login", address, "-u", "ann", "-p", "secret", env=tools)
             run("crane", "push", home / "base", f"{address}/library/base", env=tools)
             yield f"{address}/library/base"
@@ -149,10 +148,7 @@ def write_plan(workshop: Workshop, name: str, table: str, **files: str) -> Path:
 
 
 def build(workshop: Workshop, application: Path, environ: dict[str, str]):
-    formats = (PackageFormat.STEAD,)
-    return workshop.build(
-        application, environ=environ, if_changed=True, release=None, formats=formats
-    )
+    return workshop.build(application, environ=environ, if_changed=True, release=None)
 
 
 def read_files(package) -> dict[str, bytes]:

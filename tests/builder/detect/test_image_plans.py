@@ -24,7 +24,7 @@ services:
     ports: ["9001:3000"]
     user: "1000:1000"
     command: [serve, "{{x}}"]
-    volumes: ["./uploads:/uploads", "./a.db:/a.db", "/etc/localtime:/etc/localtime", /a/node_modules]
+    volumes: ["./uploads:/uploads", "./a.db:/a.db", "/etc/localtime:/etc/localtime", /node_modules]
     healthcheck: {test: [CMD, ok], timeout: 1m30s, retries: 9}
     depends_on: {migrate: {condition: service_completed_successfully}}
     environment:

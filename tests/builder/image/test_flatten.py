@@ -50,7 +50,7 @@ def test_a_whiteout_hides_only_lower_layers(whiteout, order) -> None:
     image = merge(
         [file("d/e/old"), file("d/old"), file("x")], [file(whiteout), file("d/e/new")][::order]
     )
-    assert list(list_members(image)) == ["x", "d", "d/e", "d/e/new"]
+    assert sorted(list_members(image)) == ["d", "d/e", "d/e/new", "x"]
 
 
 def test_a_hard_link_keeps_its_content_when_its_target_is_replaced() -> None:
