@@ -55,6 +55,7 @@ nav:
           - guides/install.md
           - guides/upgrade.md
       - Deploy an application:
+          - guides/images.md
           - guides/variables.md
           - guides/databases.md
           - guides/domains.md
@@ -102,6 +103,7 @@ nav:
       - Packages:
           - reference/plan.md
           - reference/building.md
+          - reference/image-builds.md
           - reference/dependencies.md
           - reference/checks.md
           - reference/attestations.md

@@ -26,7 +26,6 @@ IGNORED_VARIABLE = re.compile(
     r"^(?:NODE_ENV|RAILS_ENV|RACK_ENV|FLASK_ENV|FLASK_DEBUG|DEBUG|HOST|HOSTNAME|PATH|HOME|USER)$"
 )
 ANY_ADDRESS = "0.0.0.0"  # noqa: S104  other hosts must reach the service by default
-EXPORT_ENV_TABLE = "{{#each cfg.env}}export {{sh @key}}={{sh this}}; {{/each}}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,9 +14,10 @@ from collections.abc import Iterable, Sequence
 
 from builder.detect.application import PLACEHOLDER, StartCommand
 from builder.detect.configuration.backing_services import ServiceRequirement, render_exports
-from builder.detect.configuration.settings import EXPORT_ENV_TABLE, Setting
+from builder.detect.configuration.settings import Setting
 from builder.detect.servers import split_last_command
 from builder.detect.writes import DataPath
+from builder.plan.hooks import EXPORT_ENV_TABLE
 
 # Matches a path in the data directory, such as {data}/app.db, and captures "app.db".
 DATA_PATH = re.compile(r"\{data\}/([\w./-]+)")

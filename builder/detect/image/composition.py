@@ -10,7 +10,7 @@ from typing import Final
 
 from builder.detect.application import Application
 from builder.detect.configuration.backing_services import CLIENTS, UNPACKAGED_SERVICES
-from builder.detect.docker_and_procfile import declared
+from builder.detect.docker_and_procfile import hints
 from builder.detect.docker_and_procfile.compose_file import (
     COMPOSE_FILES,
     ComposeFile,
@@ -18,6 +18,7 @@ from builder.detect.docker_and_procfile.compose_file import (
     Service,
     parse_compose,
 )
+from builder.detect.docker_and_procfile.compose_roles import MAIN_NAMES, find_awaited, is_started
 from builder.detect.file_names import SOURCE_SUFFIXES
 from builder.detect.image.dockerfiles import (
     PACKAGING_WORDS,
@@ -34,7 +35,6 @@ from steadlib.errors import PlanError
 COMPOSE_FILE: Final = re.compile(
     r"(?:.*/)?(?:docker-)?compose(?:[._-][\w.-]+)?\.ya?ml(?:\.(?:example|sample|dist))?"
 )
-MAIN_NAMES: Final = ("web", "app", "server", "api")
 HOST_PATHS: Final = (
     "/dev", "/etc/localtime", "/etc/ssl", "/etc/timezone", "/proc", "/run", "/sys",
     "/usr/share/zoneinfo", "/var/run",
@@ -55,6 +55,7 @@ class Composition:
     main: Service = field(default_factory=lambda: Service(name=""))
     siblings: tuple[Service, ...] = ()
     foreign: tuple[Service, ...] = ()
+    awaited: Collection[str] = ()  # The services that must finish before another one starts.
     is_development: bool = False
 
 
@@ -74,7 +75,7 @@ def read_compose_files(application: Application) -> dict[str, ComposeFile]:
             len(path),
         )
     )
-    example_file, example = declared.read_env_example(application)
+    example_file, example = hints.read_env_example(application)
     # Authors expect their users to copy the example.
     texts = {".env": application.texts.get(example_file, ""), **application.texts}
     return {path: parse_compose(path, texts, example.values) for path in paths}
@@ -92,21 +93,7 @@ def get_image_name(reference: str) -> str:
 
 def is_backing_service(service: Service) -> bool:
     patterns = (*(client.images for client in CLIENTS.values()), *UNPACKAGED_SERVICES.values())
-    return any(re.fullmatch(pattern, get_image_name(service.image)) for pattern in patterns)
-
-
-def is_started(service: Service) -> bool:
-    return not service.profiles and service.replicas > 0
-
-
-def list_awaited(file: ComposeFile) -> set[str]:
-    """Return the services that must finish before another one starts."""
-    return {
-        name
-        for service in filter(is_started, file.services.values())
-        for name, condition in service.depends_on.items()
-        if condition == "service_completed_successfully"
-    }
+    return any(re.fullmatch(pattern, service.pulled_name) for pattern in patterns)
 
 
 def find_composition(
@@ -118,7 +105,7 @@ def find_composition(
         own = _list_own_services(application, list(file.services.values()), image, ports)
         if not own:
             continue
-        awaited = list_awaited(file)
+        awaited = find_awaited(filter(is_started, file.services.values()))
         main = min(
             own,
             key=lambda service: (
@@ -146,6 +133,7 @@ def find_composition(
                 path=path,
                 file=file,
                 main=main,
+                awaited=awaited,
                 siblings=tuple(siblings),
                 foreign=tuple(filter(is_started, others)),
                 is_development=not is_for_production(build_name)

@@ -16,9 +16,9 @@ from builder.detect.configuration.backing_services import (
     detect_required_services,
 )
 from builder.detect.configuration.variables import Variable, find_variables
-from builder.detect.docker_and_procfile import declared
+from builder.detect.docker_and_procfile import hints
 from builder.detect.docker_and_procfile.compose_file import COMPOSE_FILES, Service
-from builder.detect.image.composition import Composition, get_image_name
+from builder.detect.image.composition import Composition
 from builder.plan.plan_toml import VARIABLE
 from hart.config.secret_names import THIRD_PARTY, is_internal_secret
 
@@ -63,9 +63,7 @@ def find_requirements(
     for requirement in detect_required_services(narrowed, _list_suffixes(application)):
         images = CLIENTS[requirement.service.name].images
         servers = [
-            service
-            for service in composition.foreign
-            if re.fullmatch(images, get_image_name(service.image))
+            service for service in composition.foreign if re.fullmatch(images, service.pulled_name)
         ]
         if servers:
             matched = _match_server(
@@ -155,7 +153,7 @@ def list_variables(
         )
         for variable in find_variables(application, *_list_suffixes(application))
     }
-    example_file, example = declared.read_env_example(application)
+    example_file, example = hints.read_env_example(application)
     declarations = {name: (example_file, value) for name, value in example.values.items()}
     if application.has("config/application.rb"):
         declarations["SECRET_KEY_BASE"] = ("config/application.rb", "")

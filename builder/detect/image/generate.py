@@ -101,6 +101,8 @@ def generate_image_plan(
     )
     findings += plan.findings
     unread = {image.dockerfile: dockerfile.unread} | {path: files[path].unread for path in files}
+    for path, cause in application.unreadable_hints.items():
+        findings.append(Finding(what=f"{path} {cause}", skipped=True))
     for path, entries in unread.items():
         findings += [Finding(what=str(entry), file=path, skipped=True) for entry in entries]
     if files and not composition.path:

@@ -5,9 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import asdict, replace
-from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
 from builder.detect.application import Application, Finding
@@ -25,14 +23,12 @@ from builder.detect.configuration.settings import (
 )
 from builder.detect.configuration.toml_text import quote_lines, quote_string
 from builder.detect.docker_and_procfile.compose_file import Service
+from builder.detect.docker_and_procfile.compose_roles import is_started, sort_by_dependencies
 from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import environment
 from builder.detect.image.composition import (
     Composition,
     classify_mount,
-    get_image_name,
-    is_started,
-    list_awaited,
 )
 from builder.detect.plan_text import GeneratedPlan, report_required_service
 from builder.image.core.configuration import choose_port, convert_healthcheck, quote_command
@@ -216,7 +212,7 @@ def _render_processes(
     composition: Composition, requirements: Sequence[ServiceRequirement]
 ) -> Iterator[str]:
     for service in composition.siblings:
-        if service.name in list_awaited(composition.file):
+        if service.name in composition.awaited:
             continue
         yield from ("", f"[process.{re.sub('[^A-Za-z0-9_-]', '-', service.name)}]")
         if (instances := _count_instances(service)) != 1:
@@ -230,14 +226,13 @@ def _count_instances(service: Service) -> int:
 
 def _combine_release_services(composition: Composition, stage: Stage) -> Service | None:
     """Return the one-time services as one, because a hook enters the image only once."""
-    awaited = list_awaited(composition.file)
-    services = [service for service in composition.siblings if service.name in awaited]
+    services = [
+        service
+        for service in sort_by_dependencies(composition.file.services)
+        if service in composition.siblings and service.name in composition.awaited
+    ]
     if len(services) < 2:
         return services[0] if services else None
-    graph = {name: service.depends_on for name, service in composition.file.services.items()}
-    with suppress(CycleError):
-        order = list(TopologicalSorter(graph).static_order())
-        services.sort(key=lambda service: order.index(service.name))
     commands, values = [], {}
     for service in services:
         entrypoint = stage.entrypoint if service.entrypoint is None else service.entrypoint
@@ -274,7 +269,7 @@ def _report_services(
             yield replace(finding, file=composition.path or finding.file)
     for service in composition.siblings:
         text, key = f"also runs {service.name}", f"[process.{service.name}]"
-        if service.name in list_awaited(composition.file):
+        if service.name in composition.awaited:
             text, key = f"runs {service.name} once for each release", "hooks/release"
         elif not _count_instances(service):
             text = f"does not start {service.name} automatically"
@@ -306,5 +301,5 @@ def _list_omissions(
             yield f"port {port.target}/{port.protocol}; [image] ports can publish more TCP ports"
     bound = [CLIENTS[requirement.service.name].images for requirement in requirements]
     for service in composition.foreign:
-        if not any(re.fullmatch(images, get_image_name(service.image)) for images in bound):
+        if not any(re.fullmatch(images, service.pulled_name) for images in bound):
             yield f"the service {service.name}; if the application needs it, run it separately"
