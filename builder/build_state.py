@@ -22,7 +22,6 @@ from builder.execution.sandbox.host import read_host
 from builder.execution.sandbox.isolation import Isolation
 from builder.execution.sandbox.view import BUILD, tool_variables
 from builder.inputs.describe import BuildInputs
-from builder.outputs.attestations.core.component import Component
 from builder.plan import tool_caches
 from builder.plan.folder import Folder, PlanPlace
 from builder.plan.lock_kinds import variables as get_lock_variables
@@ -43,7 +42,6 @@ class PackagedImage:
 
     settings: ImageSettings
     digest: str
-    components: tuple[Component, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

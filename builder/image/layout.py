@@ -17,7 +17,7 @@ from typing import IO, Final, cast
 
 from builder.image.core.documents import Descriptor, ImageConfig, Manifest, SavedImage, decode
 from hart.archive.members import DEFAULT as INSTALL_LIMITS
-from hart.archive.zstd import zstd
+from hart.archive.zstd import ZstdError, ZstdFile
 from steadlib.errors import FormatError, LimitError, NotFoundError, TrustError
 from steadlib.files import translate_os_errors
 from steadlib.limits import MIB
@@ -27,7 +27,7 @@ DOCUMENTS_MAX: Final = 256  # This bounds the search through nested indexes.
 LAYERS_MAX: Final = 500  # No container engine can mount more.
 AGAIN: Final = "export or download the image again"
 DAMAGE: Final = (
-    tarfile.TarError, EOFError, gzip.BadGzipFile, zlib.error, lzma.LZMAError, zstd.ZstdError,
+    tarfile.TarError, EOFError, gzip.BadGzipFile, zlib.error, lzma.LZMAError, ZstdError,
 )  # fmt: skip
 
 
@@ -182,7 +182,7 @@ def _decompress(file: IO[bytes]) -> IO[bytes]:
     if magic.startswith(b"\x1f\x8b"):
         return cast("IO[bytes]", gzip.GzipFile(fileobj=file, mode="rb"))
     if magic.startswith(b"\x28\xb5\x2f\xfd") or magic[1:4] == b"\x2a\x4d\x18":
-        return cast("IO[bytes]", zstd.ZstdFile(file))
+        return cast("IO[bytes]", ZstdFile(file))
     return lzma.LZMAFile(file) if magic == b"\xfd7zXZ\0" else file
 
 

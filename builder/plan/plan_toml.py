@@ -288,6 +288,7 @@ def read_top(top: TableReader) -> Plan:
         locks=locks,
         steps=_take_steps(steps),
         build=read_build(top.take_table("build")),
+        image=None,  # `add_image` sets this below.
         service=service,
         bundle=bundle,
         exports=exports.names(take_key),  # `names()` reads every remaining key.

@@ -30,6 +30,7 @@ from builder.execution.reporter import WARNING_PREFIX
 from builder.outputs.archive import write_package
 from builder.outputs.attestations import record
 from builder.outputs.attestations.checksums import Checksums, compute_checksums
+from builder.outputs.attestations.core.component import Component
 from builder.outputs.bytecode import find_timestamped_bytecode
 from builder.outputs.examined_files import FileScanner
 from builder.outputs.metadata import build_metadata, with_manifest
@@ -149,9 +150,17 @@ def assemble(session: Session, tree: Path, report: Callable[[str], None]) -> Bui
 
 
 def pack_tree(
-    session: Session, tree: Path, report: Callable[[str], None], *, has_relocations: bool = False
+    session: Session,
+    tree: Path,
+    report: Callable[[str], None],
+    *,
+    has_relocations: bool = False,
+    components: Sequence[Component] = (),
 ) -> BuiltArtifact:
-    """Add the metadata to a finished tree, and create the artifact and its attestations."""
+    """Add the metadata to a finished tree, and create the artifact and its attestations.
+
+    `components` lists software that the tree holds inside an archive.
+    """
     initial_metadata = replace(build_metadata(session, tree), has_relocations=has_relocations)
     # Write the configuration files before the scan, because they may contain the root's path.
     write_metafiles(
@@ -194,7 +203,7 @@ def pack_tree(
         )
         final = for_any_root(full_metadata) if relocatable else full_metadata
         write_final_metafiles(session, tree, final, scanner)
-        contents = record.take_inventory(session, tree)
+        contents = record.take_inventory(session, tree, components)
 
     # Remove the tree in the background, because that takes as long as signing and hashing the
     # package.

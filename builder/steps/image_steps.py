@@ -21,9 +21,10 @@ from builder.image.core.configuration import add_probes, build_settings, list_tc
 from builder.image.core.documents import RunConfig, get_platform
 from builder.image.engine import find_engine
 from builder.image.flatten import NOBODY, FlatImage
-from builder.image.inventory import list_components
 from builder.image.layout import open_image
 from builder.image.registry import pull_image
+from builder.outputs.attestations.core.component import Component
+from builder.outputs.attestations.image_contents import list_components
 from builder.plan.model import Image
 from builder.source import folder
 from builder.steps.assemble import (
@@ -46,7 +47,7 @@ def run(session: Session, image: Image) -> BuiltArtifact:
     path = _obtain(session, image)
     try:
         with session.step("flatten") as log:
-            session = _flatten(session, image, path, log)
+            session, components = _flatten(session, image, path, log)
     except (TrustError, FormatError):
         if image.reference:  # The next build must not find a damaged download.
             shutil.rmtree(path, ignore_errors=True)
@@ -58,7 +59,7 @@ def run(session: Session, image: Image) -> BuiltArtifact:
         tree = session.host_paths.out
         check_size_limits(tree, make_accessible(tree), f"package {session.ident}")
         add_plan_files(session, tree, log.line)
-        return pack_tree(session, tree, log.line)
+        return pack_tree(session, tree, log.line, components=components)
 
 
 def _obtain(session: Session, image: Image) -> Path:
@@ -151,8 +152,10 @@ def _copy_history(session: Session) -> None:
             return
 
 
-def _flatten(session: Session, image: Image, path: Path, log: Tee) -> Session:
-    """Write the root archive, and return the session with what the image declares."""
+def _flatten(
+    session: Session, image: Image, path: Path, log: Tee
+) -> tuple[Session, list[Component]]:
+    """Write the root archive. Return the session with the image's settings, and its software."""
     plan, work_dir = session.plan, session.directory.work
     subject = f"image {image.source}"
     archive = session.host_paths.out / ROOT_ARCHIVE
@@ -166,7 +169,7 @@ def _flatten(session: Session, image: Image, path: Path, log: Tee) -> Session:
         with translate_os_errors(archive), archive.open("wb") as sink:
             root_digest = flat.write(sink)
         settings = build_settings(plan, config, flat.tree, flat.read_text, root_digest)
-        components = tuple(list_components(flat, work_dir, log.warn))
+        components = list(list_components(flat, work_dir, log.warn))
     log.line(f"{subject}: {stored.digest}")
     hooks = session.plan_files.hooks
     if not (settings.entrypoint or settings.command) and hooks["run"].endswith(b" run-image\n"):
@@ -186,8 +189,9 @@ def _flatten(session: Session, image: Image, path: Path, log: Tee) -> Session:
             f"{next(iter(settings.ports.values()))} (to change this, set ports under [image])"
         )
     assert plan.service is not None
-    return replace(
+    session = replace(
         session,
         plan=replace(plan, service=add_probes(plan.service, hooks, config, settings)),
-        image=PackagedImage(settings=settings, digest=stored.digest, components=components),
+        image=PackagedImage(settings=settings, digest=stored.digest),
     )
+    return session, components

@@ -18,6 +18,9 @@ if sys.version_info >= (3, 14):
 else:
     from backports import zstd
 
+ZstdError = zstd.ZstdError
+ZstdFile = zstd.ZstdFile
+
 WINDOW: Final = 24  # Base-2 logarithm of the maximum window size, which is larger than any block.
 # Output chunk size, equal to the decompressor's first two buffers. Larger chunks need new pages
 # from the kernel, and smaller chunks need more calls.

@@ -59,7 +59,7 @@ class TreeInventory:
     components: tuple[Component, ...]
 
 
-def take_inventory(session: Session, tree: Path) -> TreeInventory:
+def take_inventory(session: Session, tree: Path, known: Iterable[Component] = ()) -> TreeInventory:
     """Collect the components and the FILES digest from the finished tree of a package."""
     with translate_os_errors(tree):
         file_list = (tree / "FILES").read_bytes()
@@ -80,7 +80,7 @@ def take_inventory(session: Session, tree: Path) -> TreeInventory:
                     ),
                     *list_locked_components(session, detected),
                     *detected,
-                    *(session.image.components if session.image else ()),
+                    *known,
                     *iter_host_components(session),
                     *iter_conda_components(session, tree),
                 ]

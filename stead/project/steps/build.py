@@ -13,14 +13,17 @@ import re
 import sys
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
-from builder.plan.plan_toml import read_plan
+import msgspec
+
 from hart.archive.entry_reader import read_tar_stream
 from hart.archive.members import MemberKind
 from hart.archive.tree_writer import move_tree, open_staging_dir, write_entries
+from hart.toml import loads
 from stead.project import commit
 from stead.project.agent_protocol.operations import (
     BuildPackage,
@@ -258,16 +261,20 @@ def list_source_files(directory: Path) -> list[str]:
     ]
 
 
+class _ImagePaths(msgspec.Struct):
+    archive: str = ""
+    include: tuple[str, ...] = ()
+
+
 def list_image_files(directory: Path, image_option: str) -> Iterator[str]:
     """Yield the files that an image is built from, even if Git ignores them."""
     names = [image_option] if (directory / image_option).is_file() else []
     plan = next(filter(Path.exists, (directory / name for name in PLAN_PATHS)), None)
-    if (
-        plan
-        and plan.suffix == ".toml"
-        and (image := read_plan(read_text(plan, limit=PLAN_MAX), thing=str(plan)).image)
-    ):
-        names += [image.archive, *image.include]
+    if plan and plan.suffix == ".toml":
+        with suppress(FormatError, msgspec.ValidationError):  # The build reports an invalid plan.
+            table = loads(read_text(plan, limit=PLAN_MAX), thing=str(plan)).get("image", {})
+            image = msgspec.convert(table, _ImagePaths)
+            names += [image.archive, *image.include]
     for top in (directory / name for name in names if name not in ("", ".git")):
         for path in filter(Path.is_file, (top, *top.rglob("*"))):
             if not (name := os.path.relpath(path, directory)).startswith("../"):

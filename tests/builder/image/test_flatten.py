@@ -11,8 +11,8 @@ from contextlib import ExitStack, closing
 import pytest
 
 from builder.image.flatten import FlatImage
-from builder.image.inventory import list_components
 from builder.image.layout import open_image
+from builder.outputs.attestations.image_contents import list_components
 from hart.archive.zstd import compress
 from steadlib.errors import FormatError, TrustError
 from tests.oci_archive import (
