@@ -290,14 +290,14 @@ class Preparation(ServicePart):
     async def _prepare_image(self, prepared: PreparedRelease, image: ImageSettings) -> None:
         """Unpack an image and set up its volumes. Stop the processes that would be in the way."""
         service = self._service
-        plan = partial(asyncio.to_thread, plan_start, prepared.service_dir, prepared.package, image)
-        start = await plan()
+        plan = partial(plan_start, prepared.service_dir, prepared.package, image)
+        start = await asyncio.to_thread(plan)
         if service.overlap.has_old_instance and not start.may_overlap:
             service.host.journal.write(
                 "service", service.name, "stopping the old instance first: the image has data"
             )
             await service.overlap.stop_old_instance()
-            start = await plan()
+            start = await asyncio.to_thread(plan)
         if start.setup is None:
             return
         async with self._pause_workers():

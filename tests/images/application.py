@@ -2,7 +2,15 @@
 
 from pathlib import Path
 
-from tests.oci_archive import directory, file, host_programs, make_layer, symlink, write_image
+from tests.oci_archive import (
+    Member,
+    directory,
+    file,
+    host_programs,
+    make_layer,
+    symlink,
+    write_image,
+)
 
 PROGRAMS = (
     *("sh", "bash", "perl", "setpriv", "unshare", "getent", "timeout", "sleep", "grep", "sed"),
@@ -42,7 +50,7 @@ CONFIG = {
 }
 
 
-def write_application(path: Path, version: str, **config) -> Path:
+def write_application(path: Path, version: str, *members: Member, **config) -> Path:
     layer = make_layer(
         *host_programs(*(f"/usr/bin/{name}" for name in PROGRAMS)),
         symlink("bin", "usr/bin"),
@@ -53,5 +61,6 @@ def write_application(path: Path, version: str, **config) -> Path:
         file("app/version", version.encode()),
         directory("data", 0o700, uid=33, gid=33),
         file("data/seed", version.encode(), uid=33, gid=33),
+        *members,
     )
     return write_image(path, [layer], **CONFIG | config)

@@ -26,7 +26,16 @@ PACKAGES = (
 # The drivers for the disk, the network and the random number generator. Some are built in.
 DRIVERS = ("virtio_pci", "virtio_blk", "virtio_net", "virtio_rng", "crc32c_generic", "ext4")
 # A complete installation loads the other modules on demand, through modprobe.
-MODULES = (*DRIVERS, "tcp_diag", "udp_diag", "nft_reject_inet", "nft_fib_inet", "wireguard")
+MODULES = (
+    *DRIVERS,
+    "tcp_diag",
+    "udp_diag",
+    "nft_reject_inet",
+    "nft_fib_inet",
+    "wireguard",
+    "overlay",
+    "tun",
+)
 DISK_SIZE = "4G"  # The file is sparse. An installation of Stead takes less than 1 GiB.
 
 # The address is the one to which QEMU's user networking forwards ports. A second disk is /hab.

@@ -39,6 +39,9 @@ COMMON_OPTIONS: Final = (
     "-Unone",
 )
 
+# pasta ignores the given addresses if it finds no interface with a route, unless one is named.
+IPV4_OPTIONS: Final = ("--ipv4-only", "--interface=lo")
+
 # Constants from the kernel's headers.
 TUNSETIFF, TUNSETPERSIST, IFF_TAP_NO_PI, IFF_UP = 0x400454CA, 0x400454CB, 0x1002, 1
 RTM_NEWLINK, RTM_NEWADDR, RTM_NEWROUTE, RTM_NEWRULE = 16, 20, 24, 32
@@ -50,6 +53,11 @@ def read_host_file(path: str) -> str:
     with suppress(FileNotFoundError):
         return Path(path).read_text(errors="replace")
     return ""
+
+
+def has_ipv6_default_route() -> bool:
+    routes = map(str.split, read_host_file("/proc/net/ipv6_route").splitlines())
+    return any(length == "00" and interface != "lo" for _, length, *_, interface in routes)
 
 
 def translate_resolver(resolv_conf: str) -> tuple[str, str]:
@@ -81,6 +89,7 @@ def list_outbound_options(request: Request, local_dns_server: str) -> list[str]:
     dns = [f"--dns-forward={DNS_ADDRESS}", f"--dns-host={local_dns_server}"]
     return [
         *COMMON_OPTIONS,
+        *(() if has_ipv6_default_route() else IPV4_OPTIONS),
         *("--config-net", "--ns-ifname=eth0", "--tcp-ports=none"),
         *(f"--address={OUTBOUND_ADDRESS}", f"--gateway={HOST_ADDRESS}"),
         *("--no-map-gw", f"--map-host-loopback={HOST_ADDRESS}"),
@@ -95,7 +104,8 @@ def list_inbound_options(request: Request, main_port: int) -> list[str]:
         prefix = f"{IPv4Address(request.listen_address.replace('localhost', '127.0.0.1'))}/"
     return [
         *COMMON_OPTIONS,
-        *("--ipv4-only", f"--ns-ifname={INBOUND_INTERFACE}", "--tcp-ns=none"),
+        *IPV4_OPTIONS,
+        *(f"--ns-ifname={INBOUND_INTERFACE}", "--tcp-ns=none"),
         *(f"--address={INBOUND_ADDRESS}", f"--gateway={INBOUND_GATEWAY}"),
         *(
             f"--tcp-ports={prefix}{host_port}:{image_port or main_port}"

@@ -13,10 +13,10 @@ from pathlib import Path
 
 from hart.ident import Ident
 from hart.image.owners import RANGE_COUNT, Owner
-from hart.image.rules import CACHE_PATH, combine_volumes
+from hart.image.rules import CACHE_PATH, UnsavedData, combine_volumes
 from hart.image.settings import ROOT_ARCHIVE, ImageSettings, is_within, read_image_settings
 from hart.image.store import ImageStore
-from hart.image.unsaved import UnsavedData, summarize_data
+from hart.image.unsaved import summarize_data
 from hart.image.volumes import LIST_FILE, VolumeSetup, read_stored_volumes, select_volumes
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.version import ident_key

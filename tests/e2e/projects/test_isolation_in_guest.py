@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.projects.test_images import create_project
 from tests.e2e.projects.test_isolation import CONNECT, DATABASE, SEARCH, deploy_released, run_as
 from tests.e2e.projects.test_private_network import ip, list_clients, list_tunnel_addresses
 from tests.e2e.projects.test_up import DOMAIN, QUICK, pages
@@ -139,3 +140,25 @@ def test_a_released_project_with_its_database_on_a_guest_is_converted(
     subprocess.run([*hosts.inside, "ip", "link", "set", "web1", "mtu", "1280"], check=True)
     data = random.Random(1).randbytes(100_000_000)
     assert sha256(echo(hosts, second, tunnel, first, data)).digest() == sha256(data).digest()
+
+
+def test_an_image_runs_in_a_guest_that_denies_unprivileged_user_namespaces(
+    ann: Laptop, hosts: Lab, guest: Guest
+) -> None:
+    host = guest.join(hosts)
+    with entered(hosts.network):
+        guest.boot()
+    setting = "kernel.unprivileged_userns_clone = 0\n"
+    script = "mkdir -p /etc/sysctl.d; tee /etc/sysctl.d/userns.conf | sysctl -p-"
+    assert hosts.run(host, script, setting).returncode == 0
+    assert hosts.run(host, "setpriv --reuid=1 unshare --user true").returncode != 0
+    hosts.point(DOMAIN, host)
+    create_project(ann, 'memory = "200MiB"\n', Volumes={"/data": {}})
+    ann.stead("up", "--image=image.tar", f"--host={host}", f"--domain={DOMAIN}")
+    assert pages(hosts, [host]) == {"one"}
+    script = "echo a >/data/a; echo b >/app/b.db; cat /sys/fs/cgroup/memory.max /proc/mounts"
+    assert run_as(hosts, host, "greeter", script)[:3] == [str(200 << 20), "overlay", "/"]
+    with entered(hosts.network):
+        guest.reboot()
+    assert hosts.run(host, f"stead svc status greeter --wait {DEADLINE_S}").returncode == 0
+    assert run_as(hosts, host, "greeter", "cat /data/a /app/b.db") == ["a", "b"]

@@ -33,6 +33,7 @@ BOOT = r"""
 root=$1/root
 mount --make-rprivate /
 mount -t overlay -o "lowerdir=$2,upperdir=$1/changes,workdir=$1/work,volatile" overlay "$root"
+[ ! -d "$1/disk" ] || { mkdir -p "$root/hab"; mount --bind "$1/disk" "$root/hab"; }
 mount -t proc proc "$root/proc"
 mount --bind -o ro "$root/proc/sys" "$root/proc/sys"
 mount -t sysfs -o ro sysfs "$root/sys"
@@ -120,9 +121,12 @@ class Lab:
         )
         (folder / "bin/ssh").chmod(0o755)
 
-    def boot(self, count: int) -> list[str]:
-        """So many new hosts, when they accept logins."""
-        hosts = [self._create() for _ in range(count)]
+    def boot(self, count: int, *, with_disk: bool = False) -> list[str]:
+        """Boot new hosts, and return them once they accept logins.
+
+        With `with_disk`, /hab is not part of the host's overlay, so it can hold overlays itself.
+        """
+        hosts = [self._create(with_disk=with_disk) for _ in range(count)]
         for host in hosts:
             self._await_login(host)
         return hosts
@@ -170,10 +174,10 @@ class Lab:
     def _await_login(self, host: str) -> None:
         until(f"{host} accepts logins", lambda: self.run(host, "true").returncode == 0)
 
-    def _create(self) -> str:
+    def _create(self, *, with_disk: bool = False) -> str:
         self._count += 1
         name = f"web{self._count}"
-        for each in ("root", "changes", "work"):
+        for each in ("root", "changes", "work", *(["disk"] if with_disk else [])):
             (self.folder / name / each).mkdir(parents=True)
         shutil.copytree(self._mirror, self.folder / name / "changes/srv/mirror")
         with (self.folder / "ssh_config").open("a") as config:
