@@ -88,9 +88,12 @@ class Layout:
     ) -> dict[str, Any]:
         fields = dict(zip(("os", "architecture", "variant"), platform.split("/"), strict=False))
         rootfs = {"type": "layers", "diff_ids": [compute_digest(layer) for layer in layers]}
+        history = [{"created": "2026-01-01T00:00:00Z"}] * len(layers)  # Buildah's cache needs it.
         return {"platform": fields} | self.add_document(
             "manifest",
-            config=self.add_document("config", **fields, rootfs=rootfs, config=config),
+            config=self.add_document(
+                "config", **fields, rootfs=rootfs, config=config, history=history
+            ),
             layers=[self.add_blob("layer.v1.tar+gzip", compress(layer)) for layer in layers],
         )
 

@@ -51,7 +51,9 @@ SUITES = {
     "released": Suite(("released",), dist="load"),
     "builder": Suite(("builder", "hart")),
     "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3),
-    "images": Suite(("images", "e2e/projects/test_images.py"), workers=2),
+    "images": Suite(
+        ("images", "e2e/projects/test_images.py", "e2e/projects/test_image_transfer.py"), workers=2
+    ),
     "clusters": Suite(("plans/clusters",), workers=2, dist="load"),
     "depot": Suite(("depot",)),
     "supervisor": Suite(("supervisor",)),

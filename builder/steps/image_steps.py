@@ -6,10 +6,13 @@ of the files that a native build would get, so files that Git ignores cannot rea
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import os
+import re
 import shutil
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -65,7 +68,8 @@ def run(session: Session, image: Image) -> BuiltArtifact:
 def _obtain(session: Session, image: Image) -> Path:
     """Return the path of the image's archive or layout."""
     if image.dockerfile:
-        return _build_dockerfile(session, image)
+        with _claim_tag(session) as tag:
+            return _build_dockerfile(session, image, tag)
     if image.archive:
         return session.plan_location.application / image.archive
     with session.step("fetch") as log:
@@ -74,13 +78,22 @@ def _obtain(session: Session, image: Image) -> Path:
         return pull_image(image.reference, get_platform(session.target), owner, context)
 
 
-def _build_dockerfile(session: Session, image: Image) -> Path:
+@contextmanager
+def _claim_tag(session: Session) -> Iterator[str]:
+    """Yield the package's tag in the builder's store. Reusing it lets users prune older images."""
+    ident = session.ident
+    path = session.directory.path.with_name(f".{ident.origin}.{ident.name}.{session.target}.tag")
+    name = "-".join(re.findall("[a-z0-9]+", ident.name.lower())) or "image"
+    with translate_os_errors(path), path.open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield f"localhost/stead/{name}:{hashlib.sha256(os.fsencode(path)).hexdigest()[:12]}"
+
+
+def _build_dockerfile(session: Session, image: Image, tag: str) -> Path:
     engine = find_engine(session.options.environ)
     _copy_context(session, image)
     work_dir = session.directory.work
     environ = engine.prepare_environment(session.options.environ, work_dir)
-    # Only one build at a time can use the work directory, and so its tag.
-    tag = f"localhost/stead-build:{hashlib.sha256(os.fsencode(work_dir)).hexdigest()[:16]}"
     platform = get_platform(session.target)
     for step, command in (
         (engine.name, engine.compose_build(image, session.host_paths.src, platform, tag)),

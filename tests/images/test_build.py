@@ -12,7 +12,9 @@ import socket
 import subprocess
 import tarfile
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -25,6 +27,8 @@ from builder.steps.pin import pin
 from hart.evidence.bundle import beside
 from hart.image.settings import ROOT_ARCHIVE, read_image_settings
 from hart.installed.tree import InstalledTree
+from stead.project.ssh_transport.connection import Agent
+from stead.project.steps.build import Builder, PlanChoice
 from steadlib.errors import BuildError, FormatError, PlanError, UnavailableError, UsageError
 from supervisor.model.template_rendering.release import parse_signal
 from tests.builder.workshop import Workshop
@@ -184,6 +188,11 @@ def test_a_dockerfile_is_rebuilt_only_when_its_sources_change(workshop, tools) -
     third = workshop.install(build(workshop, application, tools))
     assert read_files(third) == files | {"app/code": b"2"}
 
+    tags = subprocess.check_output(
+        ["buildah", "images", "--format={{.Name}}"], env=tools, text=True
+    )
+    assert tags.split().count("localhost/stead/web") == 1  # Older images can be pruned.
+
     write_plan(workshop, "web", 'dockerfile = "Dockerfile"')
     with pytest.raises(BuildError):
         build(workshop, application, tools)
@@ -196,7 +205,7 @@ def test_the_included_history_has_no_remote(workshop, tools) -> None:
     for words in ("init", "commit --allow-empty -m a", "tag v1", "remote add origin /secret"):
         run("git", "-c", "user.name=a", "-c", "user.email=a@b", *words.split(), cwd=application)
     files = read_files(workshop.install(build(workshop, application, tools)))
-    assert b"refs/tags/v1" in files["git/packed-refs"]
+    assert "git/refs/tags/v1" in files
     assert b"remote" not in files["git/config"]
 
 
@@ -221,6 +230,29 @@ def test_a_reference_needs_its_digest_and_a_login_but_no_builder(workshop, tools
     write_plan(workshop, "ready", f'reference = "{base}:latest@sha256:{"0" * 64}"')
     with pytest.raises(UnavailableError):
         build(workshop, application, environ)
+
+
+def test_a_remote_builder_returns_the_pinned_plan(
+    workshop, tools, base, tmp_path, monkeypatch
+) -> None:
+    """A local agent stands in for SSH, and works on its own copy of the directory."""
+    for name, value in (tools | {"XDG_STATE_HOME": str(workshop.base / "state")}).items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr("stead.project.steps.build.Agent", lambda *_, **__: Agent(None))
+    project = SimpleNamespace(name="acme", service="wiki", depot_url="")
+
+    def deploy(image: str) -> str:
+        with ExitStack() as stack:
+            hosts = SimpleNamespace(
+                project=project, project_dir=tmp_path, user_name="ann", callback=stack.callback
+            )
+            return Builder(hosts, object(), choice=PlanChoice(image)).build_application()
+
+    first = deploy(base)
+    assert f'reference = "{base}@sha256:' in (tmp_path / "habitat/plan.toml").read_text()
+    (tmp_path / "Dockerfile").write_text("FROM base\nCOPY . /app\n")
+    second = deploy("Dockerfile")
+    assert first != second == deploy("")
 
 
 def generate_layers(rng: random.Random) -> list[bytes]:

@@ -105,9 +105,12 @@ def generate_image_plan(
         findings.append(Finding(what=f"{path} {cause}", skipped=True))
     for path, entries in unread.items():
         findings += [Finding(what=str(entry), file=path, skipped=True) for entry in entries]
-    if files and not composition.path:
-        reason = "the settings of all services, because none seems to run this image"
-        findings.append(Finding(what=reason, file=", ".join(files), skipped=True))
+    if unused := [path for path in files if path != composition.path]:
+        reason = (
+            "Stead reads only one" if composition.path else "no service seems to run this image"
+        )
+        what = f"the settings of Compose files, because {reason}"
+        findings.append(Finding(what=what, file=", ".join(unused), skipped=True))
     return replace(plan, findings=tuple(findings))
 
 

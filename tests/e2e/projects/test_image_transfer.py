@@ -1,0 +1,43 @@
+"""`stead up --image` sends a host only the changes of an image."""
+
+import random
+
+import pytest
+
+from tests.images.application import CONFIG, SERVER
+from tests.oci_archive import file, host_programs, make_layer, write_image
+from tests.stead.project.lab import Lab
+from tests.stead.project.laptop import Laptop
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+SIZE = 30_000_000
+
+
+def test_an_update_is_a_patch_unless_the_old_release_is_damaged(ann: Laptop, hosts: Lab) -> None:
+    (host,) = hosts.boot(1)
+    ann.folder = ann.home / "wiki"
+    ann.folder.mkdir(parents=True)
+
+    def count_received() -> int:
+        rows = map(str.split, hosts.run(host, "cat /proc/net/dev").stdout.splitlines()[2:])
+        return sum(int(row[1]) for row in rows if row[0] != "lo:")
+
+    def deploy(version: str) -> int:
+        layer = make_layer(
+            *host_programs("/usr/bin/perl", "/usr/bin/cat"),
+            file("app/server.pl", SERVER + b"#" * 1000 * int(version)),
+            file("app/version", version.encode()),
+            file("opt/large", random.Random(1).randbytes(SIZE), mtime=int(version)),
+        )
+        write_image(ann.folder / f"{version}.tar", [layer], **CONFIG | {"Entrypoint": []})
+        before = count_received()
+        ann.stead("up", f"--host={host}", f"--image={version}.tar")
+        received = count_received() - before
+        print(f"the host received {received} bytes")
+        assert ann.run("run", "cat", "/app/version").stdout.strip() == version
+        return received
+
+    deploy("1")
+    assert deploy("2") < SIZE * 0.05
+    hosts.run(host, "truncate -s 1000 /hab/pkgs/wiki/wiki/*/*/image/root.tar")
+    assert deploy("3") > SIZE
