@@ -104,6 +104,7 @@ nav:
           - reference/plan.md
           - reference/building.md
           - reference/image-builds.md
+          - reference/images.md
           - reference/dependencies.md
           - reference/checks.md
           - reference/attestations.md

@@ -61,6 +61,7 @@ PROGRAMS: Final = {
     "isolation": Program(
         "Isolation and the private network", "benchmarks/isolation/cost.py", long=True
     ),
+    "image": Program("Running an image", "benchmarks/isolation/image.py", long=True),
     "up": Program("`stead up`", "benchmarks/up.py", long=True),
     "set": Program("`stead set --from`", "benchmarks/set_variables.py", long=True),
     "log-archive": Program(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -24,7 +25,7 @@ def open_below(base: Path, path: str, *, creator: Owner | None = None) -> Iterat
 
     If `creator` is given, create the missing directories, writable for all users of the image.
     """
-    fd = os.open(base, os.O_RDONLY | os.O_DIRECTORY)
+    fd = os.open(base, os.O_RDONLY | os.O_DIRECTORY if base.is_relative_to("/proc") else OPEN_FLAGS)
     try:
         for name in filter(None, path.split("/")):
             is_new = False
@@ -77,6 +78,37 @@ def move_missing(source: Path, target: Path) -> None:
         elif get_type(source, entry.name) == get_type(target, entry.name) == stat.S_IFDIR:
             with open_below(target, entry.name) as child:
                 move_missing(entry, child)
+
+
+def displace(source: Path, target: Path, displaced: Path) -> None:
+    """Move the entries of `target` that conflict with those of `source` to `displaced`."""
+    names = {entry.name for entry in source.iterdir()}
+    for name in sorted(entry.name for entry in target.iterdir()):
+        if name in names and get_type(source, name) == get_type(target, name) == stat.S_IFDIR:
+            with open_below(target, name) as child:
+                displace(source / name, child, displaced / name)
+        elif name in names or strip_journal_suffix(name) in names:
+            displaced.mkdir(parents=True, exist_ok=True)
+            (target / name).rename(displaced / name)
+
+
+def remove_entry(base: Path, path: str) -> None:
+    if file_type := get_type(base, path):
+        with open_entry(base, path) as entry:
+            if file_type == stat.S_IFDIR:
+                shutil.rmtree(entry)
+            else:
+                entry.unlink()
+
+
+@contextmanager
+def create_private_directory(base: Path, name: str) -> Iterator[Path]:
+    """Create and open a directory that only this user can enter."""
+    (base / name).mkdir(0o700)
+    with open_below(base, name) as directory:
+        if directory.stat().st_uid != os.geteuid():
+            raise StorageError(str(base / name), "was replaced by another process")
+        yield directory
 
 
 def remove_whiteouts(directory: Path) -> None:

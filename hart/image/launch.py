@@ -24,8 +24,8 @@ REQUEST_FD: Final = 9
 RUN_IMAGE_HOOK: Final = f"hooks/{RUN_IMAGE}"
 # The image does not get these variables, which the launcher and the hook's shell have set.
 SHELL_VARIABLES: Final = (LAUNCHER_PID_VARIABLE, "PWD", "OLDPWD", "SHLVL", "_")
-# The image gets these variables only if the hook has changed them.
-HOST_VARIABLE: Final = re.compile(r"PATH|HOME|USER|LOGNAME|SHELL|TMPDIR|LANG(?:UAGE)?|LC_\w+")
+# Of the variables that the hook has not changed, only these make sense in the image.
+PASSED_VARIABLE: Final = re.compile(r"TZ|TERM|LEADER_TERM|(?:AWS|STEAD)_\w+")
 # Matches a URL such as the DATABASE_URL of a project, whose server is on this host.
 LOCAL_SERVER_URL: Final = re.compile(r"[\w+]+://\S*@127\.0\.0\.1:(\d+)")
 
@@ -35,6 +35,7 @@ class Launch(Struct, frozen=True, kw_only=True):
 
     image: ImageSettings
     service_dir: str
+    program_path: str  # The search path for runc and pasta.
     owner: Owner
     hook_steps: list[Step]
     readable_paths: list[str]
@@ -94,7 +95,7 @@ def parse_request(data: bytes, image: ImageSettings, initial: Mapping[str, str])
         name: value
         for name, _, value in (assignment.partition("=") for assignment in assignments)
         if name not in SHELL_VARIABLES
-        and not (HOST_VARIABLE.fullmatch(name) and initial.get(name) == value)
+        and (initial.get(name) != value or PASSED_VARIABLE.fullmatch(name))
     }
     host_ports = map(port_number, inbound.split(","))
     url_ports = [match[1] for match in map(LOCAL_SERVER_URL.match, exported.values()) if match]

@@ -1,8 +1,8 @@
 """Tell an image's data from its other writes, and choose the settings that would keep the data.
 
-A file is data if it looks like a database, if it is new in a directory with a name such as
-`uploads`, or if it was written after the image had started. Caches, logs and temporary files are
-not. What an entry point writes during the start is assumed to be written again at the next start.
+A file is data if it looks like a database or a generated key, if it is new in a directory with a
+name such as `uploads`, or if it was written after the image had started. Caches, logs, temporary
+files and code are not. An entry point is assumed to write its other files again at each start.
 """
 
 from __future__ import annotations
@@ -18,21 +18,30 @@ from msgspec import Struct
 from hart.image.settings import is_storable_path, is_within
 
 CACHE_PATH: Final = re.compile(
-    r"^/(?:run|var/(?:run|lock|log|spool|lib/(?:nginx|apt|dpkg|logrotate)))/"
-    r"|/(?:(?:[^/]*[._-])?caches?|__pycache__|\.npm|\.pm2|\.pki|node_modules|site-packages)/",
+    r"^/(?:run|var/(?:run|lock|log|lib/(?:nginx|apt|dpkg|rpm|logrotate))|lib/apk)/"
+    r"|/(?:(?:[^/]*[._-])?caches?|__pycache__|\.npm|\.pm2|\.pki|framework/(?:views|sessions))/",
     re.IGNORECASE,
 )
+# Package managers write here. A volume would keep these files from being updated.
+SOFTWARE_PATH: Final = re.compile(
+    r"^/(?:usr/(?:local/)?)?(?:s?bin|lib\w*|include|share/(?:doc|man|locale))/"
+    r"|^/etc/(?:[^/]+$|ssl/|apk/|apt/)|/(?:node_modules|site-packages|\.next)/"
+)
 TEMPORARY_PATH: Final = re.compile(
-    r"/(?:te?mp|logs?|sessions|supervise|\.next)/"
-    r"|(?:\.(?:log(?:\.\d+)?|pid|lock|pyc|tmp|cache)|_history)$",
+    r"/(?:te?mp|logs?|sessions|supervise)/"
+    r"|(?:\.(?:log(?:\.\d+)?|pid|lock|pyc|class|tmp|cache)|_history)$",
     re.IGNORECASE,
 )
 JOURNAL_SUFFIX: Final = re.compile(r"-(?:wal|shm|journal)$")
 DATABASE_NAME: Final = re.compile(
-    r"(?:\.(?:db|sqlite3?|duckdb|bolt|rdb|aof|ibd|[lm]db|sst|wt)|/PG_VERSION|/(?:db|data)\.json)$"
+    r"(?:\.(?:db|sqlite3?|duckdb|bolt|rdb|aof|ibd|[lm]db|sst|wt)|/\d{6}\.log|/PG_VERSION|/(?:db|data)\.json)$"
 )
 DATA_DIRECTORY: Final = re.compile(
     r"(?:.*[._-])?(?:data|db|databases?|uploads?|media|attachments|storage)", re.IGNORECASE
+)
+UPLOAD_PATH: Final = re.compile(r"/(?:uploads?|attachments)/", re.IGNORECASE)
+KEY_NAME: Final = re.compile(
+    r"(?:secret|(?:encryption|master|session|jwt).?key)[^/]*$", re.IGNORECASE
 )
 ASSET_PATH: Final = re.compile(r"/(?:static(?:files)?|assets|dist|build|vendor)/")
 # These directories are too general to be volumes.
@@ -40,7 +49,9 @@ SYSTEM_DIRECTORY: Final = re.compile(
     r"/(?:etc|tmp|root|home(?:/[^/]+)?|var(?:/lib|/tmp)?|usr(?:/local)?(?:/\w+)?)?"
 )
 PLACEHOLDER_NAME: Final = re.compile(r"\..*|readme.*", re.IGNORECASE)
-CODE_NAME: Final = re.compile(r".*\.(?:py|[cm]?[jt]s|rb|php|sh|sql|jar|so|exs?)")
+CODE_NAME: Final = re.compile(
+    r"(?!.*(?:config|settings)).*\.(?:py|[cm]?[jt]s|rb|php|sh|sql|jar|so|exs?)"
+)
 
 
 class Write(Struct, frozen=True, kw_only=True):
@@ -116,24 +127,22 @@ def is_database(write: Write) -> bool:
     return write.is_sqlite or bool(DATABASE_NAME.search(strip_journal_suffix(write.path)))
 
 
-def is_transient(write: Write) -> bool:
-    """Return whether a file is a cache, a log or temporary. A database in /tmp is none of these."""
-    if CACHE_PATH.search(write.path):
-        return True
-    is_upload = "/uploads/" in write.path and not TEMPORARY_PATH.search(
-        "/" + write.path.rpartition("/uploads/")[2]
-    )
-    return bool(TEMPORARY_PATH.search(write.path)) and not (is_database(write) or is_upload)
-
-
 def is_data(write: Write) -> bool:
-    if is_transient(write):
+    *directories, name = write.path.split("/")
+    if CACHE_PATH.search(write.path):
         return False
-    if is_database(write) or write.is_after_start:
+    if is_database(write) or (write.is_after_start and UPLOAD_PATH.search(write.path)):
         return True
-    directories = write.path.split("/")[:-1]
+    is_patched_code = not write.is_new and CODE_NAME.fullmatch(name)
+    if is_patched_code or SOFTWARE_PATH.search(write.path):
+        return False
     is_in_data_directory = any(map(DATA_DIRECTORY.fullmatch, directories))
-    return write.is_new and is_in_data_directory and not ASSET_PATH.search(write.path)
+    if TEMPORARY_PATH.search(name if is_in_data_directory else write.path):
+        return False
+    is_named_as_data = is_in_data_directory or bool(KEY_NAME.search(name))
+    return write.is_after_start or (
+        write.is_new and is_named_as_data and not ASSET_PATH.search(write.path)
+    )
 
 
 def suggest_volumes(

@@ -47,6 +47,8 @@ class LayerRecord(Struct, frozen=True, kw_only=True):
     process: str
     instance: str
     inputs: str  # A digest of the command and its variables.
+    volume_list: str = ""  # Identifies the list of volumes with which the instance started.
+    disposable: tuple[str, ...] = ()
     sequence: int = 0  # The layer that was used last has the highest number.
     known_data: tuple[bytes, ...] = ()  # The paths that earlier instances wrote after their start.
 
@@ -140,6 +142,11 @@ class ImageStore:
                 layers.append(Layer(file.parent, self.get_root(record.root_digest), record))
         return sorted(layers, key=lambda layer: -layer.record.sequence)
 
+    def list_data(self) -> list[str]:
+        """Return the data in all layers, by the settings of the last instance."""
+        layers = self.list_layers()
+        return [path for layer in layers for path in layer.list_data(layers[0].record.disposable)]
+
     def unpack(self, archive: Path, digest: str, owner: Owner, disposable: tuple[str, ...]) -> None:
         """Unpack an image unless that has been done, and delete those that nothing uses."""
         if self.get_root(digest).exists():
@@ -151,7 +158,9 @@ class ImageStore:
                 used_roots = {layer.root for layer in self._prune_layers(disposable)}
             partial = roots / ".partial"
             shutil.rmtree(partial, ignore_errors=True)
-            for root in set(roots.iterdir()) - used_roots:
+            # The newest image has no layer yet if its release is about to start.
+            older_roots = sorted(roots.iterdir(), key=lambda root: root.stat().st_ctime_ns)[:-1]
+            for root in set(older_roots) - used_roots:
                 shutil.rmtree(root.rename(partial))
             try:
                 _extract(archive, partial, owner)
@@ -160,8 +169,9 @@ class ImageStore:
                 shutil.rmtree(partial, ignore_errors=True)
 
     @contextmanager
-    def use_layer(self, wanted: LayerRecord, disposable: tuple[str, ...]) -> Iterator[Layer]:
+    def use_layer(self, wanted: LayerRecord) -> Iterator[Layer]:
         """Lock and yield the layer for a new instance."""
+        disposable = wanted.disposable
         with self.lock("layers") as directory:
             layers = self._prune_layers(disposable)
             path, known_data = directory / os.urandom(8).hex(), list[str]()

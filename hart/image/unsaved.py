@@ -9,13 +9,16 @@ from typing import Final
 from hart.image.rules import UnsavedData, Volumes, combine_volumes, suggest_volumes
 from hart.image.settings import ImageSettings
 from hart.image.store import ImageStore, Layer
+from hart.image.volumes import read_stored_volumes
 
 EXAMPLES_MAX: Final = 3
 NO_VOLUMES: Final = Volumes()
 
 
 def find_unsaved_data(service_dir: Path, image: ImageSettings) -> UnsavedData | None:
-    return summarize_data(ImageStore(service_dir).list_layers(), image.disposable)
+    # A backup copies the single files from the layers.
+    saved = Volumes(files=read_stored_volumes(service_dir).files)
+    return summarize_data(ImageStore(service_dir).list_layers(), image.disposable, saved)
 
 
 def summarize_data(

@@ -5,21 +5,17 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Final
 
 import msgspec
 
 from hart.image.launch import LAUNCH_VARIABLE, Launch
-from hart.image.settings import ImageSettings
+from hart.image.settings import ImageSettings, is_within
 from hart.image.store import MAIN_PROCESS
 from hart.runtime.private_view import PrivateView
 from hart.runtime.processes import SECOND_RUN_LOG
 from hart.runtime.view import Launcher, WrappedCommand
 from steadlib.linux.account import Account
 from steadlib.linux.enter_view import VARIABLE_PREFIX
-
-# The image sees these directories of its service, read-only and at the same paths as the host.
-VISIBLE_DIRECTORIES: Final = ("config", "files", "aws-role", "data/certificates")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,13 +36,16 @@ class ImageView(Launcher):
     def wrap(self, argv: Sequence[str], account: Account, env: Mapping[str, str]) -> WrappedCommand:
         assert account.owner is not None, "an image always has a user of its own"
         view, (uid, gid) = self.hook_view, account.owner
-        visible = [str(view.service_dir / name) for name in VISIBLE_DIRECTORIES]
+        # Root runs these programs, so they must come from signed packages.
+        packages = list(map(str, view.packages))
+        program_dirs = [path for path in env["PATH"].split(":") if is_within(path, *packages)]
         launch = Launch(
+            program_path=":".join(program_dirs),
             image=self.image,
             service_dir=str(view.service_dir),
             owner=(uid, gid),
             hook_steps=view.list_steps(),
-            readable_paths=[*visible, *view.paths.readable],
+            readable_paths=list(view.paths.readable),
             writable_paths=list(view.paths.writable),
             needs_service_group=self.needs_service_group,
             new_privileges=view.new_privileges,

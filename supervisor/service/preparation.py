@@ -32,6 +32,7 @@ from steadlib.linux.service_user import create_service_user, derive_user_name, h
 from steadlib.recovery import Recovery, classify_error
 from supervisor.base import clock
 from supervisor.base.condition import wait_for_event
+from supervisor.base.text import summarize_names
 from supervisor.model.lifecycle import order, release_choice
 from supervisor.model.lifecycle.events import Event
 from supervisor.model.lifecycle.order import NotYetError, describe_cycle
@@ -298,11 +299,14 @@ class Preparation(ServicePart):
             )
             await service.overlap.stop_old_instance()
             start = await asyncio.to_thread(plan)
+        if start.discarded:
+            message = f"the new image starts without {summarize_names(start.discarded)}"
+            service.host.journal.write("service", service.name, message)
         if start.setup is None:
             return
         async with self._pause_workers():
             with translate_os_errors(prepared.service_dir):
-                await asyncio.to_thread(start.setup.apply)
+                await asyncio.to_thread(start.setup.apply, image.root_digest)
         if start.rescued is not None:
             message = f"{start.rescued.problem}; added {start.rescued.volumes.format_settings()}"
             service.host.journal.write("service", service.name, message, level="warning")

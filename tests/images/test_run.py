@@ -60,10 +60,10 @@ def stead(root: Root, *words: str, **options) -> subprocess.CompletedProcess[str
     )
 
 
-def build(root: Root, version: int, plan: str = "", name: str = SHOP, **config) -> str:
+def build(root: Root, version: int, plan: str = "", name: str = SHOP, members=(), **config) -> str:
     directory = root.path.with_name("plan")
     directory.mkdir(exist_ok=True)
-    write_application(directory / "image.tar", str(version), **config)
+    write_application(directory / "image.tar", str(version), *members, **config)
     (directory / "plan.toml").write_text(PLAN.format(name=name, version=version) + plan)
     (directory / "default.toml").write_text(f"port = {PORTS[name]}\n[env]\n")
     shutil.rmtree(directory / "results", ignore_errors=True)
@@ -154,9 +154,13 @@ def test_the_settings_of_the_image_apply_and_its_root_has_no_privileges(root, ho
 
 def test_the_port_is_discovered_and_stays_closed_until_the_image_listens(root, host) -> None:
     variables = ["LISTEN=3000", "SETUP=until [ -e /tmp/go ]; do sleep 0.1; done"]
-    host.load(build(root, 1, ExposedPorts={}, Env=variables), wait_s=0)
+    host.load(
+        build(root, 1, ExposedPorts={}, Env=variables, Healthcheck={"Test": ["CMD", "id"]}),
+        wait_s=0,
+    )
     log = root.service(SHOP) / "logs/run.log"
     host.until("the entry point runs", lambda: "started" in log.read_text())
+    host.until("a probe has failed", lambda: "code 125" in host.row(SHOP)["because"])
     assert get() == "ConnectionRefusedError"
     run_in(root, "echo >/tmp/go")
     host.until_state(SHOP, "ready")
@@ -292,3 +296,25 @@ def test_a_rollback_keeps_the_data_that_no_plan_names(root, host) -> None:
     run_in(root, "mkdir notes; echo a >notes/a.md")
     update(host, first)
     assert run_in(root, "cat notes/a.md") == "a"
+
+
+def test_a_release_hook_and_a_job_use_the_volumes(root, host) -> None:
+    plan = """data_files = ["/app/db.json"]
+[process.report]
+run = "exec run-image --exec sh -c 'cat db.json >/data/report'"
+schedule = "0 0 1 1 *"
+"""
+    hooks = root.path.with_name("plan") / "hooks"
+    hooks.mkdir()
+    (hooks / "release").write_text("#!/bin/sh\nexec run-image --exec sh -c 'echo a >>db.json'\n")
+    try:
+        pid = host.load(build(root, 1, plan, Volumes={"/data": {}}))["pid"]
+    finally:
+        shutil.rmtree(hooks)
+    run_in(root, "sed s/a/b/ db.json >new; mv new db.json")  # This replaces the link.
+    assert "unsaved" not in host.row(SHOP)
+    host.ask("restart", name=SHOP, wait_s=60)
+    host.until_again(SHOP, pid)
+    result = stead(root, "job", "run", f"{SHOP}.report")
+    assert result.returncode == 0, result.stderr
+    assert run_in(root, "cat db.json /data/report").split() == ["b", "b"]

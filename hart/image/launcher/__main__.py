@@ -39,6 +39,7 @@ from hart.image.launcher.processes import (
 )
 from hart.image.namespaces import create_namespaces
 from hart.image.store import MAIN_PROCESS, ImageStore, Layer, LayerRecord
+from hart.image.volumes import identify_volume_list
 from steadlib.errors import ServiceError, SteadError, with_next
 from steadlib.linux import enter_view
 from steadlib.linux.enter_view import VARIABLE_PREFIX
@@ -46,6 +47,7 @@ from steadlib.linux.procfs import START_ID_VARIABLE
 from steadlib.linux.system_calls import memfd_create
 
 EXIT_FAILED: Final = 125
+PORTS_OPEN: Final = "ports-open"  # A marker in the runtime directory of a layer.
 START_S: Final = 10.0  # The time after which a process without a port counts as started.
 PORT_POLL_MAX_S: Final = 0.5
 STARTUP_HOOKS: Final = ("init", "release")
@@ -88,15 +90,15 @@ def has_terminal() -> bool:
     return os.isatty(0) and os.isatty(1)
 
 
-def join_instance(launch: Launch, request: Request, layer: Layer, path: str) -> int:
+def join_instance(launch: Launch, request: Request, layer: Layer) -> int:
     process = runtime_spec.build_process(launch, request, has_terminal=has_terminal())
-    with guard_processes(path) as processes:
+    with guard_processes(launch.program_path) as processes:
         forward_signals(os.kill)
         processes.start_runc(layer.runtime, ["exec", "--process=config.json"], process)
         return wait_for_exit(processes)
 
 
-def run_instance(launch: Launch, request: Request, layer: Layer, path: str) -> int:
+def run_instance(launch: Launch, request: Request, layer: Layer) -> int:
     resolv_conf, dns_server = network.translate_resolver(network.read_host_file("/etc/resolv.conf"))
     hostname = runtime_spec.get_hostname(launch)
     files = {
@@ -105,7 +107,7 @@ def run_instance(launch: Launch, request: Request, layer: Layer, path: str) -> i
         "/etc/hostname": f"{hostname}\n",
     }
     mounts.mount_root(layer)
-    binds = list(mounts.stage_mounts(launch, files))
+    binds = list(mounts.stage_mounts(launch, layer, files))
     process = runtime_spec.build_process(launch, request, has_terminal=has_terminal())
 
     def send_signal(pid: int, signum: int) -> None:
@@ -114,7 +116,10 @@ def run_instance(launch: Launch, request: Request, layer: Layer, path: str) -> i
         else:
             (stop_container if signum == signal.SIGINT else os.kill)(pid, signum)
 
-    with create_namespaces(launch.owner) as namespaces, guard_processes(path) as processes:
+    with (
+        create_namespaces(launch.owner) as namespaces,
+        guard_processes(launch.program_path) as processes,
+    ):
         forward_signals(send_signal)
         options = network.list_outbound_options(request, dns_server)
         processes.start_pasta(options, namespaces, launch.owner)
@@ -128,6 +133,7 @@ def run_instance(launch: Launch, request: Request, layer: Layer, path: str) -> i
                 layer.mark_started()
                 options = network.list_inbound_options(request, port)
                 processes.start_pasta(options, namespaces, launch.owner)
+                (layer.runtime / PORTS_OPEN).touch()
         elif layer.record.process not in STARTUP_HOOKS and processes.wait(START_S) is None:
             layer.mark_started()
         return wait_for_exit(processes)
@@ -163,24 +169,30 @@ def describe_wrong_ports(expected: int, reachable: Sequence[int], local: Sequenc
     )
 
 
-def run_image(launch: Launch, request: Request, path: str) -> int:
+def run_image(launch: Launch, request: Request) -> int:
     store = ImageStore(Path(launch.service_dir))
+    is_probe = not launch.process
     mounts.enter_stage()
     for layer in store.list_layers():
         is_wanted = layer.record.instance in launch.joined_instances
         if is_wanted and layer.is_running and (layer.runtime / CONTAINER).exists():
-            return join_instance(launch, request, layer, path)
-    if not launch.process:
+            has_ports = layer.record.process == MAIN_PROCESS and request.inbound_ports
+            if is_probe and has_ports and not (layer.runtime / PORTS_OPEN).exists():
+                raise ServiceError("the image", "has not opened its port for other machines")
+            return join_instance(launch, request, layer)
+    if is_probe:
         raise ServiceError("the image", "is not running")
     inputs = (request.argv, sorted({**request.environment, START_ID_VARIABLE: ""}.items()))
     record = LayerRecord(
         root_digest=launch.image.root_digest,
         process=launch.process,
         instance=launch.instance,
+        volume_list=identify_volume_list(Path(launch.service_dir)),
+        disposable=launch.image.disposable,
         inputs=hashlib.sha256(ascii(inputs).encode()).hexdigest(),
     )
-    with store.use_layer(record, launch.image.disposable) as layer:
-        return run_instance(launch, request, layer, path)
+    with store.use_layer(record) as layer:
+        return run_instance(launch, request, layer)
 
 
 def read_hook_environment(environ: Mapping[str, str]) -> dict[str, str]:
@@ -199,9 +211,9 @@ def main(argv: Sequence[str]) -> int:
         return code
     os.umask(0o022)
     try:
-        return run_image(launch, parse_request(output, launch.image, initial), initial["PATH"])
+        return run_image(launch, parse_request(output, launch.image, initial))
     except (SteadError, OSError) as error:
-        sys.stderr.write(f"stead: cannot run the image: {with_next(error)}\n")
+        sys.stderr.write(f"stead: {with_next(error)}\n")
         return EXIT_FAILED
 
 

@@ -11,7 +11,7 @@ from contextlib import chdir, suppress
 from pathlib import Path
 from typing import Final
 
-from hart.image.directories import copy_tree, open_below, open_entry
+from hart.image.directories import copy_tree, get_type, open_below, open_entry
 from hart.image.launch import Launch
 from hart.image.launcher.runtime_spec import BindMount
 from hart.image.store import Layer
@@ -22,6 +22,8 @@ from steadlib.linux.enter_view import AT_FDCWD, AT_RECURSIVE, READ, WRITE, call
 # runc reads this directory as the image's root user, who cannot enter the image store.
 STAGE: Final = Path("/run/stead-image")
 ROOT: Final = STAGE / "root"
+# The image sees these directories of its service, read-only and at the same paths as the host.
+VISIBLE_DIRECTORIES: Final = ("config", "files", "aws-role", "data/certificates")
 # With these options, the upper directory holds whole files under their current names.
 OVERLAY_OPTIONS: Final = "upperdir=files,workdir=work,index=off,metacopy=off,redirect_dir=off"
 
@@ -63,14 +65,19 @@ def mount_root(layer: Layer) -> None:
     enter_view.apply_steps([(enter_view.BIND, str(layer.files), str(ROOT))])
 
 
-def stage_mounts(launch: Launch, files: Mapping[str, str]) -> Iterator[BindMount]:
+def stage_mounts(launch: Launch, layer: Layer, files: Mapping[str, str]) -> Iterator[BindMount]:
     """Yield the mounts of the volumes, the host's paths and the given generated files."""
     service_dir = Path(launch.service_dir)
     volumes = read_stored_volumes(service_dir)
     for path in list_mounted_directories(volumes):
         with open_below(service_dir / "data", path) as source:
             yield _stage(WRITE, str(source), path)
-    for path in volumes.files:
+    for name in VISIBLE_DIRECTORIES:
+        if get_type(service_dir, name) == stat.S_IFDIR:
+            with open_below(service_dir, name) as source:
+                yield _stage(READ, str(source), str(service_dir / name))
+    replaced_links = {write.path for write in layer.iter_writes()} if volumes.files else set()
+    for path in set(volumes.files) - replaced_links:
         with open_entry(ROOT, path, creator=launch.owner) as link:
             link.unlink(missing_ok=True)
             link.symlink_to(FILES_DIRECTORY + path)

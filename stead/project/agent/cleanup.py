@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from hart.image.store import ImageStore
 from hart.installed.tree import InstalledTree
 from stead.project.agent.data_directory import SCRATCH_ROOT
 from stead.project.agent.databases import is_loaded
@@ -45,6 +46,8 @@ def delete_secrets(request: DeleteSecrets) -> list[str]:
         path for name in list_own_services(request.service) for path in ROOT.service(name).glob("*")
     )
     paths = [path for path in entries if path.name not in KEPT_DIRECTORIES]
+    if (store := ImageStore(ROOT.service(request.service))).list_data():
+        paths.remove(store.path)
     if request.with_proxy:
         paths.append(ROOT.service(WEB_SERVER))
         # Without the status file, the directory belongs to a user's service with the same name.

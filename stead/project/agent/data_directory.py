@@ -12,11 +12,12 @@ import os
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
 from hart.image.owners import transfer_owner
+from hart.image.store import ImageStore
 from stead.project import data_rules
 from stead.project.agent.projects import ROOT, ensure_project_dir
 from stead.project.agent_protocol.operations import ListDataFiles
@@ -124,13 +125,14 @@ class DataDirectory:
 
 
 def list_data_files(request: ListDataFiles) -> list[str]:
-    """List up to `LISTED_FILES_MAX` files in an application's data directory."""
+    """List up to `LISTED_FILES_MAX` files in an application's data directory and layers."""
     names = (
         name
         for name in DataDirectory.locate(request.service, request.service).list_files()
         if not data_rules.NOT_DATA.match(name)
     )
-    return list(islice(names, LISTED_FILES_MAX))
+    unsaved = map(ascii, ImageStore(ROOT.service(request.service)).list_data())
+    return list(islice(chain(names, unsaved), LISTED_FILES_MAX))
 
 
 def can_rename(source: Path, target: Path) -> bool:

@@ -541,8 +541,8 @@ def parse_signal(name: str | None, *, subject: str) -> int:
     """Convert a string such as `TERM`, `SIGTERM` or `15` to a signal (default SIGTERM)."""
     text = (name or "TERM").strip().upper()
     try:
-        if text.isdecimal():
-            return signal.Signals(int(text))
+        if text.isdecimal() and int(text) in signal.valid_signals():
+            return int(text)
         return signal.Signals[f"SIG{text.removeprefix('SIG')}"]
     except (KeyError, ValueError):
         raise FormatError(subject, f"{text[:32]!r} is not a signal") from None

@@ -13,11 +13,12 @@ from pathlib import Path
 
 from hart.ident import Ident
 from hart.image.owners import RANGE_COUNT, Owner
-from hart.image.rules import CACHE_PATH, UnsavedData, combine_volumes
+from hart.image.rules import CACHE_PATH, UnsavedData, Volumes, combine_volumes
 from hart.image.settings import ROOT_ARCHIVE, ImageSettings, is_within, read_image_settings
-from hart.image.store import ImageStore
+from hart.image.store import MAIN_PROCESS, ImageStore, Layer
 from hart.image.unsaved import summarize_data
-from hart.image.volumes import LIST_FILE, VolumeSetup, read_stored_volumes, select_volumes
+from hart.image.volume_setup import VolumeSetup
+from hart.image.volumes import LIST_FILE, read_stored_volumes, select_volumes
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.version import ident_key
 from steadlib.errors import ErrorCode, ServiceError
@@ -33,6 +34,7 @@ class ImageStart:
     setup: VolumeSetup | None
     rescued: UnsavedData | None
     may_overlap: bool
+    discarded: list[str]  # The other files that the previous image has written, except caches.
 
 
 async def prepare_update(
@@ -118,12 +120,23 @@ def plan_start(service_dir: Path, package: InstalledPackage, image: ImageSetting
         replaced = [layer for layer in layers if layer.record.root_digest != image.root_digest]
         if rescued := summarize_data(replaced, image.disposable, volumes):
             volumes = combine_volumes(volumes, rescued.volumes)
-        setup = VolumeSetup(service_dir, image, volumes, owner)
+        setup = VolumeSetup(service_dir, volumes, owner)
         is_needed, can_share = setup.is_needed(), image.share_volumes or not volumes.paths
         return ImageStart(
             setup=setup if is_needed else None,
             rescued=rescued,
+            discarded=_list_discarded_files(layers, image, volumes),
             may_overlap=can_share
             and not is_needed
             and not summarize_data(layers, image.disposable),
         )
+
+
+def _list_discarded_files(layers: list[Layer], image: ImageSettings, volumes: Volumes) -> list[str]:
+    last = next((layer for layer in layers if layer.record.process == MAIN_PROCESS), None)
+    if last is None or last.record.root_digest == image.root_digest:
+        return []
+    paths = (write.path for write in last.iter_writes())
+    return sorted(
+        repr(path) for path in paths if not (volumes.covers(path) or CACHE_PATH.search(path))
+    )

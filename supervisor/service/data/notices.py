@@ -14,11 +14,13 @@ import asyncio
 import os
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
 from hart.image.rules import UnsavedData
 from hart.image.settings import ImageSettings
 from hart.image.unsaved import find_unsaved_data
+from hart.image.volume_setup import REPLACED_PREFIX
 from hart.installed.added_files import find_added_files, summarize_files
 from hart.installed.tree import InstalledPackage
 from steadlib.errors import SteadError
@@ -54,6 +56,7 @@ class DataNotices:
         self._service = service
         self._sharing_notice = ""
         self._unsaved: UnsavedData | None = None
+        self._replaced: list[Path] = []
         self._next_search_at = 0.0
 
     @property
@@ -68,11 +71,14 @@ class DataNotices:
         service_dir = self._service.host.root.service(self._service.spec.name)
         with suppress(SteadError, OSError):
             self._unsaved = await asyncio.to_thread(find_unsaved_data, service_dir, image)
+            self._replaced = sorted(service_dir.glob(f"data/{REPLACED_PREFIX}*"))
         self._next_search_at = started_at + (clock.now() - started_at) * SEARCH_PAUSE_FACTOR
 
     def __iter__(self) -> Iterator[str]:
         if self._unsaved is not None:
             yield f"{self._unsaved.problem}; next: {self._unsaved.fix}"
+        for path in self._replaced:
+            yield f"has other versions of files in its volumes; next: check and delete {path}"
         if self._sharing_notice:
             yield self._sharing_notice
         leftovers = self._service.records.current.left

@@ -26,7 +26,8 @@ from msgspec.structs import asdict
 from hart.image.namespaces import become_image_root
 from hart.image.settings import read_image_settings
 from hart.image.unsaved import find_unsaved_data
-from hart.image.volumes import LIST_FILE
+from hart.image.volume_setup import REPLACED_PREFIX, VolumeSetup
+from hart.image.volumes import LIST_FILE, read_stored_volumes
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.agent import databases, group_state
 from stead.project.agent.backup_and_restore import kept_packages, staging
@@ -253,9 +254,9 @@ def save_backup(
         if omitted:
             settings.format = FORMAT_WITHOUT_DUMP
         if data.path.is_dir():
+            _collect_image_data(service, report)
             settings.folders = {service: str(data.path)}
             settings.sqlite = copy_sqlite(data, copies_dir / "sqlite", report)
-        report.errors.extend(_describe_unsaved_data(service))
         if kinds or omitted:
             settings.servers = OLD_VERSION_GUARD
         _write_settings(copies_dir / "settings.json", settings, report)
@@ -283,11 +284,18 @@ def save_backup(
         warn(note)
 
 
-def _describe_unsaved_data(service: str) -> list[str]:
-    package = kept_packages.find_packages(service).get(APPLICATION)
-    image = read_image_settings(package.metadata) if package else None
-    unsaved = find_unsaved_data(ROOT.service(service), image) if image else None
-    return [f"the image {unsaved.problem} ({unsaved.fix})"] if unsaved else []
+def _collect_image_data(service: str, report: Report) -> None:
+    """Bring the data files of an image up to date, and report the data outside its volumes."""
+    package, service_dir = (
+        kept_packages.find_packages(service).get(APPLICATION),
+        ROOT.service(service),
+    )
+    if package is None or (image := read_image_settings(package.metadata)) is None:
+        return
+    status, volumes = (service_dir / "data").stat(), read_stored_volumes(service_dir)
+    VolumeSetup(service_dir, volumes, (status.st_uid, status.st_gid)).copy_replaced_files()
+    if unsaved := find_unsaved_data(service_dir, image):
+        report.errors.append(f"the image {unsaved.problem} ({unsaved.fix})")
 
 
 def _dump_servers(
@@ -361,6 +369,8 @@ def copy_sqlite(data: DataDirectory, target: Path, report: Report) -> dict[str, 
     owner = Account(user="", group="", home="/", uid=status.st_uid, gid=status.st_gid)
     scratch = data.make_scratch("sqlite", owner)
     try:
+        replaced = data.path.glob(f"{REPLACED_PREFIX}*")  # Only root can read these unused files.
+        excluded = [*NON_DATA_ENTRIES, *(path.name for path in replaced)]
         is_image = (data.path / LIST_FILE).exists()
         with (
             become_image_root((status.st_uid, status.st_gid))
@@ -378,7 +388,7 @@ def copy_sqlite(data: DataDirectory, target: Path, report: Report) -> dict[str, 
                 access_private_file(data.name, sqlite.KNOWN_FILE) or "null"
             )
             copies = sqlite.copy_databases(
-                runner, data.path, target, known_databases=known_databases, exclude=NON_DATA_ENTRIES
+                runner, data.path, target, known_databases=known_databases, exclude=excluded
             )
     finally:
         data.remove_scratch("sqlite")

@@ -1,0 +1,147 @@
+"""Moving an image's data from its layers into volumes."""
+
+import itertools
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from hart.image import volume_setup
+from hart.image.rules import Volumes
+from hart.image.store import ImageStore, LayerRecord
+from hart.image.volume_setup import VolumeSetup
+from hart.image.volumes import identify_volume_list
+
+pytestmark = pytest.mark.slow
+OWNER = os.getuid(), os.getgid()
+ONE_FILE = Volumes(files=("/app/a.db",))
+
+
+@pytest.fixture(autouse=True)
+def skip_flushes(monkeypatch) -> None:
+    monkeypatch.setattr(volume_setup, "sync_file_system", lambda _: None)
+
+
+def write(directory: Path, files: dict[str, str]) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+
+
+def read(directory: Path, pattern: str = "**/*") -> dict[str, str]:
+    paths = filter(Path.is_file, directory.glob(pattern))
+    return {str(path.relative_to(directory)): path.read_text() for path in paths}
+
+
+def create_service(path: Path, image=None, data=None) -> Path:
+    write(ImageStore(path).get_root("a"), image or {})
+    write(path / "data", data or {})
+    return path
+
+
+def run_instance(service: Path, files: dict[str, str], process: str = "run", inputs="") -> Path:
+    record = LayerRecord(
+        root_digest="a",
+        process=process,
+        instance=process,
+        inputs=inputs,
+        volume_list=identify_volume_list(service),
+    )
+    with ImageStore(service).use_layer(record) as layer:
+        write(layer.files, files)
+        return layer.files
+
+
+def set_up(service: Path, volumes: Volumes) -> None:
+    VolumeSetup(service, volumes, OWNER).apply("a")
+
+
+class CrashError(BaseException):
+    pass
+
+
+def crash_after(patch: pytest.MonkeyPatch, change_count: int) -> None:
+    counter = itertools.count()
+    for name in ("rename", "replace", "unlink"):
+
+        def change(*arguments, original=getattr(os, name), **options):  # noqa: B008
+            if next(counter) >= change_count:
+                raise CrashError
+            return original(*arguments, **options)
+
+        patch.setattr(os, name, change)
+
+
+def test_the_live_files_win_wherever_the_setup_crashes(tmp_path) -> None:
+    volumes = Volumes(directories=("/data",), files=ONE_FILE.files)
+    for change_count in itertools.count():
+        service = create_service(
+            tmp_path / str(change_count),
+            image={"data/b.db": "seed", "data/sample": "seed"},
+            data={"data/b.db": "stale", "data/b.db-wal": "stale log"},
+        )
+        run_instance(service, {"data/b.db": "live b", "app/a.db": "live a", "app/a.db-wal": "log"})
+        run_instance(
+            service, {"data/b.db": "other", "data/b.db-wal": "other log", "data/c": "c"}, "worker"
+        )
+        has_crashed = False
+        try:
+            with pytest.MonkeyPatch.context() as patch:
+                crash_after(patch, change_count)
+                set_up(service, volumes)
+        except CrashError:
+            has_crashed = True
+            set_up(service, volumes)
+        assert read(service / "data/data") == {"b.db": "live b", "c": "c", "sample": "seed"}
+        assert read(service / "data/.files/app") == {"a.db": "live a", "a.db-wal": "log"}
+        replaced = set(read(service / "data", ".replaced-*/**/*").values())
+        assert replaced >= {"stale", "stale log", "other", "other log"}
+        assert not VolumeSetup(service, volumes, OWNER).is_needed()
+        if not has_crashed:
+            break
+    assert change_count > 15
+
+
+def test_a_file_that_replaced_its_link_is_saved_but_does_not_undo_a_restore(tmp_path) -> None:
+    service = create_service(tmp_path / "shop")
+    set_up(service, ONE_FILE)
+    run_instance(service, {"app/a.db": "saved"})
+    VolumeSetup(service, ONE_FILE, OWNER).copy_replaced_files()
+    shutil.copytree(service / "data", tmp_path / "backup")
+    run_instance(service, {"app/a.db": "later"})
+    (service / "data").rename(tmp_path / "former")
+    (tmp_path / "backup").rename(service / "data")
+    set_up(service, ONE_FILE)
+    assert read(service / "data/.files") == {"app/a.db": "saved"}
+    assert [*read(service / "data", ".replaced-*/**/*").values()] == ["later"]
+
+
+def test_a_wider_volume_takes_over_the_narrower_ones(tmp_path) -> None:
+    service = create_service(tmp_path, image={"app/a.db": "seed", "app/media/b": "seed"})
+    set_up(service, Volumes(directories=("/app/media",), files=ONE_FILE.files))
+    write(service / "data", {".files/app/a.db": "a", "app/media/b": "b"})
+    (run_instance(service, {"app/c.db": "c"}) / "app/a.db").symlink_to("/.files/app/a.db")
+    set_up(service, Volumes(directories=("/app",)))
+    assert read(service / "data/app") == {"a.db": "a", "media/b": "b", "c.db": "c"}
+    assert not list(service.glob("data/.replaced-*"))
+
+
+@pytest.mark.parametrize("name", ["app", ".files"])
+def test_a_link_in_the_data_directory_is_not_followed(tmp_path, name) -> None:
+    service = create_service(tmp_path / "shop", image={"app/data/a": "a", "app/a.db": "a"})
+    write(tmp_path / "outside", {"app/data/b": "b"})
+    (service / "data" / name).symlink_to(tmp_path / "outside")
+    with pytest.raises(NotADirectoryError):
+        set_up(service, Volumes(directories=("/app/data",), files=ONE_FILE.files))
+    assert read(tmp_path / "outside") == {"app/data/b": "b"}
+
+
+def test_new_variables_give_a_new_layer_unless_the_old_one_has_data(tmp_path) -> None:
+    service = create_service(tmp_path)
+    first = run_instance(service, {"etc/a/config": "1"}, inputs="1")
+    assert run_instance(service, {}, inputs="1") == first
+    second = run_instance(service, {"app/a.db": "a"}, inputs="2")
+    assert run_instance(service, {}, inputs="3") == second != first
+    assert not first.exists()
