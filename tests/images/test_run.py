@@ -302,7 +302,7 @@ def test_a_release_hook_and_a_job_use_the_volumes(root, host) -> None:
     plan = """data_files = ["/app/db.json"]
 [process.report]
 run = "exec run-image --exec sh -c 'cat db.json >/data/report'"
-schedule = "0 0 1 1 *"
+cron = "0 0 1 1 *"
 """
     hooks = root.path.with_name("plan") / "hooks"
     hooks.mkdir()
