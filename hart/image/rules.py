@@ -101,8 +101,8 @@ class UnsavedData(Struct, frozen=True, kw_only=True):
     @property
     def fix(self) -> str:
         return (
-            f"add {self.volumes.format_settings()} to [image] in the plan and deploy it, "
-            "which keeps these files; or, if they may be lost, add the paths to `disposable`"
+            f"to keep the files, extend [image] in the plan with {self.volumes.format_settings()} "
+            "and deploy it; to let updates discard them, list the paths as `disposable` instead"
         )
 
 

@@ -315,6 +315,6 @@ cron = "0 0 1 1 *"
     assert "unsaved" not in host.row(SHOP)
     host.ask("restart", name=SHOP, wait_s=60)
     host.until_again(SHOP, pid)
-    result = stead(root, "job", "run", f"{SHOP}.report")
+    result = stead(root, "svc", "run-once", SHOP, "--process=report")
     assert result.returncode == 0, result.stderr
     assert run_in(root, "cat db.json /data/report").split() == ["b", "b"]
