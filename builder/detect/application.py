@@ -45,6 +45,13 @@ EXTENSIONS_BY_INTERPRETER = {
 PLACEHOLDER = re.compile(r"(?<![{$])\{(host|port|name|prefix|data|brace)\}")
 
 
+def escape_placeholders(command: str) -> str:
+    """Protect text such as {name} in a declared command. A second call changes nothing."""
+    return PLACEHOLDER.sub(
+        lambda match: match[0] if match[1] == "brace" else f"{{brace}}{match[1]}}}", command
+    )
+
+
 def detect_language(path: str, text: str) -> str:
     """Return a source file's extension, or infer it from the shebang (e.g. for bin/www)."""
     if suffix := PurePosixPath(path).suffix:

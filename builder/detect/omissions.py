@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import posixpath
 import re
+import shlex
 from collections.abc import Collection, Iterator
 
 from builder.detect.application import Application, Finding
@@ -65,7 +66,8 @@ def report_container_settings(application: Application, plan_text: str) -> Itera
             message = f"the container's variables {', '.join(names)}: set those that you need"
             yield Finding(what=message, file=file, key="default.toml: env", skipped=True)
         for volume in dict.fromkeys(map(posixpath.normpath, volumes)):
-            if volume in external and f"{DATA_DIR}/{posixpath.basename(volume)}" not in plan_text:
+            is_external = volume in external or shlex.quote(volume) != volume
+            if is_external and f"{DATA_DIR}/{posixpath.basename(volume)}" not in plan_text:
                 message = (
                     f"the volume {volume}: its data is kept only if the program "
                     f"stores it in {DATA_DIR}"

@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from builder.detect import shell_commands
-from builder.detect.application import PLACEHOLDER, Application, StartCommand
+from builder.detect.application import Application, StartCommand, escape_placeholders
 from builder.detect.development import strip_development_tools
 from builder.detect.docker_and_procfile import compose_roles, hints
 from builder.detect.docker_and_procfile.compose_file import Service
@@ -50,7 +50,7 @@ def validate_command(command: str, file: str) -> str:
     for character in command:
         if problem := describe_lookalike(character):
             raise PlanError(file, f"the command {command!r} contains {problem}")
-    return PLACEHOLDER.sub(r"{brace}\1}", command)
+    return escape_placeholders(command)
 
 
 def select_process(application: Application) -> str:
@@ -281,6 +281,7 @@ def find_external_volumes(application: Application) -> list[str]:
     return [
         path
         for path in dict.fromkeys(paths)
+        if path.strip("/") and shlex.quote(path) == path  # It becomes part of a shell script.
         if not f"{path}/".startswith(f"{workdir}/") and not SYSTEM_PATH.fullmatch(path)
     ]
 

@@ -15,7 +15,15 @@ from dataclasses import replace
 from typing import Any
 
 from builder.detect import toolchains, workspace
-from builder.detect.application import Application, Detected, Finding, Port, StartCommand, Workspace
+from builder.detect.application import (
+    Application,
+    Detected,
+    Finding,
+    Port,
+    StartCommand,
+    Workspace,
+    escape_placeholders,
+)
 from builder.detect.configuration import assets
 from builder.detect.development import strip_development_tools
 from builder.detect.docker_and_procfile import declared
@@ -287,7 +295,8 @@ def resolve_script(
     Build steps and development tools are removed, which may leave the command empty.
     """
     start = strip_development_tools(
-        StartCommand(command=scripts.get(name, ""), file="package.json"), application
+        StartCommand(command=escape_placeholders(scripts.get(name, "")), file="package.json"),
+        application,
     )
     run_commands = [
         part

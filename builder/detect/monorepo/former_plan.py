@@ -11,7 +11,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
 from typing import Final
 
@@ -21,6 +21,7 @@ from hart.toml import dumps, loads
 
 # Matches the install step with which earlier versions linked a data path, and captures the path.
 LEGACY_DATA_LINK: Final = re.compile(r'ln -s "\$pkg_svc_data_path/([\w./@+-]+)" "\$out/app/\1"')
+DATA_EXPORT: Final = re.compile(r"export (\w+)=\{\{sh pkg\.svc_data_path\}\}/(\S+)")
 # The beginning of a generated hook that runs a release command.
 GENERATED_HOOK_HEADER: Final = "#!/bin/sh\nset -e\ncd {{sh pkg.path}}/app\n"
 
@@ -35,6 +36,7 @@ class FormerPlan:
     name: str
     version: str
     data: tuple[str, ...] = ()
+    paths_by_variable: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_plan(cls, plan: Plan) -> FormerPlan:
@@ -47,11 +49,24 @@ class FormerPlan:
             path + ("/" if not PurePosixPath(path).suffix else "")
             for path in LEGACY_DATA_LINK.findall(plan.steps.install or "")
         ]
-        return cls(name=plan.name, version=plan.version, data=(*data, *linked))
+        exports = DATA_EXPORT.findall(plan.service.run or "") if plan.service else []
+        return cls(
+            name=plan.name,
+            version=plan.version,
+            data=(*data, *linked),
+            paths_by_variable=dict(exports),
+        )
 
     def merge_data_paths(self, written: Sequence[DataPath]) -> tuple[DataPath, ...]:
         """Merge the paths that the program writes with the service's existing data paths."""
-        entries = list(written)
+        # A variable must not lead the program away from data that it already has.
+        linked_names = {PurePosixPath(path).name for path in self.data}
+        entries = []
+        for entry in written:
+            if entry.variable in self.paths_by_variable:
+                entries.append(replace(entry, path=self.paths_by_variable[entry.variable]))
+            elif not entry.variable or PurePosixPath(entry.path).name not in linked_names:
+                entries.append(entry)
         for path in self.data:
             name = path.rstrip("/")
             is_covered = any(f"{name}/".startswith(f"{entry.path}/") for entry in entries)

@@ -4,6 +4,8 @@ import pytest
 
 from builder.detect.application import TrialResult
 from builder.detect.folder_plan import generate_plan
+from builder.detect.monorepo.former_plan import FormerPlan
+from builder.plan.plan_toml import read_plan
 from builder.source import folder
 from hart.toml import loads
 from tests.builder.detect.sample_applications import EXPRESS, plan_of
@@ -42,6 +44,7 @@ def list_skipped(plan):
         ("Dockerfile", "ARG V=18\nFROM node:${V}-slim", "nodejs/18"),
         ("Dockerfile", "FROM node:hydrogen-slim", "nodejs/18"),
         (".nvmrc", "# as in CI\n18\n", "nodejs/18"),
+        ("package.json", '{"scripts": {"start": "node job.js {name}"}}', "job.js {name}"),
         (".nvmrc", "lts/gallium", "nodejs/16"),
         (".env.example", "TITLE=Pad\r\n".encode("utf-16"), 'title = "Pad"'),
         ("compose.yml", WEB + "  a: {image: shop, command: node job.js $$N}", 'job.js "$N"'),
@@ -71,6 +74,7 @@ def test_a_declaration_reaches_the_plan(generate, file, text, expected):
     [
         ("Procfile", "web: node server.js\nrelease node job.js", "line 2"),
         ("Dockerfile", "VOLUME /database", "/database"),
+        ("Dockerfile", "VOLUME '/a\\M'\nCMD node job.js", "/a"),
         ("Dockerfile", "ENV STORE=/srv/a", "STORE"),
         ("Dockerfile", "RUN apk add git", "RUN"),
         (".python-version", "venv311", "venv311"),
@@ -108,3 +112,12 @@ def test_a_match_in_source_code_is_a_guess_until_the_trial_run():
 def test_a_link_to_itself_does_not_prevent_a_plan(generate, tmp_path):
     (tmp_path / ".nvmrc").symlink_to(".nvmrc")
     assert ".nvmrc" in list_skipped(generate(NODE))[0]
+
+
+@pytest.mark.parametrize("variable", ["DB_FILE", "STORE"])
+def test_a_newly_read_volume_does_not_move_existing_data(generate, variable):
+    code = f"{EXPRESS}new Database(process.env.{variable} || 'a.db')"
+    old = read_plan(generate(NODE | {"server.js": code}).files["plan.toml"], thing="")
+    files = {"docker/Dockerfile": f"VOLUME /v\nENV {variable}=/v/a.db"}
+    assert "/v/a.db" in generate(files).files["plan.toml"]
+    assert "/v/a.db" not in generate({}, existing_plan=FormerPlan.from_plan(old)).files["plan.toml"]

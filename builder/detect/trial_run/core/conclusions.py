@@ -321,7 +321,9 @@ def may_need_host_software(result: TrialResult) -> bool:
 
 def compare_with_host(base_result: TrialResult, host_result: TrialResult) -> TrialResult:
     """Return the result with the machine's software, and note whether that software helped."""
-    if host_result.problem and host_result.depends_on_code:
+    # Timestamps and PIDs differ between two runs that fail in the same way.
+    problems = {re.sub(r"\d+", "", result.problem) for result in (base_result, host_result)}
+    if len(problems) == 1:
         return host_result
     return replace(host_result, base_problem=base_result.problem)
 

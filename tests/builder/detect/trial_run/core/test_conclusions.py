@@ -5,11 +5,13 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from builder.detect.application import TrialResult
 from builder.detect.trial_run.core.conclusions import (
     NONEXISTENT_PATH,
     Facts,
     choose_health_path,
     choose_main_port,
+    compare_with_host,
     diagnose_failure,
     diagnose_missing_port,
     filter_data_paths,
@@ -266,3 +268,9 @@ def test_two_copies_may_run_only_if_neither_harms_the_data(
 def test_the_trial_verifies_a_path_that_the_code_mentions(status: int, path: str) -> None:
     statuses = {"/": 200, NONEXISTENT_PATH: 200, "/health": status}
     assert choose_health_path(statuses, guess_health_path(["get('/health')"])) == path
+
+
+@pytest.mark.parametrize(("on_host", "kept"), [("2: no settings", "1: no git"), ("2: no git", "")])
+def test_a_later_failure_does_not_hide_missing_software(on_host: str, kept: str) -> None:
+    results = (TrialResult(problem=text, depends_on_code=True) for text in ("1: no git", on_host))
+    assert compare_with_host(*results).base_problem == kept
