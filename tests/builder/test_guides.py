@@ -70,8 +70,9 @@ def test_the_generated_and_the_edited_plan_serve_the_application(tmp_path: Path,
         + """sed -i 's/"properties": {/&"log_level": {},/' habitat/config.schema.json\n"""
     )
     checks = {
-        "Generate the plan": "grep /healthz habitat/plan.toml",
+        "Generate the plan": "grep app.py habitat/plan.toml",
         "Build and run the package": f"""
+            grep /healthz habitat/plan.toml
             {START_SUPERVISOR}
             stead pkg install results/acme-web-*.hart
             stead svc load acme/web --wait 60
