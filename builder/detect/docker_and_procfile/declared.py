@@ -128,6 +128,8 @@ def read_image_commands(application: Application) -> Iterator[str]:
         validate_command(strip_shell_wrapper(shlex.join(words)), file)
         for words in (stage.entrypoint, stage.command)
     )
+    if stage.entrypoint[:-1] == ("/bin/sh", "-c"):
+        command = ""  # An entry point in shell form ignores CMD.
     for text in filter(None, (f"{entrypoint} {command}".strip(), command)):
         yield relative_to_workdir(application, text)
 

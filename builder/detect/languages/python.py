@@ -97,19 +97,8 @@ COPY_APP = 'cp -R . "$out/app"'
 VENV_SCRIPT = "venv.sh"  # This script is stored next to the plan.
 CREATE_VENV = f'. "$plan_dir/{VENV_SCRIPT}"'
 HOST_SITE_PACKAGES = "$prefix/venv/lib/python3/site-packages"
-# Building the project runs its hooks. As in an editable installation, the environment gets only its
-# metadata and scripts. Many applications declare a build system that they never use.
-INSTALL_PROJECT = (
-    'if python3 -mpip wheel --no-deps --wheel-dir "$TMPDIR/wheel" .; then',
-    (
-        "  python3 -mpip install --no-deps --no-index --no-compile "
-        '--target "$TMPDIR/project" "$TMPDIR"/wheel/*'
-    ),
-    '  rm -rf build/lib build/bdist.* "$TMPDIR"/project/*.dist-info/{RECORD,direct_url.json}',
-    '  mkdir -p .packages "$TMPDIR/project/bin"',
-    '  cp -R "$TMPDIR"/project/{bin,*.dist-info} .packages/',
-    "else echo 'the project cannot be built, so its files are used as they are'; fi",
-)
+PROJECT_SCRIPT = "project.sh"
+BUILD_PROJECT = f'. "$plan_dir/{PROJECT_SCRIPT}"'
 
 
 def detect(application: Application) -> Detected | None:
@@ -147,8 +136,13 @@ def detect(application: Application) -> Detected | None:
     toolchain = toolchains.choose_for_python(dependencies, locked_packages, runtime)
     # If all dependencies are wheels, the builder installs them before the steps run.
     is_preinstalled = lock is not None and has_only_wheels(root, lock) and not toolchain.tools
+    scripts = [VENV_SCRIPT] if dependency_steps else []
+    findings = report_development_server(start)
     if dependency_steps and not parent_workspace and needs_own_build(pyproject):
-        dependency_steps += INSTALL_PROJECT
+        dependency_steps += (BUILD_PROJECT,)
+        scripts.append(PROJECT_SCRIPT)
+        message = "builds the project, or uses its files as they are if that fails (see build -v)"
+        findings.append(Finding(what=message, key="[steps] build"))
         is_preinstalled = False  # Only a step can use the project's build tools.
     install_steps = (CREATE_VENV, COPY_APP) if dependency_steps else (COPY_APP,)
     release = declared.find_release_command(application)
@@ -178,9 +172,7 @@ def detect(application: Application) -> Detected | None:
         host_environment={"PYTHONPATH": f"{python_path}:{HOST_SITE_PACKAGES}"}
         if dependency_steps
         else {},
-        files={VENV_SCRIPT: Path(__file__).with_name(VENV_SCRIPT).read_text("utf-8")}
-        if dependency_steps
-        else {},
+        files={name: Path(__file__).with_name(name).read_text("utf-8") for name in scripts},
         start=start,
         pre_start_command=(
             use_python3(release) if release else infer_migration(application, start, dependencies)
@@ -190,7 +182,7 @@ def detect(application: Application) -> Detected | None:
         if static_steps and application.has("manage.py")
         else {},
         source_suffixes=(".py",),
-        findings=tuple(report_development_server(start)),
+        findings=tuple(findings),
         workspace=parent_workspace,
     )
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -130,6 +131,7 @@ def check_data_is_kept(session: Session, result: TrialResult, *, is_edited: bool
     """Raise PlanError if the program keeps a database in /tmp.
 
     An edited or older plan only gets a warning, because its hosts may configure another path.
+    So does a plan whose trial fails, since it stays uncorrected and may already be deployed.
     """
     if not result.temporary_databases:
         return
@@ -144,7 +146,7 @@ def check_data_is_kept(session: Session, result: TrialResult, *, is_edited: bool
         ),
         paths=list(result.temporary_databases),
     )
-    if not is_edited:
+    if not is_edited and not result.problem:
         raise error
     session.reporter.warning(with_next(error))
 
@@ -313,7 +315,9 @@ class Trial:
             config["port"] = port
         extra_paths = [self.guessed_health_path] if self.guessed_health_path else []
         option = f"{self.subcommand} {option}".strip()
-        expects_port = "port" in self.config or any("--port" in text for text in self.source_texts)
+        expects_port = "port" in self.config or any(
+            re.search("[\"']--port[\"']", text) for text in self.source_texts
+        )
         listen_timeout_s = LISTEN_TIMEOUT_S if expects_port else RUN_DURATION_S
         while True:
             variables = dict.fromkeys(self.required_variables, DUMMY_VALUE) | dict(environ or {})

@@ -29,7 +29,6 @@ from builder.detect.trial_run.core.conclusions import (
 )
 from builder.detect.trial_run.inside import SQLITE_MAGIC, SecondTask, Task
 from builder.detect.trial_run.layer import Layer, create_layer
-from builder.detect.writes import DATABASE_SUFFIXES
 from builder.execution import process
 from builder.execution.builddir import remove
 from builder.execution.environment import HOST_PATH, SERVICE_DIRECTORIES
@@ -144,7 +143,7 @@ def run_trial(
 
 
 def find_databases(tmp_dir: Path) -> Iterator[str]:
-    """Yield the databases that the program has left in its /tmp, except for caches."""
+    """Yield the SQLite databases that the program has left in its /tmp, except for caches."""
     for path in sorted(tmp_dir.rglob("*")):
         name = f"{TMP}/{path.relative_to(tmp_dir)}"
         if path.is_symlink() or not path.is_file() or "cache" in name.lower():
@@ -152,7 +151,7 @@ def find_databases(tmp_dir: Path) -> Iterator[str]:
         header = b""
         with suppress(OSError), path.open("rb") as stream:
             header = stream.read(len(SQLITE_MAGIC))
-        if header == SQLITE_MAGIC or name.endswith(DATABASE_SUFFIXES):
+        if header == SQLITE_MAGIC:
             yield name
 
 

@@ -45,6 +45,7 @@ def list_skipped(plan):
         ("Dockerfile", "FROM node:hydrogen-slim", "nodejs/18"),
         (".nvmrc", "# as in CI\n18\n", "nodejs/18"),
         ("package.json", '{"scripts": {"start": "node job.js {name}"}}', "job.js {name}"),
+        ("Dockerfile", 'ENTRYPOINT node job.js\nCMD ["--help"]', "exec node job.js\n"),
         (".nvmrc", "lts/gallium", "nodejs/16"),
         (".env.example", "TITLE=Pad\r\n".encode("utf-16"), 'title = "Pad"'),
         ("compose.yml", WEB + "  a: {image: shop, command: node job.js $$N}", 'job.js "$N"'),

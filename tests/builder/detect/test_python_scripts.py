@@ -63,3 +63,26 @@ def test_the_environment_works_under_another_root(tmp_path: Path) -> None:
     venv = root.rename(tmp_path / "moved") / "app/venv"
     code = "import sys; print(sys.prefix, sys.hooked)"
     assert subprocess.check_output([venv / "bin/python", "-c", code], text=True) == f"{venv} True\n"
+
+
+@pytest.mark.slow
+def test_the_project_gets_the_files_that_only_its_wheel_has(tmp_path: Path) -> None:
+    for name in ("shop/__init__.py", "build/lib/own", "messages"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    (tmp_path / "pyproject.toml").write_text(
+        'build-system = {requires = [], build-backend = "hatchling.build"}\n'
+        'project = {name = "shop", version = "1", scripts = {tool = "shop:main"}}\n'
+        'tool.hatch.build.force-include = {messages = "shop/fr.mo"}\n'
+    )
+    (tmp_path / "tmp").mkdir()
+    environ = {
+        "plan_dir": str(Path(python.__file__).parent),
+        "PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin",
+        "TMPDIR": str(tmp_path / "tmp"),
+        "PIP_NO_INDEX": "1",
+        "PIP_NO_BUILD_ISOLATION": "0",  # pip reads this as "isolation is off".
+    }
+    subprocess.run(["bash", "-euc", python.BUILD_PROJECT], cwd=tmp_path, env=environ, check=True)
+    for name in ("shop/fr.mo", "build/lib/own", ".packages/bin/tool", ".packages/shop-1.dist-info"):
+        assert (tmp_path / name).exists()
