@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import tarfile
 from collections.abc import Iterable, Iterator
@@ -42,13 +41,8 @@ class FlatImage:
             return ""
         return b"".join(self.read(node.inode)).decode(errors="replace")
 
-    def write(self, sink: IO[bytes]) -> str:
-        """Write the tar file and return its SHA-256 digest."""
-        hasher = hashlib.sha256()
-        for chunk in self._encode():
-            hasher.update(chunk)
-            sink.write(chunk)
-        return hasher.hexdigest()
+    def write(self, sink: IO[bytes]) -> None:
+        sink.writelines(self._encode())
 
     def _list_members(self) -> Iterator[tuple[str, Inode]]:
         """Yield the members by layer, so that a changed layer does not move those below it."""

@@ -41,6 +41,8 @@ from hart.image.settings import ROOT_ARCHIVE
 from steadlib.errors import BuildError, FormatError, NotFoundError, TrustError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.git import run_git_command
+from steadlib.limits import MIB
+from steadlib.version import VERSION
 
 
 def run(session: Session, image: Image) -> BuiltArtifact:
@@ -179,8 +181,11 @@ def _flatten(
     ):
         config = stored.config.config or RunConfig()
         flat = FlatImage(stored.open_layers(work_dir, stack))
-        with translate_os_errors(archive), archive.open("wb") as sink:
-            root_digest = flat.write(sink)
+        with translate_os_errors(archive), archive.open("wb", buffering=MIB) as sink:
+            flat.write(sink)
+        # The verified layers determine the archive, which saves hashing it once more.
+        inputs = " ".join([VERSION, *(stored.config.rootfs.diff_ids or ())])
+        root_digest = hashlib.sha256(inputs.encode()).hexdigest()
         settings = build_settings(plan, config, flat.tree, flat.read_text, root_digest)
         components = list(list_components(flat, work_dir, log.warn))
     log.line(f"{subject}: {stored.digest}")

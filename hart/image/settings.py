@@ -34,7 +34,7 @@ KERNEL_DIRECTORIES: Final = ("/proc", "/sys", "/dev")
 class ImageSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The configuration of an image, combined with the settings of its plan."""
 
-    root_digest: str  # A hexadecimal digest of ROOT_ARCHIVE.
+    root_digest: str  # A hexadecimal digest that changes whenever ROOT_ARCHIVE does.
     entrypoint: tuple[str, ...] = ()
     command: tuple[str, ...] = ()
     environment: dict[str, str] = {}

@@ -186,6 +186,7 @@ def test_a_dockerfile_is_rebuilt_only_when_its_sources_change(workshop, tools) -
     assert read_image_settings(second.metadata) == read_image_settings(first.metadata)
     (application / "code").write_text("2")
     third = workshop.install(build(workshop, application, tools))
+    assert read_image_settings(third.metadata) != read_image_settings(first.metadata)
     assert read_files(third) == files | {"app/code": b"2"}
 
     tags = subprocess.check_output(
