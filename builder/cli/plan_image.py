@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from builder.detect.image.generate import resolve_image_option
+from builder.detect.image.generate import find_build_settings, resolve_image_option
+from builder.detect.image.table_text import replace_source
 from builder.plan.folder import PlanPlace
-from builder.plan.image_table import replace_source
 from builder.plan.plan_toml import read_plan
 from builder.source.scheme import FetchContext
 from builder.steps.pin import read_for_editing
@@ -31,6 +31,10 @@ def apply_to_existing_plan(place: PlanPlace, image: str, context: FetchContext) 
         return
     chosen = resolve_image_option(image, Path.cwd(), context)
     if chosen.source != current.source:
+        if chosen.dockerfile:
+            chosen = find_build_settings(Path.cwd(), chosen)
+        if chosen.include:
+            context.report(f"[image] include passes {', '.join(chosen.include)} to the build")
         text = replace_source(text, chosen, thing=name)
         read_plan(text, thing=name)
         write_atomic(place.file, (bom + text).encode(), mode=place.file.stat().st_mode & 0o777)

@@ -14,10 +14,7 @@ from builder.plan.conda_dependency import CondaDependency
 from builder.plan.model import Image, Plan, Problem, Service, StepTexts
 from builder.plan.source import RELATIVE, FolderSource
 from builder.plan.table_reader import TableReader, brief
-from hart.config.toml_lines import find_key_lines
 from hart.image.settings import is_storable_path
-from hart.toml import dumps
-from steadlib.errors import PlanError
 
 REFERENCE: Final = re.compile(
     r"(?P<name>(?:[a-zA-Z0-9][a-zA-Z0-9.-]*(?::[0-9]+)?/)?[a-z0-9][a-z0-9._/-]*)"
@@ -26,6 +23,7 @@ REFERENCE: Final = re.compile(
 )
 RUNTIME: Final = (CondaDependency("runc", "1.4"), CondaDependency("passt"))
 SOURCE_KEYS: Final = ("dockerfile", "reference", "archive")
+BUILD_KEYS: Final = ("context", "target", "args", "include")
 PATH_KEYS: Final = ("volumes", "data_files", "disposable")
 INSIDE: Final = "a path inside the application directory"
 
@@ -35,7 +33,7 @@ def read_image(table: TableReader) -> Image:
     table.elsewhere = dict.fromkeys(("command", "entrypoint"), "in [service], as part of run")
     if sum(bool(table.left.get(key)) for key in SOURCE_KEYS) != 1:
         table.problem(None, f"[image] must set exactly one of {', '.join(SOURCE_KEYS)}")
-    for key in ("context", "target", "args", "include"):
+    for key in BUILD_KEYS:
         if table.has(key) and not table.has("dockerfile"):
             table.problem(key, f"{key} applies only to a dockerfile")
     has_ports = table.has("ports")
@@ -106,16 +104,3 @@ def add_image(plan: Plan, image: Image) -> Plan:
         conda_deps=(*plan.conda_deps, *(tool for tool in RUNTIME if tool.name not in named)),
         folders=(context,) if image.dockerfile else (),
     )
-
-
-def replace_source(text: str, image: Image, *, thing: str) -> str:
-    """Return the text of a plan with the source of another image, preserving all comments."""
-    entry = dumps({key: image.source for key in SOURCE_KEYS if getattr(image, key)}).strip()
-    numbers = find_key_lines(text)
-    lines = text.split("\n")
-    for key in SOURCE_KEYS:
-        index = numbers.get(("image", key), 0) - 1
-        if match := re.match(rf"""\s*{key}\s*=\s*("[^"]+"|'[^']+')""", lines[index]):
-            lines[index] = entry + lines[index][match.end() :]
-            return "\n".join(lines)
-    raise PlanError(thing, "has an [image] table that Stead cannot edit", next=f"set {entry}")

@@ -255,7 +255,7 @@ def read_target(reader: TableReader, kind: ProbeKind) -> str | None:
         except ValueError as error:
             reader.problem(kind.value, f"{kind} {error}")
             return None
-    target = reader.take_text(kind.value, required=True) or None
+    target = reader.take_text(kind.value, required=True, lines=rules.is_command) or None
     if target and not rules.is_command and re.search(r"\$[A-Za-z_{]", target):
         reader.problem(
             kind.value,

@@ -137,6 +137,10 @@ def _copy_context(session: Session, image: Image) -> None:
     selection = folder.copy_folder_source(
         source, application, src, without=own_paths, complete=session.options.chosen
     )
+    with translate_os_errors(src):  # COPY preserves the modes of directories.
+        for directory, _, _ in os.walk(src):
+            original = application / Path(directory).relative_to(src)
+            Path(directory).chmod(original.stat().st_mode & 0o7777 | 0o700)
     note, _ = folder.describe_selection(source, selection, table="[image]")
     if note:
         session.reporter.note(note)

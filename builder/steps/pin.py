@@ -18,6 +18,7 @@ from builder.conda.lock import LOCK_NAME, get_lock_path
 from builder.conda.tools import link_tools
 from builder.conda.update import upgrade_lock
 from builder.detect.application import Detected
+from builder.detect.image.table_text import replace_source
 from builder.detect.kinds import detect
 from builder.detect.monorepo.plan_location import find_plan
 from builder.detect.monorepo.workspace_search import read_application
@@ -25,7 +26,6 @@ from builder.image.registry import pin_reference
 from builder.plan.accepted_version import INCLUDED_ORIGIN
 from builder.plan.conda_dependency import CONDA_PREFIX, CondaDependency
 from builder.plan.folder import read_text
-from builder.plan.image_table import replace_source
 from builder.plan.lock_kinds import KINDS, kind_of
 from builder.plan.model import Image, Plan
 from builder.plan.pinned_text import use_lock

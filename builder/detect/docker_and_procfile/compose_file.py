@@ -47,6 +47,7 @@ class PublishedPort:
     target: int
     published: str = ""
     protocol: str = "tcp"
+    is_loopback: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -275,7 +276,10 @@ class _Parser:
         else:
             addresses, _, protocol = self.expand(value).partition("/")
             *_, published, target = "", *addresses.split(":")
-        return PublishedPort(parse_port(target), published, protocol or "tcp")
+        is_loopback = self.read_fields(value, "host_ip")("host_ip").startswith(
+            ("127.", "[::1]", "::1")
+        )
+        return PublishedPort(parse_port(target), published, protocol or "tcp", is_loopback)
 
     def read_mount(self, value: object) -> Mount:
         if isinstance(value, dict):

@@ -56,6 +56,7 @@ class Composition:
     siblings: tuple[Service, ...] = ()
     foreign: tuple[Service, ...] = ()
     awaited: Collection[str] = ()  # The services that must finish before another one starts.
+    example_names: Collection[str] = ()  # The variables with values from the example .env file.
     is_development: bool = False
 
 
@@ -101,6 +102,7 @@ def find_composition(
 ) -> Composition:
     """Return the first file that runs the image, preferring those that mount no source code."""
     compositions = []
+    _, example = hints.read_env_example(application)
     for path, file in files.items():
         own = _list_own_services(application, list(file.services.values()), image, ports)
         if not own:
@@ -133,6 +135,11 @@ def find_composition(
                 path=path,
                 file=file,
                 main=main,
+                example_names={
+                    name
+                    for name, value in main.environment.items()
+                    if main.env_files and example.values.get(name) == value
+                },
                 awaited=awaited,
                 siblings=tuple(siblings),
                 foreign=tuple(filter(is_started, others)),
@@ -198,14 +205,17 @@ def list_mounted_files(application: Application, compose_path: str, mount: Mount
     return [
         path
         for path in application.files
-        if (source == "." or is_within(path, source)) and not path.endswith(("keep", ".gitignore"))
+        if (source == "." or is_within(path, source))
+        and not path.endswith(("keep", ".gitignore", "README", "README.md"))
     ]
 
 
 def _is_source(application: Application, compose_path: str, mount: Mount) -> bool:
     files = list_mounted_files(application, compose_path, mount)
     has_code = any(posixpath.splitext(path)[1] in SOURCE_SUFFIXES for path in files)
-    return compose_path in files or (has_code and not FILE_NAME.fullmatch(mount.target))
+    return compose_path in files or (
+        has_code and not mount.is_read_only and not FILE_NAME.fullmatch(mount.target)
+    )
 
 
 def classify_mount(application: Application, composition: Composition, mount: Mount) -> str:
@@ -225,4 +235,4 @@ def classify_mount(application: Application, composition: Composition, mount: Mo
     has_files = list_mounted_files(application, composition.path, mount)
     if has_files and (_is_source(application, composition.path, mount) or "data" not in name):
         return ""
-    return "" if FILE_NAME.fullmatch(name) else "volumes"
+    return "data_files" if FILE_NAME.fullmatch(name) else "volumes"

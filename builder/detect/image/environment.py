@@ -19,12 +19,16 @@ from builder.detect.configuration.variables import Variable, find_variables
 from builder.detect.docker_and_procfile import hints
 from builder.detect.docker_and_procfile.compose_file import COMPOSE_FILES, Service
 from builder.detect.image.composition import Composition
+from builder.plan.model import Image
 from builder.plan.plan_toml import VARIABLE
 from hart.config.secret_names import THIRD_PARTY, is_internal_secret
 
 # Unlike `is_secret`, this does not match settings about secrets, such as TOKEN_LIFETIME.
-CREDENTIAL: Final = re.compile(r"(?i).*(?:secret|pass(?:word|wd|phrase)?|pwd|token|_key)")
-EXTERNAL_ACCOUNT: Final = re.compile(r"(?i)mail|api_?key|oidc|ldap|db_|database|redis|postgres|sql")
+CREDENTIAL: Final = re.compile(r"(?i).*(?:secret|pass(?:word|wd|phrase)?|pwd|token|_key|apikey)")
+EXTERNAL_ACCOUNT: Final = re.compile(
+    r"(?i)mail|(?<!admin)_api_?key|oidc|ldap|db_|database|redis|postgres|sql"
+)
+URL_PASSWORD: Final = re.compile(r"://[^/@:]*:[^/@]+@")
 NO_CREDENTIAL: Final = re.compile(r"(?i)true|false|yes|no|on|off|null|[01]|/.*")
 DEVELOPMENT: Final = re.compile(r"(?i)\w*DEBUG=(?:1|true|on|yes)|\w*ENV\w*=(?:dev\w*|local)")
 FILE_DATABASE: Final = re.compile(r"(?i)sqlite|^file:|\.db$")
@@ -129,13 +133,30 @@ def select_values(service: Service) -> dict[str, str]:
         if value
         and name not in service.unset
         and VARIABLE.fullmatch(name)
-        and not _is_credential(name, value)
+        and not is_credential(name, value)
         and not DEVELOPMENT.fullmatch(f"{name}={value}")
     }
 
 
-def _is_credential(name: str, value: str) -> bool:
-    is_named = is_internal_secret(name) or CREDENTIAL.fullmatch(name)
+def omit_local_examples(
+    values: Mapping[str, str], composition: Composition, image: Image
+) -> dict[str, str]:
+    """Remove the values of an example .env file that describe a developer's machine."""
+    ports = [str(port) for port in (image.ports or {}).values()]
+
+    def is_local(name: str, value: str) -> bool:
+        is_other_port = name == "PORT" and ports and value not in ports
+        return bool(is_other_port or re.search(r"localhost|127\.0\.0\.1", value))
+
+    return {
+        name: value
+        for name, value in values.items()
+        if not (name in composition.example_names and is_local(name, value))
+    }
+
+
+def is_credential(name: str, value: str) -> bool:
+    is_named = is_internal_secret(name) or CREDENTIAL.fullmatch(name) or URL_PASSWORD.search(value)
     return bool(is_named) and not NO_CREDENTIAL.fullmatch(value)
 
 
@@ -160,8 +181,10 @@ def list_variables(
     declarations |= {name: (composition.path, value) for name, value in main.environment.items()}
     for name, (file, value) in declarations.items():
         is_placeholder = file == composition.path and bool(value) and name not in main.unset
-        is_required = (
-            _is_credential(name, value)
+        is_placeholder |= name in main.unset and "PASS" in name.upper()
+        is_mandatory = name in main.unset and bool(re.search(r"\$\{\w+:?\?", value))
+        is_required = is_mandatory or (
+            is_credential(name, value)
             and (is_internal_secret(name) or is_placeholder)
             and not (THIRD_PARTY.search(name) or EXTERNAL_ACCOUNT.search(name))
         )

@@ -22,9 +22,11 @@ from builder.detect.image.composition import (
     Composition,
     find_composition,
     get_dockerfile,
+    list_mounted_files,
     read_compose_files,
     require_unprivileged,
 )
+from builder.detect.image.environment import is_credential
 from builder.detect.image.plan_files import render_image_plan
 from builder.detect.monorepo.plan_location import derive_package_name
 from builder.detect.plan_text import GeneratedPlan
@@ -33,9 +35,9 @@ from builder.image.engine import find_engine
 from builder.image.registry import pin_reference
 from builder.plan.image_table import REFERENCE
 from builder.plan.model import Image, Plan
-from builder.plan.private_names import find_exclusion_reason
+from builder.plan.private_names import get_exclusion_reason
 from builder.plan.source import RELATIVE, FolderSource
-from builder.source.folder import PRIVATE_REASONS
+from builder.source.folder import PRIVATE_REASONS, iter_all_files, looks_like_credentials
 from builder.source.scheme import FetchContext
 from hart.image.settings import is_within
 from steadlib.errors import NotFoundError, SteadError, UsageError
@@ -90,6 +92,9 @@ def generate_image_plan(
     require_unprivileged(composition)
     if image.dockerfile and former is None:
         image = _add_build_settings(app_dir, application, image, composition)
+    if (build := composition.main.build) and (names := build.args.keys() - image.args.keys()):
+        what = f"the build arguments {', '.join(sorted(names))}"
+        findings.append(Finding(what=what, file=composition.path, key="[image] args", skipped=True))
     package = {
         "name": former.name if former else avoid_reserved_name(derive_package_name(app_dir)),
         **({"origin": origin} if origin else {}),
@@ -176,10 +181,15 @@ def _add_build_settings(
     image = replace(image, context=dockerfiles.choose_context(image.dockerfile, text, find))
     build = composition.main.build
     if build and get_dockerfile(composition.main) == image.dockerfile:
-        args = dict(build.args)
+        args = {name: value for name, value in build.args.items() if not is_credential(name, value)}
         if composition.is_development:
             args = {name: args[name] for name in args if dockerfiles.is_for_production(args[name])}
-        target = "" if composition.is_development else build.target
+        mounts_project = any(
+            composition.path in list_mounted_files(application, composition.path, mount)
+            for mount in composition.main.volumes
+        )
+        is_usable = dockerfiles.is_for_production(build.target) and not mounts_project
+        target = build.target if is_usable else ""
         image = replace(image, context=build.context, target=target, args=args)
     stages = [stage.name for stage in parse_dockerfile(text).stages]
     if stages and not image.target and not dockerfiles.is_for_production(stages[-1]):
@@ -195,8 +205,24 @@ def _add_build_settings(
         path
         for path in sorted(copied - {".", ".git"})
         if not any(is_within(name, path) for name in application.files)
-        and find_exclusion_reason(path.split("/")) not in PRIVATE_REASONS
+        and not _holds_private_file(app_dir, path)
     ]
     if (app_dir / ".git").exists() and dockerfiles.needs_history(application, text):
         include.append(".git")
     return replace(image, include=tuple(include))
+
+
+def _holds_private_file(app_dir: Path, name: str) -> bool:
+    for path in (app_dir / name, *iter_all_files(app_dir / name)):
+        parts = path.relative_to(app_dir).parts
+        reasons = {get_exclusion_reason(parts[: end + 1]) for end in range(len(parts))}
+        if not reasons.isdisjoint(PRIVATE_REASONS) or looks_like_credentials(path):
+            return True
+    return False
+
+
+def find_build_settings(app_dir: Path, image: Image) -> Image:
+    """Return a Dockerfile with the context, stage and arguments that a new plan would have."""
+    application = _read_application(app_dir, image)
+    composition = find_composition(application, read_compose_files(application), image, ())
+    return _add_build_settings(app_dir, application, image, composition)

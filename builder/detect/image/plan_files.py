@@ -21,15 +21,17 @@ from builder.detect.configuration.settings import (
     render_default_toml,
     render_schema,
 )
-from builder.detect.configuration.toml_text import quote_lines, quote_string
+from builder.detect.configuration.toml_text import quote_lines
 from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.docker_and_procfile.compose_roles import is_started, sort_by_dependencies
 from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import environment
+from builder.detect.image.caveats import list_caveats
 from builder.detect.image.composition import (
     Composition,
     classify_mount,
 )
+from builder.detect.image.table_text import render_entries
 from builder.detect.plan_text import GeneratedPlan, report_required_service
 from builder.image.core.configuration import choose_port, convert_healthcheck, quote_command
 from builder.image.core.documents import Healthcheck
@@ -58,18 +60,20 @@ def render_image_plan(
     variables = environment.list_variables(application, composition, requirements)
     names = {variable.name for variable in variables}
     values = {key: text for key, text in environment.select_values(main).items() if key in names}
+    values = environment.omit_local_examples(values, composition, image)
+    guessed = [name for name in values if name in composition.example_names]
     has_port = bool(image.ports) or _may_listen(application, stage)
     settings = _list_settings(image, main) if has_port else []
 
-    lines = ["# By stead plan init", "[package]", *_render_entries(package), "", "[image]"]
+    lines = ["# By stead plan init", "[package]", *render_entries(package), "", "[image]"]
     defaults = asdict(Image())
-    lines += _render_entries(
+    lines += render_entries(
         {k: value for k, value in asdict(image).items() if value != defaults[k]}
     )
     lines += ["", "[service]"]
     if has_port:
         lines.append("overlap = true  # update without downtime, unless the image stores data")
-    lines.append(f"run = {quote_lines(_render_script(main, main, requirements))}")
+    lines.append(f"run = {quote_lines(_render_script(main, composition, requirements))}")
     lines += _render_probes(main, has_port=has_port)
     if has_port:
         lines += ["", "[exports]", 'port = "port"', 'exposes = ["port"]']
@@ -81,19 +85,25 @@ def render_image_plan(
     files = {
         "plan.toml": "\n".join(lines) + "\n",
         "default.toml": render_default_toml(settings, unset, requirements)
-        + "".join(f"{line}\n" for line in _render_entries(values)),
+        + "".join(f"{line}\n" for line in render_entries(values)),
         "config.schema.json": render_schema(settings, variables, requirements),
     }
     if release := _combine_release_services(composition, stage):
-        script = _render_script(release, main, requirements)
+        script = _render_script(release, composition, requirements)
         files["hooks/release"] = "\n".join(["#!/bin/sh", "set -e", *script, ""])
     findings = [*_report_image(image, main, composition.path, has_port=has_port)]
     for text, listed in (
-        ("sets", list(values)),
+        ("sets", [name for name in values if name not in guessed]),
         ("needs secret values for", [entry.name for entry in unset if entry.failed_trial]),
     ):
         if listed:
             findings.append(Finding(what=f"{text} {', '.join(listed)}", key="default.toml: env"))
+    if guessed:
+        text = f"sets {', '.join(guessed)} as the example .env file does; review these values"
+        findings.append(Finding(what=text, key="default.toml: env", guessed=True))
+    findings += [
+        Finding(what=text) for text in list_caveats(application, image, stage, composition)
+    ]
     findings += _report_services(application, composition, requirements)
     taken = {*values, *(entry.name for entry in unset if entry.failed_trial)}
     taken.update(*(requirement.variables for requirement in requirements))
@@ -158,34 +168,47 @@ def _list_settings(image: Image, main: Service) -> list[Setting]:
     return [*settings, Setting(key="host", value=ANY_ADDRESS, note=note)]
 
 
-def _render_entries(table: Mapping[str, object]) -> list[str]:
-    def render(value: object) -> str:
-        if isinstance(value, dict):
-            return f"{{ {', '.join(_render_entries(value))} }}"
-        if isinstance(value, tuple):
-            return f"[{', '.join(map(render, value))}]"
-        return quote_string(value) if isinstance(value, str) else str(value).lower()
-
-    return [
-        f"{key if re.fullmatch('[A-Za-z0-9_-]+', key) else quote_string(key)} = {render(value)}"
-        for key, value in table.items()
-    ]
-
-
 def _render_script(
-    service: Service, main: Service, requirements: Sequence[ServiceRequirement]
+    service: Service, composition: Composition, requirements: Sequence[ServiceRequirement]
 ) -> list[str]:
     bound = {name for requirement in requirements for name in requirement.variables}
     own_exports = [
         f"export {name}={quote_command([value])}"
         for name, value in environment.select_values(service).items()
-        if name not in bound and value != main.environment.get(name)
+        if name not in bound and value != composition.main.environment.get(name)
     ]
     words = [*(service.entrypoint or ()), *(service.command or ())]
     if words and service.entrypoint is not None:
         words.insert(0, "--exec")
-    command = f"exec {quote_command([RUN_IMAGE, *words])}"
+    binds = {
+        server.name: requirement.service.name
+        for requirement in requirements
+        for server in composition.foreign
+        if re.fullmatch(CLIENTS[requirement.service.name].images, server.pulled_name)
+    }
+    has_shell = any(re.fullmatch(r"(?:.*/)?(?:ba|a|da)?sh", word) for word in words)
+    arguments = (_render_argument(word, binds, has_shell=has_shell) for word in words)
+    command = " ".join(["exec", RUN_IMAGE, *arguments])
     return [*render_exports(requirements), EXPORT_ENV_TABLE, *own_exports, command]
+
+
+def _render_argument(word: str, binds: Mapping[str, str], *, has_shell: bool) -> str:
+    """Quote a word, except for bound addresses and for variables that no shell would expand."""
+    rendered, literal = "", ""
+    for part in re.split(r"([\w.-]+:[0-9]+|\$\w+|\$\{\w+\})", word):
+        host, _, port = part.partition(":")
+        if port.isdecimal() and (bind := binds.get(host)):
+            code = (
+                f"{{{{#if bind.{bind}}}}}${bind}:{{{{sh bind.{bind}.first.cfg.port}}}}{{{{/if}}}}"
+            )
+        elif not has_shell and (match := re.fullmatch(r"\$\{?([A-Za-z_]\w*)\}?", part)):
+            code = f"${{{match[1]}}}"
+        else:
+            literal += part
+            continue
+        rendered += (quote_command([literal]) if literal else "") + code
+        literal = ""
+    return rendered + (quote_command([literal]) if literal or not rendered else "")
 
 
 def _render_probes(main: Service, *, has_port: bool) -> Iterator[str]:
@@ -202,8 +225,11 @@ def _render_probes(main: Service, *, has_port: bool) -> Iterator[str]:
         retries=int(retries) if retries.isdecimal() else 0,
     )
     for key, probe in zip(("ready", "health"), convert_healthcheck(check) or (), strict=False):
-        command = " ".join(probe.target.replace("\\\n", " ").splitlines())
-        yield from ("", f"[service.{key}]", *_render_entries({"exec": command, **probe.numbers}))
+        yield from (
+            "",
+            f"[service.{key}]",
+            *render_entries({"exec": probe.target, **probe.numbers}),
+        )
     if main.healthcheck == () and has_port:  # Compose disables the image's check.
         yield from ("", "[service.health]", 'tcp = "127.0.0.1:{{cfg.port}}"')
 
@@ -215,12 +241,14 @@ def _render_processes(
         if service.name in composition.awaited:
             continue
         yield from ("", f"[process.{re.sub('[^A-Za-z0-9_-]', '-', service.name)}]")
-        if (instances := _count_instances(service)) != 1:
+        if (instances := _count_instances(service, composition)) != 1:
             yield f"instances = {instances}"
-        yield f"run = {quote_lines(_render_script(service, composition.main, requirements))}"
+        yield f"run = {quote_lines(_render_script(service, composition, requirements))}"
 
 
-def _count_instances(service: Service) -> int:
+def _count_instances(service: Service, composition: Composition) -> int:
+    if composition.is_development and not service.restart:  # It may be a file watcher.
+        return 0
     return service.replicas if is_started(service) and service.restart != "no" else 0
 
 
@@ -245,7 +273,12 @@ def _report_image(image: Image, main: Service, file: str, *, has_port: bool) -> 
     if image.ports:
         source = file if main.ports or main.expose else image.dockerfile
         port = next(iter(image.ports.values()))
-        yield Finding(what=f"listens on port {port}", file=source, key="[image] ports")
+        yield Finding(
+            what=f"listens on port {port}",
+            file=source,
+            key="[image] ports",
+            guessed=len(main.ports) > 1,
+        )
     elif has_port:
         text = "serves the port that the image exposes or opens; if it has none, remove [exports]"
         yield Finding(what=text, key="[image] ports", guessed=True)
@@ -271,9 +304,10 @@ def _report_services(
         text, key = f"also runs {service.name}", f"[process.{service.name}]"
         if service.name in composition.awaited:
             text, key = f"runs {service.name} once for each release", "hooks/release"
-        elif not _count_instances(service):
+        elif not _count_instances(service, composition):
             text = f"does not start {service.name} automatically"
-        yield Finding(what=text, file=composition.path, key=key)
+        is_declared = service.restart or service.name in composition.awaited
+        yield Finding(what=text, file=composition.path, key=key, guessed=not is_declared)
 
 
 def _list_omissions(

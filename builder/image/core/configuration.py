@@ -19,6 +19,7 @@ DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/
 HTTP_PORTS: Final = (80, 8080, 8000, 3000, 5000)
 # The usual ports of SSH, mail, DNS, TLS, Caddy's API, databases, FastCGI and debuggers.
 OTHER_PORTS: Final = (22, 25, 53, 443, 1025, 1110, 2019, 2222, 3306, 5432, 6379, 8443, 9000, 9229)
+METRICS_PORTS: Final = (9090, 9091, 9100)
 ENGINE_SOCKETS: Final = ("/docker.sock", "/podman.sock", "/containerd.sock")
 DOCKER_DEFAULT_S: Final = 30.0  # The default interval and timeout of a HEALTHCHECK.
 DOCKER_RETRIES: Final = 3
@@ -128,7 +129,11 @@ def choose_port(ports: Iterable[int]) -> int:
     """Return the port that most likely serves plain HTTP, or 0 if there is none."""
     return min(
         ports,
-        key=lambda port: (port not in HTTP_PORTS, port % 1000 == 443, port in OTHER_PORTS),
+        key=lambda port: (
+            port not in HTTP_PORTS,
+            port % 1000 == 443,
+            port in OTHER_PORTS or port in METRICS_PORTS,
+        ),
         default=0,
     )
 

@@ -168,3 +168,46 @@ def test_copied_build_output_reaches_a_remote_builder_but_secrets_do_not() -> No
     files = dict.fromkeys(["pom.xml", "target/a.jar", ".env"], "")
     init(files | {"Dockerfile": "FROM base\nCOPY target/*.jar .env /\n"})
     assert list(list_image_files(Path.cwd(), "")) == ["target/a.jar"]
+
+
+def init_service(fields: dict, files: dict[str, str], **others: dict) -> Plan:
+    compose = json.dumps({"services": {"web": {"build": ".", **fields}, **others}})
+    return init({"Dockerfile": DOCKERFILE, "compose.yml": compose, **files})
+
+
+def test_commands_keep_their_meaning() -> None:
+    fields = {
+        "healthcheck": {"test": "set -e\nfalse"},
+        "command": "wait db:5432 --port=${P}",
+        "environment": {"DB_HOST": "db"},
+    }
+    service = init_service(fields, {}, db={"image": "postgres"}).service
+    assert "'set -e\nfalse'" in service.health.target
+    assert "wait {{#if bind.postgresql}}$postgresql:" in service.run
+    assert service.run.endswith(" --port=${P}\n")
+
+
+def test_no_credential_is_copied_or_silently_dropped() -> None:
+    values = {"A": "${A:?}", "ADMIN_API_KEY": "hunter2", "FEED": "ftp://u:hunter2@h", "PASS": None}
+    fields = {"environment": values, "build": {"args": {"NPM_TOKEN": "hunter2"}}}
+    plan = init_service(fields, {"Dockerfile": "FROM base\nCOPY conf /c", "conf/id_rsa": ""})
+    assert plan.image.include == ()
+    schema = json.loads(Path("habitat/config.schema.json").read_text())
+    assert schema["properties"]["env"]["required"] == list(values)
+    assert not any("hunter2" in path.read_text() for path in Path("habitat").iterdir())
+
+
+def test_local_example_values_are_omitted() -> None:
+    init_service({"env_file": ".env"}, {".env.example": "PORT=4000\nURL=http://localhost\nA=b"})
+    assert tomllib.loads(Path("habitat/default.toml").read_text())["env"] == {"A": "b"}
+
+
+def test_the_stage_survives_a_configuration_mount_but_not_another_image() -> None:
+    mounts = ["./config:/config:ro", "./up:/up", "./db.json:/db.json"]
+    fields = {"build": {"target": "web"}, "volumes": mounts, "ports": [9000, 9090]}
+    image = init_service(fields, {"config/a.js": "", "up/README.md": ""}).image
+    assert (image.target, image.volumes, image.data_files) == ("web", ("/up",), ("/db.json",))
+    assert image.ports == {"port": 9000}
+    image = init({"b/Dockerfile": "FROM a\nCOPY x /", "b/x": ""}, "--image=b/Dockerfile").image
+    assert (image.target, image.context) == ("", "b")
+    assert init({"a.tar": ""}, "--image=a.tar").image.volumes == ("/up",)

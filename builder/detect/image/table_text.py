@@ -1,0 +1,52 @@
+"""Write and edit the tables of an image's plan. This module performs no I/O."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Mapping
+from contextlib import suppress
+
+from builder.detect.configuration.toml_text import quote_string
+from builder.plan.image_table import BUILD_KEYS, SOURCE_KEYS
+from builder.plan.model import Image
+from hart.config.toml_lines import find_key_lines
+from steadlib.errors import PlanError
+
+
+def render_entries(table: Mapping[str, object]) -> list[str]:
+    def render(value: object) -> str:
+        if isinstance(value, dict):
+            return f"{{ {', '.join(render_entries(value))} }}"
+        if isinstance(value, tuple):
+            return f"[{', '.join(map(render, value))}]"
+        return quote_string(value) if isinstance(value, str) else str(value).lower()
+
+    return [
+        f"{key if re.fullmatch('[A-Za-z0-9_-]+', key) else quote_string(key)} = {render(value)}"
+        for key, value in table.items()
+    ]
+
+
+def replace_source(text: str, image: Image, *, thing: str) -> str:
+    """Return a plan's text with another image and its build settings, preserving comments."""
+    wanted = {key: getattr(image, key) for key in (*SOURCE_KEYS, *BUILD_KEYS)}
+    entries = render_entries(
+        {key: value for key, value in wanted.items() if value and value != "."}
+    )
+    numbers = find_key_lines(text)
+    lines = text.split("\n")
+    for key in wanted:
+        index = numbers.get(("image", key), 0) - 1
+        if index >= 0 and key in BUILD_KEYS:
+            lines[index] = f"# {lines[index]}"
+        elif match := re.match(rf"""\s*{key}\s*=\s*("[^"]+"|'[^']+')""", lines[index]):
+            lines[index] = "\n".join(entries) + lines[index][match.end() :]
+    edited = "\n".join(lines)
+    with suppress(tomllib.TOMLDecodeError):
+        expected = tomllib.loads(text)
+        kept = {key: value for key, value in expected["image"].items() if key not in wanted}
+        expected["image"] = kept | tomllib.loads("\n".join(entries))
+        if tomllib.loads(edited) == expected:
+            return edited
+    raise PlanError(thing, "has an [image] table that Stead cannot edit", next=f"set {entries[0]}")
