@@ -96,6 +96,6 @@ def test_an_image_reaches_only_its_own_database(ann: Laptop, hosts: Lab) -> None
     ann.commit()
     with hosts.requests(members[0], DOMAIN) as responses:
         ann.stead("up")
-        ann.stead("rollback", "--yes")
+        ann.stead("rollback")
     assert set(responses) == {"one", "two"}
     assert pages(hosts, members) == {"one"}
