@@ -210,7 +210,7 @@ def test_plans_in_the_manual_are_plans_and_show_every_key() -> None:
         for block in re.findall(r"^```toml\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
         if "[package]" in block
     ]
-    assert len(plans) == 2
+    assert len(plans) == 3
     for text in plans:
         assert (
             read_plan(
