@@ -31,14 +31,18 @@ from hart.package import read_artifact
 from hart.root import Root
 from hart.target import host_target
 from hart.toml import dumps
+from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, ServiceError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.linux.account import (
+    DEFAULT_PATH,
     HABITAT_USER,
     can_switch_user,
     find_missing_account_error,
     get_current_account,
 )
+from steadlib.linux.program import run_program
+from steadlib.linux.service_user import list_service_users
 
 RELAY_SCRIPT: Final = Path(__file__).with_name("relay.py")
 # The template of the relay package's run hook.
@@ -68,6 +72,9 @@ class TemporaryRoot:
                         shutil.rmtree(path)
                     else:
                         path.unlink()
+        for user in list_service_users(self.root.path / "svc"):  # An image gets its own user.
+            if not (result := run_program(["userdel", user], environ={"PATH": DEFAULT_PATH})).ok:
+                warn(f"cannot delete the test's user: {result.reason}; next: userdel {user}")
 
     def remove_service_state(self) -> None:
         """Remove all service state before the next suite, keeping the installed packages."""

@@ -318,3 +318,10 @@ cron = "0 0 1 1 *"
     result = stead(root, "svc", "run-once", SHOP, "--process=report")
     assert result.returncode == 0, result.stderr
     assert run_in(root, "cat db.json /data/report").split() == ["b", "b"]
+
+
+def test_a_plan_test_deletes_the_user_of_its_image(root: Root) -> None:
+    build(root, 1)
+    result = stead(root, "plan", "test", cwd=root.path.with_name("plan"))
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert list_service_users(root.path) == [], result.stderr
