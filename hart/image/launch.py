@@ -21,7 +21,6 @@ from steadlib.linux.enter_view import Step
 LAUNCH_VARIABLE: Final = "STEAD_LAUNCH"
 LAUNCHER_PID_VARIABLE: Final = "STEAD_LAUNCHER_PID"
 REQUEST_FD: Final = 9
-RUN_IMAGE_HOOK: Final = f"hooks/{RUN_IMAGE}"
 # The image does not get these variables, which the launcher and the hook's shell have set.
 SHELL_VARIABLES: Final = (LAUNCHER_PID_VARIABLE, "PWD", "OLDPWD", "SHLVL", "_")
 # Of the variables that the hook has not changed, only these make sense in the image.

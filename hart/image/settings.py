@@ -14,17 +14,20 @@ from __future__ import annotations
 
 import posixpath
 from functools import lru_cache
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
 
-from hart.metafiles import Metadata
 from hart.toml import loads
 from steadlib.errors import FormatError
 
+if TYPE_CHECKING:
+    from hart.metafiles import Metadata
+
 ROOT_ARCHIVE: Final = "image/root.tar"
 RUN_IMAGE: Final = "run-image"
+RUN_IMAGE_HOOK: Final = f"hooks/{RUN_IMAGE}"
 # The package's SHUTDOWN_SIGNAL. A supervisor without support for images rejects it, and prints it.
 SIGNAL_MARKER: Final = "UPGRADE-STEAD-TO-RUN-THIS-IMAGE"
 ID_COUNT: Final = 65536  # All user and group IDs in an image are below this number.

@@ -25,7 +25,8 @@ from supervisor.base.text import one_line
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lifecycle.events import ServiceState
-from supervisor.model.lifecycle.job_runs import JobOutcome, Run, describe_exit
+from supervisor.model.lifecycle.job_outcome import JobOutcome
+from supervisor.model.lifecycle.job_runs import Run, describe_exit
 from supervisor.service.interfaces import ServicePart, ServicePort
 from supervisor.service.logs.reader import (
     FAILED_LOG_NAME,

@@ -20,13 +20,15 @@ import pytest
 
 from hart.ident import Ident
 from hart.image.owners import get_range_start
+from hart.image.settings import SIGNAL_MARKER
 from hart.installed.tree import InstalledTree
 from hart.root import Root
-from steadlib.errors import ErrorCode, ServiceError
+from steadlib.errors import ErrorCode, ServiceError, SteadError
 from steadlib.linux import procfs
 from steadlib.linux.service_user import list_service_users
 from tests.images.application import write_application
 from tests.isolation import loopback_only
+from tests.released import releases
 from tests.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
 from tests.waiting import until
 
@@ -325,3 +327,16 @@ def test_a_plan_test_deletes_the_user_of_its_image(root: Root) -> None:
     result = stead(root, "plan", "test", cwd=root.path.with_name("plan"))
     assert result.returncode == 0, result.stdout + result.stderr
     assert list_service_users(root.path) == [], result.stderr
+
+
+def test_released_supervisors_refuse_the_package(root, tmp_path) -> None:
+    release = build(root, 1)
+    for commit in releases.RELEASES:
+        directory = tmp_path / commit
+        directory.mkdir()
+        python = releases.python_for(releases.code_of(commit, directory), directory / "python")
+        with supervised(root, stead=(python, *releases.STEAD)) as old_host:
+            with pytest.raises(SteadError, match=SIGNAL_MARKER):
+                old_host.load(release)
+            assert old_host.ask("status") == []
+        shutil.rmtree(root.sup)

@@ -24,7 +24,8 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.model.lifecycle.events import Event, ServiceState
-from supervisor.model.lifecycle.job_runs import JobOutcome, Run, check_arguments, exit_code
+from supervisor.model.lifecycle.job_outcome import JobOutcome
+from supervisor.model.lifecycle.job_runs import Run, check_arguments, exit_code
 from supervisor.model.messages.service import LoadOptions, LoadService, RunOnce, RunResult
 from supervisor.model.spec.spec import validate_service_name
 from supervisor.service.instance import Service

@@ -33,6 +33,7 @@ from steadlib.errors import FormatError, LimitError
 from steadlib.limits import JOB_EVERY_MAX_S, JOB_NO_RESULT, JOB_NOT_RUN, JOB_TIMED_OUT, KIB
 from steadlib.schedules.schedule import Overlap, Schedule, advance_anchor, due_after
 from supervisor.holder.protocol import MAX_LINE
+from supervisor.model.lifecycle.job_outcome import JobOutcome
 
 # A schedule is reset if the clock is set back by more than this.
 CLOCK_SETBACK_TOLERANCE_S: Final = 60.0
@@ -54,17 +55,6 @@ LEADER_POLL_S: Final = 1.0
 LEADER_GRACE_S: Final = 60.0
 LARGE_ARGUMENTS_HINT: Final = "write the values to a file and pass the file name"
 TIME_MAX: Final = 253_402_300_799.0  # The last second of the year 9999. Later times are invalid.
-
-
-class JobOutcome(StrEnum):
-    REQUESTED = "asked"  # The run was requested.
-    BEGUN = "begun"  # The holder was asked to start the process.
-    OK = "ok"  # The process exited with 0.
-    FAILED = "failed"  # The process exited with a nonzero code or was killed by a signal.
-    STOPPED = "stopped"  # The run was stopped by the operator or replaced by the next run.
-    TIMED_OUT = "timed out"
-    NOT_RUN = "not run"  # The process never started.
-    UNKNOWN = "unknown"  # The run ended while neither the supervisor nor the holder was running.
 
 
 INTERRUPTED: Final = "interrupted"  # The displayed result of a run that a stop has cut short.

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from hart.image.launch import RUN_IMAGE_HOOK
+from hart.image.settings import RUN_IMAGE_HOOK
 from hart.runtime.processes import INSTANCES_MAX, PROCESS_NAME, get_hook_name
 from hart.runtime.resource_limits import Containment, build_containment
 from steadlib.errors import FormatError

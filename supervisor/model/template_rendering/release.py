@@ -24,8 +24,8 @@ from hart.config.layers import Schema, host_layers, layered
 from hart.config.schema import Problem
 from hart.config.secret_names import is_internal_secret, is_secret
 from hart.config.secret_reference import refuse_other_groups
-from hart.image.launch import RUN_IMAGE_HOOK, build_command_template
-from hart.image.settings import read_image_settings
+from hart.image.launch import build_command_template
+from hart.image.settings import RUN_IMAGE_HOOK, read_image_settings
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.root import Root
 from hart.runtime.assets import parse_assets

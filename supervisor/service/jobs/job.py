@@ -25,7 +25,8 @@ from supervisor.holder.protocol import CauseCode
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.lifecycle import job_runs
 from supervisor.model.lifecycle.events import Event, ServiceState
-from supervisor.model.lifecycle.job_runs import JobHistory, JobOutcome, Run
+from supervisor.model.lifecycle.job_outcome import JobOutcome
+from supervisor.model.lifecycle.job_runs import JobHistory, Run
 from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.service.jobs.job_scheduler import Scheduler
 from supervisor.service.run import hook_runner

@@ -24,11 +24,11 @@ from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.lifecycle import job_claim, job_runs
 from supervisor.model.lifecycle.events import Event, ServiceEvent
 from supervisor.model.lifecycle.job_claim import JobClaim
+from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.lifecycle.job_runs import (
     JobAction,
     JobHistory,
     JobLeadership,
-    JobOutcome,
     JobVerdict,
     Run,
 )

@@ -24,7 +24,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hart.image.launch import RUN_IMAGE_HOOK
+from hart.image.settings import RUN_IMAGE_HOOK
 from hart.runtime.processes import PROCESS_HOOK_PREFIX
 from supervisor.model.template_rendering.core.inputs import RenderInputs, find_changed_keys
 

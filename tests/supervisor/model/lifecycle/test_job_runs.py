@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from steadlib.errors import FormatError, LimitError
 from steadlib.schedules.schedule import Overlap, Schedule
+from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.lifecycle.job_runs import (
     JobAction,
     JobHistory,
     JobLeadership,
-    JobOutcome,
     Run,
     apply_verdict,
     check_arguments,
