@@ -251,6 +251,8 @@ def build_connection_variables(
         prefixes = f"{prefixes}|{GENERIC_DATABASE_PREFIXES}"
     variables: dict[str, str] = {}
     for variable, value in values.items():
+        if not {"TEST", "TESTING", "SHADOW"}.isdisjoint(variable.upper().split("_")):
+            continue  # Test suites and migration tools empty such a database.
         if template := build_value_template(variable, value, service_name, prefixes, hosts):
             variables[variable] = template
     if not variables or service_name != "postgresql":

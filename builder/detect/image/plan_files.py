@@ -98,6 +98,9 @@ def render_image_plan(
     ):
         if listed:
             findings.append(Finding(what=f"{text} {', '.join(listed)}", key="default.toml: env"))
+    if local := [name for name, value in values.items() if "://localhost" in value]:
+        text = f"localhost in {', '.join(local)} is only right if visitors never see it"
+        findings.append(Finding(what=text, key="stead set NAME=https://DOMAIN"))
     if guessed:
         text = f"sets {', '.join(guessed)} as the example .env file does; review these values"
         findings.append(Finding(what=text, key="default.toml: env", guessed=True))

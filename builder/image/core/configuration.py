@@ -23,7 +23,8 @@ METRICS_PORTS: Final = (9090, 9091, 9100)
 ENGINE_SOCKETS: Final = ("/docker.sock", "/podman.sock", "/containerd.sock")
 DOCKER_DEFAULT_S: Final = 30.0  # The default interval and timeout of a HEALTHCHECK.
 DOCKER_RETRIES: Final = 3
-HEALTH_INTERVAL_MAX_S: Final = 10.0  # A longer interval would delay deployments.
+HEALTH_INTERVAL_MAX_S: Final = 30.0  # A longer interval would hide an outage.
+ENTRY_S: Final = 3.0  # On a busy host, entering the image must not use up a short timeout.
 START_S: Final = 180.0  # Many images migrate their database before they listen.
 SIGRTMIN: Final = 34
 
@@ -152,7 +153,7 @@ def convert_healthcheck(
         return None
     if kind == "CMD-SHELL":
         words = [*(shell or ("/bin/sh", "-c")), " ".join(words).strip()]
-    timeout_s = check.timeout / 1e9 or DOCKER_DEFAULT_S
+    timeout_s = (check.timeout / 1e9 or DOCKER_DEFAULT_S) + ENTRY_S
     ready = Probe(
         kind=ProbeKind.EXEC,
         target=f"exec {RUN_IMAGE} --exec {quote_command(words)}",

@@ -38,6 +38,7 @@ from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, InputError, NotFoundError, ServiceError, SteadError
+from supervisor.base.control.progress import WarningEvent, get_event
 from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.messages.deploy import GetRollout, ListRollouts, RolloutState, StartRollout
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
@@ -454,9 +455,16 @@ def start_on_host(
 
     Ignore a failure of any release other than `release`, because the rollout will replace it.
     """
+
+    def show_slow_start(message: str) -> None:
+        if isinstance(event := get_event(message), WarningEvent) and event.is_slow_start:
+            host.say(message)
+
     host.say(f"starting {hosts.project.service}")
     try:
-        settings.start_and_supply_missing_values(hosts, host, lambda: host.send(request))
+        settings.start_and_supply_missing_values(
+            hosts, host, lambda: host.send(request, told=show_slow_start)
+        )
     except ServiceError:
         host.refresh_services()
         row = host.services.get(hosts.project.service)

@@ -676,9 +676,12 @@ async def _wait_for_start_result(
             or service.overlap.is_restart_deferred
         ):
             say(f"{service.name} is waiting: {explain_state(service)}")
-        await host.changed.wait_until(
-            is_decided, wait_s - QUIET_WAIT_S + (service.spec.warm_up_s or 0.0)
-        )
+        remaining_s = wait_s - QUIET_WAIT_S + (service.spec.warm_up_s or 0.0)
+        await host.changed.wait_until(is_decided, min(remaining_s, SLOW_START_S))
+        if remaining_s > SLOW_START_S and not is_decided():
+            text = f"still waiting for {service.name}: {explain_state(service)}"
+            say(progress.Progress(text, progress.WarningEvent(is_slow_start=True)))
+            await host.changed.wait_until(is_decided, remaining_s - SLOW_START_S)
 
 
 async def wait_processes_ready(host: Host, service: Service, wait_s: float) -> None:

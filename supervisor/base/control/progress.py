@@ -80,6 +80,7 @@ class WarningEvent(Struct, tag="warning", frozen=True, omit_defaults=True):
     """A marker for messages that clients should show even if they hide ordinary progress."""
 
     left_out: tuple[str, ...] = ()  # The hosts that a successful change has not updated.
+    is_slow_start: bool = False
 
 
 ProgressEvent = RolloutEvent | WarningEvent

@@ -109,7 +109,7 @@ def test_compose_supplies_the_settings_but_no_placeholder_secret() -> None:
         ("/uploads",),
         ("/a.db",),
     )
-    assert service.health.numbers == {"interval_s": 10, "timeout_s": 90, "failures": 9}
+    assert service.health.numbers == {"interval_s": 30, "timeout_s": 93, "failures": 9}
     assert list(service.processes) == ["worker"]
     assert service.processes["worker"].run.endswith("QUEUE=mail\nexec run-image --exec work\n")
     assert Path("habitat/hooks/release").read_text().endswith("exec run-image migrate\n")
@@ -211,3 +211,11 @@ def test_the_stage_survives_a_configuration_mount_but_not_another_image() -> Non
     image = init({"b/Dockerfile": "FROM a\nCOPY x /", "b/x": ""}, "--image=b/Dockerfile").image
     assert (image.target, image.context) == ("", "b")
     assert init({"a.tar": ""}, "--image=a.tar").image.volumes == ("/up",)
+
+
+def test_the_variable_of_a_test_database_is_not_bound() -> None:
+    source = 'import os\nos.getenv("TESTING_DATABASE_URL"), os.getenv("CONTEST_DATABASE_URL")\n'
+    init({"Dockerfile": DOCKERFILE, "compose.yml": COMPOSE, "config.py": source})
+    text = Path("habitat/plan.toml").read_text()
+    assert "export CONTEST_DATABASE_URL=" in text
+    assert "TESTING_DATABASE_URL" not in text

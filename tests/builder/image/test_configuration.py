@@ -72,7 +72,7 @@ def test_the_plain_http_port_is_preferred(ports, expected) -> None:
 def test_a_healthcheck_keeps_its_limits_but_not_a_long_interval() -> None:
     check = Healthcheck(("CMD", "ok", "{{a}}"), 300 * 10**9, 7 * 10**9, 600 * 10**9, retries=5)
     _, service = configure(healthcheck=check)
-    assert service.health.numbers == {"interval_s": 10, "timeout_s": 7, "failures": 5}
+    assert service.health.numbers == {"interval_s": 30, "timeout_s": 10, "failures": 5}
     assert service.ready.numbers["deadline_s"] > 600
     assert "{{" not in service.health.target
     _, service = configure('[service.health]\nhttp = "http://localhost/"', healthcheck=check)
