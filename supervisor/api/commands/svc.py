@@ -80,6 +80,7 @@ from supervisor.service.takeover import retry_adoption
 SETTLE_S = 1.0  # The time allowed for a service to process its events, which involves no slow work.
 # The number of consecutive failed starts after which a command stops waiting.
 MAX_FAILED_STARTS = 3
+SLOW_START_S = 30.0  # A command reports the state of a start that takes this much longer.
 RESTART_CAUSE = "the restart has not begun"  # The cause of a restart's reservation.
 
 
