@@ -106,6 +106,11 @@ def check_plan_directory(plan: Plan, plan_files: Folder, *, strict: bool) -> lis
         findings += check_probed_ports(plan, config, plan_files)
     if strict:
         findings += check_environment(plan)
+    findings += [
+        make_error("plan.toml", f"{name} is in [image] config_files, but not in config/")
+        for name in (plan.image.config_files if plan.image else ())
+        if name not in plan_files.config
+    ]
     findings += check_service(plan, plan_files, strict=strict)
     if any(iter_templates(plan, plan_files)):
         findings += check_templates(plan, plan_files, strict=strict, config=config)

@@ -50,11 +50,15 @@ def read_image(table: TableReader) -> Image:
         reference=table.take_text("reference", pattern=REFERENCE, what="an image reference") or "",
         archive=table.take_text("archive", pattern=RELATIVE, what=INSIDE) or "",
         ports=ports if has_ports else None,
+        config_files=table.take_map("config_files", TableReader.take_text),
         share_volumes=table.take("share_volumes", bool, default=False),
         directory=table.take_text("directory") or "",
         user=table.take_text("user") or "",
         **{key: _take_paths(table, key) for key in PATH_KEYS},
     )
+    for path in image.config_files.values():
+        if not is_storable_path(path):
+            table.problem("config_files", f"{brief(path)} in config_files is not an absolute path")
     table.finish()
     return image
 

@@ -34,7 +34,7 @@ TEMPORARY_PATH: Final = re.compile(
 )
 JOURNAL_SUFFIX: Final = re.compile(r"-(?:wal|shm|journal)$")
 DATABASE_NAME: Final = re.compile(
-    r"(?:\.(?:db|sqlite3?|duckdb|bolt|rdb|aof|ibd|[lm]db|sst|wt)|/\d{6}\.log|/PG_VERSION|/(?:db|data)\.json)$"
+    r"(?:\.(?:db|sqlite3?|duckdb|bolt|rdb|aof|ibd|[lm]db|sst|wt)|/\d{6}\.log|/\.git/HEAD|/PG_VERSION|/(?:db|data)\.json)$"
 )
 DATA_DIRECTORY: Final = re.compile(
     r"(?:.*[._-])?(?:data|db|databases?|uploads?|media|attachments|storage)", re.IGNORECASE

@@ -52,6 +52,7 @@ class ImageSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     volumes: tuple[str, ...] = ()  # The directories that are stored in the data directory.
     data_files: tuple[str, ...] = ()  # The same for single files, such as a database beside code.
     disposable: tuple[str, ...] = ()  # The paths whose contents an update may discard.
+    config_files: dict[str, str] = {}  # Maps rendered files in config/ to paths in the image.
     share_volumes: bool = False  # Whether an old and a new instance may use the volumes together.
 
     @property
@@ -61,9 +62,15 @@ class ImageSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def __post_init__(self) -> None:
         if not self.root_digest.isalnum():
             raise ValueError("root_digest is not hexadecimal")
-        for path in (*self.volumes, *self.data_files, *self.disposable):
+        for path in (
+            *self.volumes,
+            *self.data_files,
+            *self.disposable,
+            *self.config_files.values(),
+            *(f"/{name}" for name in self.config_files),
+        ):
             if not is_storable_path(path):
-                raise ValueError(f"{path!r} cannot hold data")
+                raise ValueError(f"{path!r} is not a valid path")
 
 
 def is_within(path: str, *directories: str) -> bool:

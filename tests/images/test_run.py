@@ -340,3 +340,15 @@ def test_released_supervisors_refuse_the_package(root, tmp_path) -> None:
                 old_host.load(release)
             assert old_host.ask("status") == []
         shutil.rmtree(root.sup)
+
+
+def test_an_unprivileged_user_gets_port_80_and_a_rendered_file(root, host) -> None:
+    config = root.path.with_name("plan") / "config"
+    config.mkdir()
+    (config / "version").write_text("port {{cfg.port}}")
+    try:
+        plan = 'config_files = { version = "/app/version" }'
+        host.load(build(root, 1, plan, User="www", Entrypoint=[]))
+    finally:
+        shutil.rmtree(config)
+    assert (get(), run_in(root, "id -u")) == ("port 8080", "33")

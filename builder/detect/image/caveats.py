@@ -13,17 +13,21 @@ from builder.plan.model import Image
 from hart.image.settings import is_within
 
 
+def list_copy_targets(dockerfile: str, stage: Stage) -> list[str]:
+    return [
+        posixpath.normpath(posixpath.join(stage.workdir, rest.split()[-1].strip('"]')))
+        for _, keyword, rest in split_instructions(dockerfile)
+        if keyword in ("COPY", "ADD") and rest
+    ]
+
+
 def list_caveats(
     application: Application, image: Image, stage: Stage, composition: Composition
 ) -> Iterator[str]:
     main = composition.main
     if image.include:
         yield f"[image] include passes {', '.join(image.include)} to the build"
-    destinations = [
-        posixpath.normpath(posixpath.join(stage.workdir, rest.split()[-1].strip('"]')))
-        for _, keyword, rest in split_instructions(application.texts.get(image.dockerfile, ""))
-        if keyword in ("COPY", "ADD") and rest
-    ]
+    destinations = list_copy_targets(application.texts.get(image.dockerfile, ""), stage)
     shared = {mount.source for service in composition.foreign for mount in service.volumes} - {""}
     destinations += [mount.target for mount in main.volumes if mount.source in shared]
     for volume in image.volumes:

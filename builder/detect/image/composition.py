@@ -130,6 +130,9 @@ def find_composition(
         ]
         others = (service for service in file.services.values() if service not in (main, *siblings))
         build_name = f"{main.build.dockerfile} {main.build.target}" if main.build else ""
+        mounted_files = (
+            mount.target for mount in main.volumes if FILE_NAME.fullmatch(mount.target)
+        )
         compositions.append(
             Composition(
                 path=path,
@@ -143,7 +146,7 @@ def find_composition(
                 awaited=awaited,
                 siblings=tuple(siblings),
                 foreign=tuple(filter(is_started, others)),
-                is_development=not is_for_production(build_name)
+                is_development=not all(map(is_for_production, (build_name, *mounted_files)))
                 or any(_is_source(application, path, mount) for mount in main.volumes),
             )
         )

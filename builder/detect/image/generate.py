@@ -17,15 +17,18 @@ from builder.detect.docker_and_procfile.compose_file import ComposeFile
 from builder.detect.docker_and_procfile.dockerfile import parse_dockerfile
 from builder.detect.folder_plan import avoid_reserved_name
 from builder.detect.image import dockerfiles
+from builder.detect.image.caveats import list_copy_targets
 from builder.detect.image.composition import (
     COMPOSE_FILE,
     Composition,
+    classify_mount,
     find_composition,
     get_dockerfile,
     list_mounted_files,
     read_compose_files,
     require_unprivileged,
 )
+from builder.detect.image.documented_mounts import MANUAL_PAGE, iter_documented_mounts
 from builder.detect.image.environment import is_credential
 from builder.detect.image.plan_files import render_image_plan
 from builder.detect.monorepo.plan_location import derive_package_name
@@ -101,9 +104,15 @@ def generate_image_plan(
         "version": former.version if former else "0.1.0",
     }
     dockerfile = parse_dockerfile(text, image.args)
-    plan = render_image_plan(
-        application, image, dockerfile.find_stage(image.target), composition, package
-    )
+    stage = dockerfile.find_stage(image.target)
+    if former is None and not composition.main.volumes and not stage.volumes:
+        for page, mount in iter_documented_mounts(application):
+            is_volume = classify_mount(application, Composition(), mount) == "volumes"
+            has_code = any(is_within(path, mount.target) for path in list_copy_targets(text, stage))
+            if is_volume and not has_code and mount.target not in image.volumes:
+                image = replace(image, volumes=(*image.volumes, mount.target))
+                findings.append(Finding(what=f"`docker run` mounts {mount.target}", file=page))
+    plan = render_image_plan(application, image, stage, composition, package)
     findings += plan.findings
     unread = {image.dockerfile: dockerfile.unread} | {path: files[path].unread for path in files}
     for path, cause in application.unreadable_hints.items():
@@ -127,6 +136,7 @@ def _read_application(app_dir: Path, image: Image | None) -> Application:
         if (
             name in (".dockerignore", "README.md", image and image.dockerfile)
             or dockerfiles.DOCKERFILE.fullmatch(name)
+            or MANUAL_PAGE.fullmatch(name)
             or COMPOSE_FILE.fullmatch(name)
         ):
             with suppress(

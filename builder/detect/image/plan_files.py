@@ -28,6 +28,7 @@ from builder.detect.docker_and_procfile.dockerfile import Stage
 from builder.detect.image import environment
 from builder.detect.image.caveats import list_caveats
 from builder.detect.image.composition import (
+    FILE_NAME,
     Composition,
     classify_mount,
 )
@@ -61,6 +62,11 @@ def render_image_plan(
     names = {variable.name for variable in variables}
     values = {key: text for key, text in environment.select_values(main).items() if key in names}
     values = environment.omit_local_examples(values, composition, image)
+    missing = {mount.target for mount in main.volumes if FILE_NAME.fullmatch(mount.target)} - {
+        *image.data_files
+    }
+    if composition.is_development:
+        values = {name: value for name, value in values.items() if value not in missing}
     guessed = [name for name in values if name in composition.example_names]
     has_port = bool(image.ports) or _may_listen(application, stage)
     settings = _list_settings(image, main) if has_port else []
@@ -327,7 +333,11 @@ def _list_omissions(
         keys = (key for key in ("cap_add", "devices", "network_mode") if getattr(service, key))
         yield from (f"services.{service.name}.{key}: is not supported" for key in keys)
     for mount in main.volumes:
-        if not classify_mount(application, composition, mount):
+        if classify_mount(application, composition, mount):
+            continue
+        if FILE_NAME.fullmatch(mount.target):
+            yield f"the file at {mount.target}; if the image needs it, see [image] config_files"
+        else:
             yield f"the mount at {mount.target}; if it holds data, add it to [image] volumes"
     for file in main.env_files:
         if file not in application.texts:

@@ -23,6 +23,7 @@ METRICS_PORTS: Final = (9090, 9091, 9100)
 ENGINE_SOCKETS: Final = ("/docker.sock", "/podman.sock", "/containerd.sock")
 DOCKER_DEFAULT_S: Final = 30.0  # The default interval and timeout of a HEALTHCHECK.
 DOCKER_RETRIES: Final = 3
+HEALTH_INTERVAL_MIN_S: Final = 5.0  # Each check starts Python and runc.
 HEALTH_INTERVAL_MAX_S: Final = 30.0  # A longer interval would hide an outage.
 ENTRY_S: Final = 3.0  # On a busy host, entering the image must not use up a short timeout.
 START_S: Final = 180.0  # Many images migrate their database before they listen.
@@ -60,6 +61,7 @@ def build_settings(
         volumes=volumes,
         data_files=data_files,
         disposable=disposable,
+        config_files=image.config_files,
         share_volumes=image.share_volumes,
     )
 
@@ -163,8 +165,9 @@ def convert_healthcheck(
             "deadline_s": START_S + check.start_period / 1e9,
         },
     )
+    interval_s = check.interval / 1e9 or DOCKER_DEFAULT_S
     numbers = {
-        "interval_s": min(check.interval / 1e9 or DOCKER_DEFAULT_S, HEALTH_INTERVAL_MAX_S),
+        "interval_s": min(max(interval_s, HEALTH_INTERVAL_MIN_S), HEALTH_INTERVAL_MAX_S),
         "timeout_s": timeout_s,
         "failures": check.retries or DOCKER_RETRIES,
     }

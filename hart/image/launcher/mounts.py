@@ -16,6 +16,8 @@ from hart.image.launch import Launch
 from hart.image.launcher.runtime_spec import BindMount
 from hart.image.store import Layer
 from hart.image.volumes import FILES_DIRECTORY, list_mounted_directories, read_stored_volumes
+from hart.metafiles import read_bounded
+from steadlib.errors import NotFoundError
 from steadlib.linux import enter_view
 from steadlib.linux.enter_view import AT_FDCWD, AT_RECURSIVE, READ, WRITE, call
 
@@ -84,9 +86,15 @@ def stage_mounts(launch: Launch, layer: Layer, files: Mapping[str, str]) -> Iter
             os.lchown(link, *launch.owner)
     for kind, paths in ((READ, launch.readable_paths), (WRITE, launch.writable_paths)):
         yield from (_stage(kind, path, path) for path in paths if Path(path).exists())
-    for path, text in files.items():
-        file = STAGE / Path(path).name
-        file.write_text(text)
+    contents = {path: text.encode() for path, text in files.items()}
+    for name, path in launch.image.config_files.items():
+        with open_entry(service_dir, f"config/{name}") as entry:
+            if (content := read_bounded(entry)) is None:
+                raise NotFoundError(f"config/{name}", "has not been rendered")
+        contents[path] = content
+    for number, (path, content) in enumerate(contents.items()):
+        file = STAGE / f"file-{number}"  # All users of the image can read this copy.
+        file.write_bytes(content)
         os.chown(file, *launch.owner)
         yield str(file), path
 

@@ -42,6 +42,7 @@ from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.names import parse_service_name
+from supervisor.base.text import quote_log_lines
 from supervisor.model.groups.capacity import group_warnings, ring_warnings
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.change_outcome import (
@@ -680,7 +681,11 @@ async def _wait_for_start_result(
         remaining_s = wait_s - QUIET_WAIT_S + (service.spec.warm_up_s or 0.0)
         await host.changed.wait_until(is_decided, min(remaining_s, SLOW_START_S))
         if remaining_s > SLOW_START_S and not is_decided():
-            text = f"still waiting for {service.name}: {explain_state(service)}"
+            parts = [
+                explain_state(service, brief=True),
+                *quote_log_lines(service.start_log.last_lines(1)),
+            ]
+            text = f"still waiting for {service.name}: {'; '.join(parts)}"
             say(progress.Progress(text, progress.WarningEvent(is_slow_start=True)))
             await host.changed.wait_until(is_decided, remaining_s - SLOW_START_S)
 

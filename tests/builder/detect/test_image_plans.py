@@ -219,3 +219,22 @@ def test_the_variable_of_a_test_database_is_not_bound() -> None:
     text = Path("habitat/plan.toml").read_text()
     assert "export CONTEST_DATABASE_URL=" in text
     assert "TESTING_DATABASE_URL" not in text
+
+
+def test_the_manual_supplies_the_volumes_that_no_file_declares() -> None:
+    manual = """Run `docker run -v $(pwd):/src -v code:/app shop`, or it's better to use:
+    docker run --name shop -v db:/var/lib/postgresql postgres
+    docker run -d \\
+      -v /path/to/pages:/pages --volume=/etc/a:/etc/a:ro acme/shop:2
+    """
+    plan = init({"Dockerfile": DOCKERFILE + "COPY . /app/\n", "docs/docker.md": manual})
+    assert plan.image.volumes == ("/pages",)
+
+
+def test_a_development_configuration_is_not_deployed() -> None:
+    compose = """services:
+      web: {build: ., volumes: ["./a-dev.cfg:/a-dev.cfg:ro"], environment: {CONFIG: /a-dev.cfg},
+            healthcheck: {test: [CMD, wget, shop.local]}}"""
+    plan = init({"Dockerfile": DOCKERFILE, "compose.yml": compose, "a-dev.cfg": ""})
+    assert plan.service.health is None
+    assert tomllib.loads(Path("habitat/default.toml").read_text())["env"] == {}

@@ -10,6 +10,7 @@ from hart.image.settings import ImageSettings
 
 ALWAYS_DATA = """
 /tmp/shop.db /app/a.sqlite3-wal /app/data/a.json /app/.secret_key /app/state/000003.log
+/wiki/.git/HEAD
 /usr/lib/python3/site-packages/shop/db.sqlite3 /app/data/sessions/talk.json /tmp/uploads/a.png
 """
 DATA_AFTER_THE_START = """
