@@ -13,6 +13,7 @@ The stored settings and the stored backup state call warnings `notes` and errors
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import socket
 from collections.abc import Sequence
@@ -257,6 +258,7 @@ def save_backup(
             _collect_image_data(service, report)
             settings.folders = {service: str(data.path)}
             settings.sqlite = copy_sqlite(data, copies_dir / "sqlite", report)
+        report_missing_data(data.path, [*kinds, *omitted], report)
         if kinds or omitted:
             settings.servers = OLD_VERSION_GUARD
         _write_settings(copies_dir / "settings.json", settings, report)
@@ -282,6 +284,20 @@ def save_backup(
     say(f"saved {', '.join(['settings', 'files', *kinds])}")
     for note in report.warnings:
         warn(note)
+
+
+def report_missing_data(directory: Path, servers: Sequence[str], report: Report) -> None:
+    """Warn if a backup has neither a database nor a file, since the data may be elsewhere."""
+    if servers:
+        return
+    for _, directories, files in os.walk(directory):
+        if files:
+            return
+        directories[:] = set(directories).difference(NON_DATA_ENTRIES)
+    report.warnings.append(
+        f"the backup has no application data, because {directory} was empty; if the application "
+        "stores files elsewhere, configure it to use that directory"
+    )
 
 
 def _collect_image_data(service: str, report: Report) -> None:

@@ -1,0 +1,18 @@
+"""What a backup says about its contents."""
+
+import pytest
+
+from stead.project.agent.backup_and_restore import backup_job
+
+
+@pytest.mark.parametrize(
+    ("file", "servers", "count"),
+    [("lost+found/1", [], 1), ("lost+found/1", ["postgresql"], 0), ("uploads/a", [], 0)],
+)
+def test_a_backup_without_data_has_a_warning(tmp_path, file, servers, count):
+    for name in ("uploads", "lost+found"):
+        (tmp_path / name).mkdir()
+    (tmp_path / file).touch()
+    report = backup_job.Report()
+    backup_job.report_missing_data(tmp_path, servers, report)
+    assert (len(report.warnings), report.errors) == (count, [])
