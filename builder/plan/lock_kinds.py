@@ -40,6 +40,8 @@ class LockKind:
 # Use the installed pnpm instead of downloading the version that package.json specifies.
 OWN_PNPM: Final = {
     "npm_config_manage_package_manager_versions": "false",
+    # pnpm 10 empties the lowercase variable for scripts, which may call pnpm again.
+    "NPM_CONFIG_MANAGE_PACKAGE_MANAGER_VERSIONS": "false",
     "pnpm_config_pm_on_fail": "ignore",  # For pnpm 11 and later.
 }
 # In several kinds, BASH_ENV names a script that Bash runs before each step. The kind's module

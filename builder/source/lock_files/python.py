@@ -13,6 +13,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import sys
 import tomllib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -21,6 +22,7 @@ from typing import Final
 
 from packaging.utils import parse_sdist_filename, parse_wheel_filename
 
+from builder.plan.accepted_version import parse_version
 from builder.plan.source import LockSource, Pin, Scheme, WheelOrSdist, filename_of
 from builder.source import pypi
 from builder.source.cache import sha256_of
@@ -33,7 +35,11 @@ from builder.source.lock_files.python_formats.package import (
     PackageSelector,
     normalize_name,
 )
-from builder.source.lock_files.requires_python import IGNORED_RELEASE, check_python_conflict
+from builder.source.lock_files.requires_python import (
+    IGNORED_RELEASE,
+    UNSATISFIED,
+    check_python_conflict,
+)
 from builder.source.scheme import FetchContext
 from builder.source.tool import extract_error, run_tool
 from builder.source.uv_sources import check_pip_can_resolve
@@ -44,6 +50,7 @@ from hart.toml import loads
 from steadlib.errors import NotFoundError, PlanError, TrustError, UnavailableError
 from steadlib.files import make_dirs, read_text, translate_os_errors
 from steadlib.limits import LOCK_FILE_MAX
+from steadlib.linux.program import run_program
 
 TOML_READERS: Final = {"uv": uv.read, "pylock": pylock.read}
 POETRY_LOCK: Final = "poetry.lock"
@@ -108,10 +115,8 @@ def pin(file: Path, context: FetchContext) -> Path:
             f"not found in {file.parent}, and there is no {' or '.join(MANIFESTS)} to create it "
             "from",
         )
-    python = str(
-        interpreter.find_interpreter(
-            version=None, path=context.environ.get("PATH"), directory=file.parent
-        ).program
+    python = interpreter.find_interpreter(
+        version=None, path=context.environ.get("PATH"), directory=file.parent
     )
     argv = _build_lock_command(file, lock_file, python, context)
     tool_name = "uv" if argv[0] == "uv" else "pip"
@@ -124,9 +129,17 @@ def pin(file: Path, context: FetchContext) -> Path:
             install=pypi.INSTALL_HINT,
         )
     if exit_code != 0 or not lock_file.is_file():
-        markers = interpreter.query_markers(python, file.parent) or {}
-        local_version = markers.get("python_full_version", "a different version")
-        check_python_conflict(output, local_version=local_version)
+        own_output = output
+        if IGNORED_RELEASE.search(output) and (missing := UNSATISFIED.search(output)):
+            # pip lists the ignored releases of all packages without their names.
+            query = ["lock", "--no-deps", "--output", "-", missing["name"] + missing["constraint"]]
+            _, own_output = run_tool(
+                [*choose_pip(python, context), *query],
+                cwd=file.parent,
+                environ=dict(context.environ) | {"NO_COLOR": "1", "PIP_NO_INPUT": "1"},
+                install=pypi.INSTALL_HINT,
+            )
+        check_python_conflict(own_output, local_version=python.markers["python_full_version"])
         if "unknown command" in output:
             raise UnavailableError(
                 str(file), "locking requires uv, or pip 25.1 or newer", next="pipx install uv"
@@ -136,11 +149,12 @@ def pin(file: Path, context: FetchContext) -> Path:
 
 
 def _build_lock_command(
-    manifest: Path, lock_file: Path, python: str, context: FetchContext
+    manifest: Path, lock_file: Path, python: Interpreter, context: FetchContext
 ) -> list[str]:
     """Return the command that writes the lock file, using uv if it is installed, or else pip."""
     if shutil.which("uv", path=context.environ.get("PATH")):
-        argv = ["uv", "pip", "compile", "--quiet", "--universal", "--no-header", "--python", python]
+        argv = ["uv", "pip", "compile", "--quiet", "--universal", "--no-header"]
+        argv += ["--python", str(python.program)]
         return [*argv, "--format", "pylock.toml", "-o", lock_file.name, manifest.name]
     requirement_args = (
         ["--requirement", manifest.name]
@@ -148,9 +162,7 @@ def _build_lock_command(
         else read_dependencies(manifest)
     )
     return [
-        *pypi.find_pip_command(context),
-        "--python",
-        python,
+        *choose_pip(python, context),
         "lock",
         *QUIET_OPTIONS,
         "--output",
@@ -516,11 +528,21 @@ def fetch_sdist(package: LockedPackage, lock: LockFetch) -> None:
         fetched.path.rename(lock.output_dir / fetched.filename)
 
 
+def choose_pip(python: Interpreter, context: FetchContext) -> list[str]:
+    """Return the pip command for an interpreter, which is its own if it is too old for Stead's."""
+    pip = pypi.find_pip_command(context)
+    if not python.program:
+        return pip
+    pip = [*pip, "--python", python.program]
+    is_older = parse_version(python.markers["python_full_version"]) < sys.version_info[:2]
+    if is_older and not run_program([*pip, "--version"], timeout_s=interpreter.QUERY_TIMEOUT_S).ok:
+        return [python.program, "-I", "-B", "-m", "pip"]
+    return pip
+
+
 def run_pip(argv: list[str], python: Interpreter, lock: LockFetch) -> tuple[int, str]:
     """Run pip for the target interpreter, and return its exit code and output."""
-    pip = pypi.find_pip_command(lock.context)
-    if python.program:
-        pip = [*pip, "--python", python.program]
+    pip = choose_pip(python, lock.context)
     environ = dict(lock.context.environ) | {"NO_COLOR": "1"}
     return run_tool(
         [*pip, *argv, *python.pip_options],

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 
+from builder.plan.source import LockSource
+from builder.source.lock_files import python
+from builder.source.lock_files.interpreter import Interpreter
+from builder.source.lock_files.locked import LockFetch
+from builder.source.lock_files.python_formats.package import LockedPackage
 from builder.source.lock_files.requires_python import check_python_conflict
-from steadlib.errors import PlanError
+from builder.source.scheme import FetchContext
+from steadlib.errors import PlanError, UnavailableError
 
 PIP = """\
 ERROR: Ignored the following versions that require a different python version: 6.0 Requires-Python >=3.12; 6.1 Requires-Python >=3.13
@@ -45,3 +53,56 @@ def test_other_failures_stay_what_they_are() -> None:
         "ERROR: No matching distribution found for djangoo", local_version="3.11.2"
     )
     check_python_conflict(PIP.format(wanted="Django==5.1"), local_version="3.11.2")
+
+
+@pytest.fixture
+def lock(tmp_path):
+    (tmp_path / "python3").symlink_to(sys.executable)
+    return LockFetch(
+        source=LockSource(path="requirements.txt"),
+        lock_file=tmp_path / "requirements.txt",
+        output_dir=tmp_path,
+        work_dir=tmp_path,
+        context=FetchContext(plan_dir=tmp_path, cache=tmp_path, environ={"PATH": str(tmp_path)}),
+    )
+
+
+@pytest.fixture
+def pip_without_multidict(monkeypatch, lock):
+    """Simulate a pip that also lists Django's ignored releases if Django is requested."""
+
+    def run_tool(argv, **_options):
+        wanted = lock.lock_file.read_text() if "--requirement" in argv else argv[-1]
+        output = PIP.format(wanted="multidict==6.0")
+        return int("multidict" in wanted), output if "django" in wanted else output.partition("\n")[
+            2
+        ]
+
+    monkeypatch.setattr(python, "run_tool", run_tool)
+
+
+def test_a_fetch_ignores_the_releases_of_other_packages(pip_without_multidict, lock, monkeypatch):
+    sources = []
+    monkeypatch.setattr(python, "fetch_sdist", lambda package, _lock: sources.append(package.name))
+    packages = [
+        LockedPackage(name=name, version=version, hashes=("sha256:0",))
+        for name, version in (("django", "4.2"), ("multidict", "6.0"))
+    ]
+    target = Interpreter(markers={"python_full_version": "3.11.2"}, program=None)
+    python.download(packages, (), target, lock)
+    assert sources == ["multidict"]
+
+
+def test_locking_ignores_the_releases_of_other_packages(pip_without_multidict, lock):
+    lock.lock_file.write_text("django\nmultidict==6.0\n")
+    with pytest.raises(UnavailableError):
+        python.pin(lock.lock_file, lock.context)
+
+
+@pytest.mark.slow
+def test_a_python_that_is_too_old_for_our_pip_uses_its_own(lock, tmp_path):
+    program = tmp_path / "python3.9"
+    program.write_text('#!/bin/sh\ncase "$*" in *"-m pip "*) exit 0;; esac\nexit 1\n')
+    program.chmod(0o755)
+    target = Interpreter(markers={"python_full_version": "3.9.18"}, program=str(program))
+    assert python.run_pip(["--version"], target, lock)[0] == 0

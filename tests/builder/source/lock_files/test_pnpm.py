@@ -53,6 +53,7 @@ def test_pnpm_installs_the_locked_packages_without_a_network(client: str, tmp_pa
     workshop, environ = Workshop(tmp_path), with_client(client, tmp_path / "client")
     plan = PLAN.format(lock="pnpm-lock.yaml", build="pnpm install --frozen-lockfile")
     named = PACKAGE_JSON.replace("{", f'{{"packageManager": "{client}.0.0", ', 1)
+    named = named.replace("{", '{"scripts": {"prepare": "pnpm run inner", "inner": "true"}, ', 1)
     folder = workshop.plan(plan, package_dot_json=named)
     (folder / "pnpm-lock.yaml").write_text(LOCK)
     (folder / "pnpm-workspace.yaml").write_text(
