@@ -34,7 +34,7 @@ from builder.inputs.describe import BuildInputs
 from builder.inputs.files import describe_missing_files
 from builder.outputs.summary import BuildSummary, OtherFormatSummary
 from builder.plan import checks, plan_sh
-from builder.plan.accepted_version import INCLUDED_ORIGIN
+from builder.plan.accepted_version import INCLUDED_ORIGIN, describe_fallback
 from builder.plan.folder import Folder, PlanPlace, locate, read_folder, read_text
 from builder.plan.hooks import prepare_for_packaging
 from builder.plan.model import Plan, cross_check
@@ -495,7 +495,7 @@ def with_included(plan: Plan, options: Options, target: Target, reporter: Report
         if dependency.origin != INCLUDED_ORIGIN:
             return dependency
         needs_pip = dependency.name == "python" and pip.is_called_by(plan.steps)
-        return provide_included_package(
+        ident = provide_included_package(
             dependency,
             plan.origin,
             options,
@@ -503,6 +503,9 @@ def with_included(plan: Plan, options: Options, target: Target, reporter: Report
             build_included_plan,
             needs_pip=needs_pip,
         )
+        if warning := describe_fallback(ident.name, ident.version or "", dependency.version):
+            reporter.warning(warning)
+        return ident
 
     return replace(
         plan, build_deps=tuple(map(provide, plan.build_deps)), deps=tuple(map(provide, plan.deps))

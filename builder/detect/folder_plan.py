@@ -18,6 +18,7 @@ from builder.detect.configuration.other_processes import find_other_processes
 from builder.detect.kinds import detect, reject_unrecognized
 from builder.detect.monorepo.former_plan import FormerPlan
 from builder.detect.monorepo.plan_location import derive_package_name
+from builder.detect.monorepo.related_members import check_member
 from builder.detect.monorepo.workspace_search import read_application
 from builder.detect.plan_text import GeneratedPlan, render_plan
 from builder.detect.runtime_version import LANGUAGES
@@ -57,6 +58,7 @@ def generate_plan(
     if detected is None:
         reject_unrecognized(application)
         return None
+    detected = check_member(detected, is_chosen=bool(kind or existing_plan))
     name = avoid_reserved_name(derive_package_name(app_dir))
     if process:
         name += f"-{process}"

@@ -20,6 +20,7 @@ from builder.detect.application import Application, Detected, Finding
 from builder.detect.docker_and_procfile import declared
 from builder.detect.file_names import SOURCE_SUFFIXES, find_misnamed_files
 from builder.detect.languages import deno, go, java, native, node, php, python, ruby, rust, static
+from builder.detect.monorepo import related_members
 from builder.detect.port import detect_port
 from builder.detect.runtime_version import build_runtime_dependency
 from builder.detect.servers import FILE_SERVER
@@ -150,19 +151,24 @@ def detect_kind(application: Application, kind: str) -> Detected:
 
 def reject_workspace_root(application: Application) -> None:
     """Raise PlanError if the directory is a workspace root whose applications are in members."""
-    runnable: list[str] = []
+    servers: list[str] = []
+    front_ends: list[str] = []
     for kind in workspace.KINDS:
         if not workspace.is_bare_root(application, kind):
             continue
-        members = {
-            directory: workspace.extract_member(application, directory)
-            for directory in workspace.list_members(application, kind)
-        }
-        for directory, member in members.items():
-            is_application = not workspace.is_bare_root(member, kind) and is_runnable(member)
-            if is_application and directory not in runnable:
-                runnable.append(directory)
-    if runnable:
+        for directory in workspace.list_members(application, kind):
+            member = workspace.extract_member(application, directory)
+            if workspace.is_bare_root(member, kind):
+                continue
+            try:
+                if (detected := detect_single_application(member)) and detected.start:
+                    (servers if detected.source_suffixes else front_ends).append(directory)
+            except SteadError:  # The user will see the error in that directory.
+                servers.append(directory)
+    for directory in front_ends:
+        related_members.reject_joined(application, directory)
+        servers = servers or related_members.list_servers(application)
+    if runnable := list(dict.fromkeys(servers + front_ends)):
         description = (
             f"several applications: {', '.join(runnable)}"
             if len(runnable) > 1
@@ -173,15 +179,6 @@ def reject_workspace_root(application: Application) -> None:
             f"is a workspace with {description}",
             next=f"cd {shlex.quote(runnable[0])} && stead plan init",
         )
-
-
-def is_runnable(application: Application) -> bool:
-    """Return whether the directory contains a runnable program."""
-    try:
-        detected = detect_single_application(application)
-    except SteadError:
-        return True  # The user will see the error when running the command in that directory.
-    return detected is not None and detected.start is not None
 
 
 def detect_single_application(application: Application) -> Detected | None:

@@ -7,21 +7,26 @@ terminal.
 
 from __future__ import annotations
 
+import re
 import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from builder.execution.process import Log
+from builder.execution.process import TAIL_LINE_LENGTH_MAX, Log
 from builder.plan.private_content import without_credentials
 from steadlib.cli.console import DIM, GREEN, RED, colorize, supports_color, warn, write_stderr_line
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.live_line import LiveLine
+from steadlib.files import translate_os_errors
 
 # This prefix is a log format: a line that starts with it is also reported as a warning.
 # Writers must use this constant.
 WARNING_PREFIX = "warning: "
+# Shell steps need their own prefix, because compilers print many irrelevant warnings.
+STEP_WARNING_PREFIX = "stead: warning: "
+EXCERPT_LINES = 6  # The number of lines that are shown from each end of a program's output.
 
 
 class Reporter:
@@ -92,6 +97,21 @@ class Reporter:
             self.note("".join(f"  | {line}\n" for line in lines).rstrip("\n"))
             self.note(colorize(f"  complete log: {path}", DIM, sys.stderr))
 
+    def show_output_ends(self, output: str, path: Path) -> None:
+        """Print the first and last lines of a failed program, since either may name the cause."""
+        lines = list(filter(str.strip, without_credentials(output).splitlines()))
+        if len(lines) > 2 * EXCERPT_LINES:
+            lines[EXCERPT_LINES:-EXCERPT_LINES] = ["…"]
+        self.show_failed_log(list(map(_clean_line, lines)), path)
+
+    def show_step_warnings(self, path: Path) -> None:
+        """Print the warnings in a shell step's log that are addressed to the user."""
+        with translate_os_errors(path), path.open(encoding="utf-8", errors="replace") as lines:
+            for line in lines:
+                if line.startswith(STEP_WARNING_PREFIX):
+                    text = _clean_line(line.removeprefix(STEP_WARNING_PREFIX))
+                    self.warning(f"{text}; for the cause, see {path}")
+
     def tee(self, log: Log) -> Tee:
         # With -v, warnings are already echoed as part of the output.
         return Tee(log, echo=self.verbose, warning=None if self.verbose else self.warning)
@@ -125,3 +145,9 @@ class Tee:
 
     def warn(self, text: str) -> None:
         self.line(f"{WARNING_PREFIX}{text}")
+
+
+def _clean_line(line: str) -> str:
+    """Remove colors and control characters from a program's line, and limit its length."""
+    text = re.sub(r"\x1b\[[\d;]*m", "", line).expandtabs()
+    return "".join(filter(str.isprintable, text))[:TAIL_LINE_LENGTH_MAX]

@@ -56,6 +56,18 @@ def describe_requirement(requirement: str | None) -> str:
     return ", otherwise ".join(texts)
 
 
+def describe_fallback(name: str, version: str, requirement: str | None) -> str:
+    """Return a warning if a version replaces the exact one that a requirement prefers, or ""."""
+    pinned, *others = (requirement or "").split(",")
+    if not others or not pinned.replace(".", "").isdecimal() or satisfies(version, pinned):
+        return ""
+    return (
+        f"using {name} {version} instead of the pinned version {pinned}, which was not available; "
+        f"next: replace {requirement} with one version in the plan, or correct the application's "
+        "version file and regenerate the plan"
+    )
+
+
 def satisfies(version: str, requirement: str | None) -> bool:
     """Return whether a version satisfies a requirement."""
     return any(

@@ -16,6 +16,7 @@ from builder.execution.deps import ResolvedDependencies, resolve
 from builder.execution.host_tools.host_packages import HostPackage
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
+from builder.plan.accepted_version import describe_fallback
 from builder.plan.conda_dependency import CONDA_PREFIX
 from builder.plan.model import Plan
 from builder.source.scheme import FetchContext
@@ -90,6 +91,14 @@ def add_conda_dependencies(
         plan_dir=Path(), cache=options.root.sources, environ=options.environ, report=reporter.note
     )
     environments = choose_environments(requests, locked, context)
+    fallbacks = {
+        describe_fallback(dependency.name, version, dependency.version)
+        for environment in environments
+        for dependency in environment.request.dependencies
+        if (version := environment.versions.get(dependency.name))
+    }
+    for warning in sorted(fallbacks - {""}):
+        reporter.warning(warning)
     for environment in environments:
         package = provide_environment(environment, plan.origin, options, reporter)
         resolved = _add_package(resolved, environment, package, options.target)

@@ -144,6 +144,7 @@ def run_shell(session: Session, step: str, script: str) -> None:
         )
     if exit_status.code != 0:
         raise build_step_error(session, step, exit_status, log.path)
+    session.reporter.show_step_warnings(log.path)
 
 
 def build_step_error(session: Session, step: str, exit_status: ExitStatus, log: Path) -> BuildError:

@@ -13,6 +13,6 @@ if python3 -mpip wheel --no-deps --wheel-dir "$TMPDIR/wheel" .; then
     tar -cC "$TMPDIR/project" "${path##*/}" | tar -xC "$target" --skip-old-files --no-same-owner
   done
 else  # Many applications declare a build system that they never use.
-  echo 'warning: the project cannot be built, so its files are used as they are' >&2
+  echo 'stead: warning: pip cannot build the project, so its scripts and generated files are missing'
 fi
 [ -n "$had_build_dir" ] || rm -rf build

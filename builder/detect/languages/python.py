@@ -141,8 +141,6 @@ def detect(application: Application) -> Detected | None:
     if dependency_steps and not parent_workspace and needs_own_build(pyproject):
         dependency_steps += (BUILD_PROJECT,)
         scripts.append(PROJECT_SCRIPT)
-        message = "builds the project, or uses its files as they are if that fails (see build -v)"
-        findings.append(Finding(what=message, key="[steps] build"))
         is_preinstalled = False  # Only a step can use the project's build tools.
     install_steps = (CREATE_VENV, COPY_APP) if dependency_steps else (COPY_APP,)
     release = declared.find_release_command(application)

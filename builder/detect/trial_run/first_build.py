@@ -158,10 +158,13 @@ def get_trial_result(session: Session, application: Path) -> TrialResult:
     if result is None:
         with session.step("start") as log:
             is_on_host = uses_host_runtime(session.plan_text)
-            result = Trial(session, application, uses_host_software=is_on_host).run(log)
+            trial = Trial(session, application, uses_host_software=is_on_host)
+            result = trial.run(log)
             if not is_on_host and may_need_host_software(result):
-                host_result = Trial(session, application, uses_host_software=True).run(log)
-                result = compare_with_host(result, host_result)
+                trial = Trial(session, application, uses_host_software=True)
+                result = compare_with_host(result, trial.run(log))
+        if result.problem and not result.refused:
+            session.reporter.show_output_ends(trial.output, log.log.path)
         cache.store(result)
     return result
 
@@ -271,7 +274,7 @@ class Trial:
             )
         self.required_variables: list[str] = []
         self.temporary_databases: set[str] = set()
-        self.output = ""  # The output of the latest run.
+        self.output = ""  # The output of the latest run with the plan's own command.
         self.subcommand = ""  # A subcommand that the start command lacks, such as "serve".
         # This is a symlink if the package contains an entire workspace.
         app = session.host_paths.out / "app"
@@ -332,7 +335,8 @@ class Trial:
                 uses_host_software=self.uses_host_software,
                 second=second,
             )
-            self.output = observations.output
+            if option == self.subcommand:
+                self.output = observations.output
             self.temporary_databases.update(observations.temporary_databases)
             name = find_missing_variable(observations, self.variable_names)
             if (

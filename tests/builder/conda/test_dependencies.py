@@ -340,3 +340,11 @@ def test_a_missing_header_names_the_conda_package(mirror, workshop):
     with pytest.raises(BuildError) as caught:
         workshop.build(workshop.plan(render_plan([], ["conda:cc"], install="gcc")))
     assert "conda:libffi" in caught.value.next
+
+
+@pytest.mark.parametrize(("versions", "count"), [("98,1+", 1), ("1,1+", 0), ("2-3,1+", 0)])
+def test_each_build_warns_about_a_replaced_version(mirror, workshop, capsys, versions, count):
+    plan = workshop.plan(render_plan([f"conda:tool/{versions}"]))
+    for release in ("20300101000000", "20300101000001"):
+        workshop.build(plan, release=release)
+        assert capsys.readouterr().err.count("warning: using tool 1.0") == count

@@ -11,6 +11,7 @@ from pip._vendor.distlib.scripts import ScriptMaker
 
 from builder.detect.languages import python
 from builder.source.lock_files.python import PYTHON_SHEBANG
+from tests.builder.workshop import Workshop
 
 
 def step(out: Path) -> int:
@@ -86,3 +87,17 @@ def test_the_project_gets_the_files_that_only_its_wheel_has(tmp_path: Path) -> N
     subprocess.run(["bash", "-euc", python.BUILD_PROJECT], cwd=tmp_path, env=environ, check=True)
     for name in ("shop/fr.mo", "build/lib/own", ".packages/bin/tool", ".packages/shop-1.dist-info"):
         assert (tmp_path / name).exists()
+
+
+@pytest.mark.slow
+def test_a_failed_wheel_is_reported_without_verbose(tmp_path, capsys) -> None:
+    workshop = Workshop(tmp_path)
+    step = f"python3() {{ return 1; }}; {python.BUILD_PROJECT}; seq 500; echo warning: other"
+    plan = workshop.plan(
+        f"[package]\nname = 'shop'\nversion = '1'\n[steps]\nbuild = '{step}'\n",
+        project_dot_sh=Path(python.__file__).with_name(python.PROJECT_SCRIPT).read_text(),
+    )
+    workshop.build(plan)
+    (warning,) = (line for line in capsys.readouterr().err.splitlines() if "build.log" in line)
+    assert warning.startswith("warning: ")
+    assert Path(warning.split()[-1]).is_file()

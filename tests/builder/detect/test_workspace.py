@@ -411,3 +411,35 @@ def test_a_workspace_of_pnpm_is_known_in_every_notation_of_its_list(text: str) -
 )
 def test_settings_of_pnpm_without_packages_make_no_workspace(text: str) -> None:
     assert parse_pnpm_patterns(text) == ()
+
+
+JOINED = {
+    "package.json": "{}",
+    "pnpm-lock.yaml": "",
+    "pnpm-workspace.yaml": "packages: [apps/*]",
+    "apps/client/package.json": '{"scripts": {"build": "vite"}, "dependencies": {"vite": "5"}}',
+    "apps/server/package.json": "{}",
+    "apps/server/src/index.node.ts": EXPRESS,
+}
+JOINING_DOCKERFILE = (
+    "FROM node AS b\nFROM node\nCOPY --from=b /app/apps/client/dist public\n"
+    'COPY --from=b /app/apps/server/dist/index.cjs .\nCMD ["node", "index.cjs"]\n'
+)
+
+
+@pytest.mark.parametrize("directory", [".", "apps/client"])
+def test_a_front_end_is_not_taken_for_the_image_that_contains_it(tmp_path, directory) -> None:
+    with pytest.raises(PlanError) as error:
+        plan_in(tmp_path, JOINED | {"Dockerfile": JOINING_DOCKERFILE}, directory)
+    assert "--image Dockerfile" in error.value.next
+    assert generate_plan(tmp_path / "apps/client", kind="node") is not None
+
+
+@pytest.mark.parametrize("manifest", ["{}", '{"scripts": {"start": "node dist/index.js"}}'])
+def test_the_advice_leads_to_the_server_and_a_front_end_names_it(tmp_path, manifest) -> None:
+    files = JOINED | {"apps/server/package.json": manifest}
+    with pytest.raises(PlanError) as error:
+        plan_in(tmp_path, files, ".")
+    assert error.value.next.startswith("cd apps/server ")
+    findings = generate_plan(tmp_path / "apps/client").findings
+    assert any(finding.skipped and "apps/server" in finding.what for finding in findings)

@@ -294,24 +294,28 @@ def diagnose_failure(observations: Facts) -> TrialResult:
             advice=advice,
             depends_on_code=True,
         )
-    # After a timeout, the last line shows where the init hook stopped, even if it is not an error.
-    error_lines = (
-        line
-        for line in reversed(lines)
-        if ERROR_KEYWORD.search(line) or observations.init_timed_out
-    )
-    last_error = next(error_lines, lines[-1] if lines else "no output")
     advice = (
         "fix this error, or correct [service] run if the start command is wrong"
         if lines
         else "correct [service] run"
     )
     return TrialResult(
-        problem=f"exited with code {observations.exit_code}: {last_error[:200]}",
+        problem=f"exited with code {observations.exit_code}: {choose_error_line(observations)}",
         advice=advice,
         depends_on_code=True,
         was_slow=observations.init_timed_out,
     )
+
+
+def choose_error_line(observations: Facts) -> str:
+    """Return the line that most likely states why the program exited."""
+    lines = get_output_lines(observations) or ["no output"]
+    if observations.init_timed_out:
+        return lines[-1][:200]
+    usage = next((n for n, line in enumerate(lines) if line.lower().startswith("usage")), 0)
+    messages = lines[:usage] or lines  # A help text may mention errors too.
+    labeled = [line for line in lines if "Error: " in line or ": error: " in line]
+    return (labeled or list(filter(ERROR_KEYWORD.search, messages)) or messages)[-1][:200]
 
 
 def may_need_host_software(result: TrialResult) -> bool:

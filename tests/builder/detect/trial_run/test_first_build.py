@@ -226,3 +226,10 @@ def test_the_trial_finds_the_option_for_the_port(
     plan = written(tmp_path / "shop", code + server)
     workshop.build(plan.parent, environ=os.environ)
     assert f"server.py {option}{{{{sh cfg.port}}}}" in (plan / "plan.toml").read_text()
+
+
+def test_a_failure_shows_both_ends_of_the_output(workshop, tmp_path, capsys) -> None:
+    code = "for n in range(99): print(f'<{n}>')\nraise SystemExit(2)\n"
+    workshop.build(written(tmp_path / "shop", code + SERVER).parent, environ=os.environ)
+    output = capsys.readouterr().err
+    assert [number for number in (0, 50, 97) if f"<{number}>" in output] == [0, 97]

@@ -111,3 +111,8 @@ def test_the_programs_of_a_ready_made_database_can_be_linked(tmp_path, name, pro
     for program in programs:
         (link := tmp_path / program).symlink_to(package.path / "bin" / program)
         assert subprocess.check_output([link, "a  b"], text=True) == f"{program} a  b\n"
+
+
+def test_a_replaced_runtime_version_is_reported(workshop, capsys) -> None:
+    workshop.build(workshop.plan(render_plan(["included/node/98,22"])))
+    assert "warning: using node 22.1.0" in capsys.readouterr().err

@@ -75,6 +75,18 @@ PROBLEMS = {
         "starting\nError: bad things\ngoodbye\n",
         "exited with code 1: Error: bad things",
     ),
+    "a help text after the error": (
+        "flag not defined: -addr\nUsage of feeds:\n  -reset\n    \tClear all feed errors\n",
+        "exited with code 1: flag not defined: -addr",
+    ),
+    "a help text before the error": (
+        "starting\nusage: app [-h]\napp: error: unknown -x\n",
+        "exited with code 1: app: error: unknown -x",
+    ),
+    "a summary after the exception": (
+        "db.OperationalError: no file\n(Background on this error)\nERROR: Startup failed.\n",
+        "exited with code 1: db.OperationalError: no file",
+    ),
     "silence": ("", "exited with code 1: no output"),
 }
 
