@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import re
 import shlex
+from dataclasses import replace
 from pathlib import PurePosixPath
 
-from builder.detect.application import Application, StartCommand
+from builder.detect.application import Application, Detected, StartCommand
 from builder.detect.docker_and_procfile import declared
+from builder.detect.port import detect_port
 from builder.detect.release import list_invoked_programs, normalize_script_path
 from builder.detect.shell_commands import split_words
 
@@ -46,14 +48,8 @@ def infer_start(application: Application, *suffixes: str) -> StartCommand | None
         command = declared.read_processes(application)[name]
         words = command.removeprefix("exec ").split(maxsplit=1)
         return StartCommand(command=" ".join(["{prefix}/bin/{name}", *words[1:]]), file="Procfile")
-    source_file = next(
-        (path for path, text in application.iter_sources(*suffixes) if SERVER_CODE.search(text)),
-        None,
-    )
-    source_file = source_file or next(
-        (path for path, text in application.iter_sources(*suffixes) if MAIN_LOOP.search(text)), None
-    )
-    return StartCommand(command="{prefix}/bin/{name}", note=source_file) if source_file else None
+    match = application.search(SERVER_CODE, *suffixes) or application.search(MAIN_LOOP, *suffixes)
+    return StartCommand(command="{prefix}/bin/{name}", note=match.file) if match else None
 
 
 def find_runtime_files(application: Application, *suffixes: str) -> tuple[str, ...]:
@@ -108,10 +104,15 @@ def lists_working_directory(application: Application, *suffixes: str) -> bool:
     return any(LISTS_DIRECTORY.search(text) for _path, text in application.iter_sources(*suffixes))
 
 
-def build_copy_steps(application: Application, *suffixes: str) -> tuple[str, ...]:
-    """Return the install steps that copy the program's runtime files into the package."""
+def add_source_settings(application: Application, detected: Detected, *suffixes: str) -> Detected:
+    """Add the port and the runtime files that the source code names, and steps that copy them."""
     paths = find_runtime_files(application, *suffixes)
-    steps = ['mkdir -p "$out/app" "$out/bin"']
-    if paths:
-        steps.append(f'cp -R {shlex.join(paths)} "$out/app"')
-    return tuple(steps)
+    copy_steps = [f'cp -R {shlex.join(paths)} "$out/app"'] if paths else []
+    return replace(
+        detected,
+        install=('mkdir -p "$out/app" "$out/bin"', *copy_steps, *detected.install),
+        runtime_files=paths,
+        lists_working_dir=lists_working_directory(application, *suffixes),
+        port=detected.port or detect_port(application, *suffixes),
+        source_suffixes=suffixes,
+    )

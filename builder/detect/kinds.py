@@ -113,7 +113,6 @@ PROCFILE_ADVICE: Final = (
 LISTED_FILES_MAX: Final = 4  # The maximum number of file names in one message.
 # These files aren't sufficient on their own to identify a project.
 LOCKS: Final = frozenset({"uv.lock", "poetry.lock", "pylock.toml", "package-lock.json", "Pipfile"})
-OPTIONAL_FILES: Final = frozenset({"Procfile", "Dockerfile"})
 MANIFESTS: Final = {
     name: language
     for language, names in PROJECT_FILES_BY_LANGUAGE.items()
@@ -231,17 +230,9 @@ def detect_single_application(application: Application) -> Detected | None:
 def reject_misnamed_files(application: Application, detected: Detected | None) -> None:
     """Raise PlanError if an essential file is misnamed, so that its tool wouldn't find it."""
     for name, correct_name in find_misnamed_files(application.files).items():
-        language = next(
-            (
-                language
-                for language, names in PROJECT_FILES_BY_LANGUAGE.items()
-                if correct_name in names
-            ),
-            "",
-        )
-        if correct_name in OPTIONAL_FILES:
-            continue
-        if detected is None or (language and detected.kind.startswith(language)):
+        language = detected.kind.partition(" ")[0] if detected else ""
+        is_needed = not detected or correct_name in PROJECT_FILES_BY_LANGUAGE.get(language, ())
+        if is_needed and correct_name not in ("Procfile", "Dockerfile"):
             raise PlanError(
                 name,
                 f"is ignored because it must be named {correct_name}",

@@ -46,7 +46,7 @@ from builder.detect.configuration.settings import (
     render_schema,
 )
 from builder.detect.configuration.start_script import format_command, render_script
-from builder.detect.configuration.toml_text import quote_lines, quote_string
+from builder.detect.configuration.toml_text import quote_lines, quote_string, render_entries
 from builder.detect.configuration.variables import Variable
 from builder.detect.docker_and_procfile import declared, hints
 from builder.detect.monorepo.former_plan import FormerPlan
@@ -131,8 +131,8 @@ def render_plan(
     data_path_entries = collect_data_paths(
         application, detected, start, other_processes, trial, former
     )
-    if trial is not None and data_path_entries:
-        trial = discard_inconclusive_overlap(trial)
+    if trial is not None and data_path_entries and trial.beside == "" and not trial.shares:
+        trial = replace(trial, beside=None)  # Two instances with separate data prove nothing.
     linked_paths = choose_linked_paths(detected, data_path_entries)
     requirements: Sequence[ServiceRequirement] = ()
     if start is not None:
@@ -182,7 +182,7 @@ def render_plan(
             marker=marker,
             comments=[finding.comment for finding in plan_findings if finding.key in SERVICE_KEYS],
             deadline_s=compute_ready_timeout(trial),
-            overlap=trial is not None and can_overlap(trial),
+            overlap=trial is not None and trial.beside == "",
         )
     }
 
@@ -226,24 +226,6 @@ def collect_environment(application: Application, detected: Detected) -> dict[st
     return variables
 
 
-def can_overlap(trial: TrialResult) -> bool:
-    """Return whether two instances of the program ran side by side in the trial run."""
-    conflict_reason = trial.beside  # This is None if the trial run didn't test two instances.
-    return conflict_reason == ""
-
-
-def discard_inconclusive_overlap(trial: TrialResult) -> TrialResult:
-    """Forget that two instances ran side by side, unless they used the same data.
-
-    If a program writes data, two instances that never touched the same data don't show that they
-    can share it safely.
-    """
-    used_same_data = trial.shares
-    if can_overlap(trial) and not used_same_data:
-        return replace(trial, beside=None)
-    return trial
-
-
 def collect_data_paths(
     application: Application,
     detected: Detected,
@@ -255,8 +237,8 @@ def collect_data_paths(
     """Return the paths that the program writes, from its code, the trial run and the old plan."""
     paths: tuple[DataPath, ...] = ()
     if start is not None:
-        other_starts = [process.start for process in other_processes]
-        commands = join_commands(start, detected.pre_start_command, *other_starts)
+        starts = [start, detected.pre_start_command, *(other.start for other in other_processes)]
+        commands = " ; ".join(entry.command for entry in starts if entry)
         paths = writes.find_written_paths(application, commands, *detected.source_suffixes)
     if trial is not None:
         paths = writes.merge_observed_paths(application, paths, trial.written)
@@ -428,10 +410,6 @@ def report_directory_and_release(
             "program"
         )
         yield Finding(what=message, file=release.file, key="hooks/init", guessed=True)
-
-
-def join_commands(*starts: StartCommand | None) -> str:
-    return " ; ".join(start.command for start in starts if start is not None)
 
 
 def report_missing_settings(variables: Iterable[Variable]) -> Iterator[Finding]:
@@ -692,23 +670,17 @@ def render_plan_toml(
         lines += render_check_tables(check, deadline_s)
     if port is not None and start is not None:
         lines += render_assets(detected)
-        lines += ["", "[exports]", 'port = "port"', 'exposes = ["port"]']
-    if requirements:
-        lines += [
-            "",
-            "[binds_optional]",
-            *(f'{requirement.service.name} = ["port"]' for requirement in requirements),
-        ]
+    lines += render_connections(requirements, has_port=bool(port and start))
     if detected.environment:
-        lines += [
-            "",
-            "[environment.set]",
-            *(
-                f"{variable} = {quote_string(value)}"
-                for variable, value in detected.environment.items()
-            ),
-        ]
+        lines += ["", "[environment.set]", *render_entries(detected.environment)]
     return "\n".join(lines) + "\n"
+
+
+def render_connections(requirements: Sequence[ServiceRequirement], *, has_port: bool) -> list[str]:
+    """Return the lines of the [exports] and [binds_optional] tables."""
+    lines = ["", "[exports]", 'port = "port"', 'exposes = ["port"]'] if has_port else []
+    binds = [f'{requirement.service.name} = ["port"]' for requirement in requirements]
+    return [*lines, "", "[binds_optional]", *binds] if binds else lines
 
 
 def render_check_tables(check: HealthCheck, deadline_s: int) -> list[str]:
@@ -722,20 +694,16 @@ def render_check_tables(check: HealthCheck, deadline_s: int) -> list[str]:
 
 def render_package_table(detected: Detected, name: str, origin: str | None) -> list[str]:
     """Return the lines of the plan's [package] table."""
-    version = re.sub(r"[^A-Za-z0-9._+~-]", "", detected.version) or "0.1.0"
-    lines = ["[package]", f"name = {quote_string(name)}"]
-    if origin:
-        lines.append(f"origin = {quote_string(origin)}")
-    lines.append(f"version = {quote_string(version)}")
-    if detected.description:
-        description = " ".join(detected.description.split())
-        lines.append(f"description = {quote_string(description)}")
-    for key, entries in (("deps", detected.deps), ("build_deps", detected.toolchain.tools)):
-        if entries:
-            lines.append(f"{key} = [{', '.join(map(quote_string, entries))}]")
-    if detected.bin_dirs:
-        lines.append(f"bin_dirs = [{', '.join(map(quote_string, detected.bin_dirs))}]")
-    return lines
+    table = {
+        "name": name,
+        "origin": origin,
+        "version": re.sub(r"[^A-Za-z0-9._+~-]", "", detected.version) or "0.1.0",
+        "description": " ".join(detected.description.split()),
+        "deps": detected.deps,
+        "build_deps": detected.toolchain.tools,
+        "bin_dirs": detected.bin_dirs,
+    }
+    return ["[package]", *render_entries({key: value for key, value in table.items() if value})]
 
 
 def render_source_tables(detected: Detected) -> list[str]:

@@ -99,11 +99,10 @@ def find_port_variable(application: Application, suffixes: tuple[str, ...]) -> P
     # Prefer PORT itself to names such as APP_PORT.
     named_port = [(hit, text) for hit, text in candidates if hit.match[1] == "PORT"]
     source_match, text = (named_port or candidates)[0]
-    number = (
-        find_nearby_port(text, source_match.match.start(1))
-        or find_fixed_port_number(application, suffixes)
-        or FALLBACK_PORT
-    )
+    number = find_nearby_port(text, source_match.match.start(1))
+    if number is None:
+        fixed = find_fixed_port(application, suffixes)
+        number = fixed.number if fixed else FALLBACK_PORT
     return Port(number=number, place=source_match.location, variable=source_match.match[1])
 
 
@@ -166,11 +165,6 @@ def find_nearby_port(text: str, start: int) -> int | None:
         if number := parse_port(match):
             return number
     return None
-
-
-def find_fixed_port_number(application: Application, suffixes: tuple[str, ...]) -> int | None:
-    port = find_fixed_port(application, suffixes)
-    return port.number if port else None
 
 
 def parse_port(match: re.Match[str] | None) -> int | None:

@@ -14,34 +14,14 @@ from pathlib import PurePosixPath
 
 from builder.detect.application import Application, StartCommand
 from builder.detect.docker_and_procfile import declared
-from builder.detect.servers import OPERATOR
+from builder.detect.shell_commands import STANDARD_COMMANDS, split_commands
 
-ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=\S*")
-# Commands that are available on every host.
-STANDARD_COMMANDS = frozenset(
-    {
-        "cd",
-        "echo",
-        "env",
-        "exec",
-        "export",
-        "false",
-        "mkdir",
-        "printf",
-        "sleep",
-        "test",
-        "true",
-        "[",
-    }
-)
 # Script interpreters that are available on every host.
 INTERPRETERS = frozenset({"sh", "bash", "python3"})
 
 
-def adapt_release_command(
-    application: Application, names: Collection[str], program: str = "{prefix}/bin/{name}"
-) -> StartCommand | None:
-    """Return the release command, with the built executable replaced by `program`.
+def adapt_release_command(application: Application, names: Collection[str]) -> StartCommand | None:
+    """Return the release command, with the built executable replaced by the packaged one.
 
     `names` lists the possible names of that executable. Return None if there is no release command
     or if it needs programs that the package doesn't contain.
@@ -71,7 +51,7 @@ def adapt_release_command(
     }
     command = re.sub(
         r"[^\s;&|]+",
-        lambda match: program if match[0] in executables else match[0],
+        lambda match: "{prefix}/bin/{name}" if match[0].strip("'\"") in executables else match[0],
         declared_release.command,
     )
     return StartCommand(command=command, file=declared_release.file)
@@ -79,16 +59,10 @@ def adapt_release_command(
 
 def list_invoked_programs(command: str) -> list[str]:
     """Return the programs and scripts that a shell command runs."""
-    # Put each command on its own line. OPERATOR also matches quoted text, which stays as it is.
-    lines = OPERATOR.sub(lambda match: "\n" if match[0][0] in ";&|" else match[0], command)
-    programs: list[str] = []
-    for line in lines.split("\n"):
-        words = [word for word in line.split() if not ASSIGNMENT.fullmatch(word)]
-        if len(words) > 1 and words[0] in INTERPRETERS:
-            programs.append(words[1])  # The script that the interpreter runs.
-        elif words:
-            programs.append(words[0])
-    return programs
+    return [
+        words[1] if len(words) > 1 and words[0] in INTERPRETERS else words[0]
+        for words in split_commands(command)
+    ]
 
 
 def normalize_script_path(word: str) -> str:

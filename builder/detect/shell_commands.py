@@ -16,7 +16,13 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from builder.detect.application import Application
-from builder.detect.development import NODE_OPTIONS, OPTIONS_BY_PROGRAM, RUNNERS, split_options
+from builder.detect.development import (
+    ASSIGNMENT,
+    NODE_OPTIONS,
+    OPTIONS_BY_PROGRAM,
+    RUNNERS,
+    split_options,
+)
 from builder.detect.servers import OPERATOR
 
 INTERPRETERS: Final = {
@@ -65,10 +71,10 @@ STANDARD_COMMANDS: Final = frozenset(
     {
         "cd",
         "echo",
-        "env",
-        "exec",
         "export",
+        "false",
         "mkdir",
+        "printf",
         "set",
         "sh",
         "bash",
@@ -78,7 +84,6 @@ STANDARD_COMMANDS: Final = frozenset(
         "[",
     }
 )
-ASSIGNMENT: Final = re.compile(r"[A-Za-z_]\w*=.*")
 # Captures the module in an argument such as `app.main:app` or `app:create_app()`.
 PYTHON_APP_REFERENCE: Final = re.compile(r"([A-Za-z_][\w.]*):[\w.]+(?:\(\))?")
 

@@ -17,8 +17,11 @@ from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Any, Final
 
+import yaml
+
 from builder.detect.application import Application, Detected, Finding, Workspace
 from builder.detect.docker_and_procfile import declared
+from builder.detect.docker_and_procfile.yaml_text import load_documents
 from builder.source import maven_project
 from builder.source.uv_sources import normalize_name
 from steadlib.errors import PlanError
@@ -46,17 +49,6 @@ LOCKS: Final = {
     "rust": {"Cargo.lock": "cargo generate-lockfile"},
     "go": {"go.work.sum": "", "go.work": ""},
 }
-# Captures "apps/*" in the list item `- "apps/*"`.
-YAML_BLOCK_ITEM: Final = re.compile(r"""^\s*-\s*["']?([^"'#\n]+?)["']?\s*(?:#.*)?$""", re.MULTILINE)
-# Matches the `packages` list of pnpm-workspace.yaml, in either flow or block style.
-PNPM_PACKAGES: Final = re.compile(
-    r"""^(["']?)packages\1[ \t]*:"""
-    r"""(?:\s*\[(?P<row>[^\]]*)\]"""  # Flow style.
-    r"""|(?P<lines>.*(?:\n[ \t]*(?:[-#].*)?$)*))""",  # Block style.
-    re.MULTILINE,
-)
-# Matches a comment, a quoted item or an unquoted item in a list such as `["apps/*", libs]`.
-YAML_FLOW_ITEM: Final = re.compile(r"""\s#.*|["']([^"'\n]+)["']|([^\s,"'#]+)""")
 # Captures "./api" in the go.work line `use ./api`, or in a line of a `use (...)` block.
 GO_WORK_USE: Final = re.compile(r"^\s*(?:use\s+)?(\.\.?(?:/[^\s)]*)?)\s*$", re.MULTILINE)
 # Captures "../lib" in the go.mod line `replace example.com/lib => ../lib`.
@@ -101,15 +93,11 @@ def read_member_patterns(application: Application, file: str) -> tuple[str, ...]
 
 def parse_pnpm_patterns(text: str) -> tuple[str, ...]:
     """Return the member patterns in a pnpm-workspace.yaml file."""
-    match = PNPM_PACKAGES.search(text)
-    if match is None:
-        return ()
-    items = (
-        YAML_BLOCK_ITEM.findall(match["lines"])
-        if match["row"] is None
-        else map("".join, YAML_FLOW_ITEM.findall(match["row"]))
-    )
-    return tuple(filter(None, items))
+    try:
+        table = next(iter(load_documents(text)), None)
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
+        raise PlanError("pnpm-workspace.yaml", f"is not valid YAML: {error}") from None
+    return to_strings(table.get("packages")) if isinstance(table, dict) else ()
 
 
 def to_strings(value: Any) -> tuple[str, ...]:

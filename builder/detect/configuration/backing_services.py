@@ -23,7 +23,7 @@ from typing import Final
 
 from builder.detect.application import Application, Finding
 from builder.detect.configuration import postgresql_image
-from builder.detect.configuration.variables import find_variables
+from builder.detect.configuration.variables import OPTIONAL_PATTERNS, find_variables
 from builder.detect.docker_and_procfile import hints
 from hart.runtime.backing_services import BACKING_SERVICES, BackingService
 from hart.runtime.postgresql_variant import POSTGRESQL, Variant
@@ -130,20 +130,7 @@ DRIVER_VARIABLE: Final = re.compile(
     r"(?:DB|DATABASE)_(?:CONNECTION|DRIVER|TYPE|ENGINE|CLIENT|DIALECT|ADAPTER)"
 )
 SQLITE: Final = re.compile(r"(?i)sqlite")
-SOURCE_SUFFIXES: Final = (
-    ".py",
-    ".js",
-    ".mjs",
-    ".cjs",
-    ".ts",
-    ".mts",
-    ".rb",
-    ".php",
-    ".go",
-    ".rs",
-    ".java",
-    ".kt",
-)
+SOURCE_SUFFIXES: Final = sorted(set().union(*OPTIONAL_PATTERNS) - {".tsx", ".ru"})
 PLACEHOLDER: Final = re.compile(r"\{(host|port|account|password)\}")
 
 

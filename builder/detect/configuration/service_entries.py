@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from builder.detect.application import Detected
 from builder.detect.configuration.settings import Setting
-from builder.detect.configuration.toml_text import quote_string
+from builder.detect.configuration.toml_text import quote_string, render_entries
 from builder.detect.writes import DataPath
 from builder.plan.initial_data import get_data_name
 
@@ -51,14 +51,8 @@ def render_listen(settings: Iterable[Setting]) -> list[str]:
 
 def render_assets(detected: Detected) -> list[str]:
     """Return the [service.assets] table, which lists the static asset directories."""
-    entries = [
-        f"{quote_string(path)} = {quote_string(directory)}"
-        for path, directory in detected.assets.items()
-    ]
-    if not entries:
-        return []
     header = "[service.assets]  # old assets stay available for an hour after an update"
-    return ["", header, *entries]
+    return ["", header, *render_entries(detected.assets)] if detected.assets else []
 
 
 def render_data(data_paths: Sequence[DataPath]) -> list[str]:

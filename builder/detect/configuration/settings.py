@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 
 from builder.detect.application import Application, Port, StartCommand
 from builder.detect.configuration.backing_services import ServiceRequirement
-from builder.detect.configuration.toml_text import quote_string
+from builder.detect.configuration.toml_text import quote_string, render_entries
 from builder.detect.configuration.variables import Variable, find_variables
 from builder.detect.docker_and_procfile import hints
 from builder.detect.port import SHELL_PORT_VARIABLE
@@ -46,6 +46,11 @@ class Setting:
     fixed: bool = False
 
 
+HOST_SETTING = Setting(
+    key="host", value=ANY_ADDRESS, note="use 127.0.0.1 to accept local connections only"
+)
+
+
 def build_settings(
     application: Application,
     start: StartCommand | None,
@@ -73,11 +78,7 @@ def build_settings(
             )
         )
     if "{host}" in start.command:
-        settings.append(
-            Setting(
-                key="host", value=ANY_ADDRESS, note="use 127.0.0.1 to accept local connections only"
-            )
-        )
+        settings.append(HOST_SETTING)
     if application.has("config/application.rb"):
         note = "required by Rails; generate with: openssl rand -hex 64"
         settings.append(
@@ -86,7 +87,6 @@ def build_settings(
                 value="",
                 note=note,
                 variable="SECRET_KEY_BASE",
-                value_template="",
                 secret=True,
             )
         )
@@ -103,7 +103,6 @@ def build_settings(
                     value=value,
                     note=file,
                     variable=name,
-                    value_template="",
                     secret=is_secret(name, value),
                 )
             )
@@ -151,13 +150,8 @@ def render_default_toml(
     """
     lines: list[str] = []
     for setting in dict.fromkeys(settings):
-        if isinstance(setting.value, int):
-            line = f"{setting.key} = {setting.value}"
-        else:
-            line = f"{setting.key} = {quote_string(setting.value)}"
-        if setting.note:
-            line += f"  # {setting.note}"
-        lines.append(line)
+        (line,) = render_entries({setting.key: setting.value})
+        lines.append(f"{line}  # {setting.note}" if setting.note else line)
     for requirement in requirements:
         if requirement.service.password_key:
             if lines:

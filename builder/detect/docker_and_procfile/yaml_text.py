@@ -1,4 +1,4 @@
-"""Parse the YAML of a Compose file, keeping scalars as strings."""
+"""Parse the YAML of a Compose file or a pnpm workspace, keeping scalars as strings."""
 
 from __future__ import annotations
 

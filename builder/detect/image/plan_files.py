@@ -16,12 +16,12 @@ from builder.detect.configuration.backing_services import (
     render_exports,
 )
 from builder.detect.configuration.settings import (
-    ANY_ADDRESS,
+    HOST_SETTING,
     Setting,
     render_default_toml,
     render_schema,
 )
-from builder.detect.configuration.toml_text import quote_lines
+from builder.detect.configuration.toml_text import quote_lines, render_entries
 from builder.detect.docker_and_procfile.compose_file import Service
 from builder.detect.docker_and_procfile.compose_roles import is_started, sort_by_dependencies
 from builder.detect.docker_and_procfile.dockerfile import Stage
@@ -32,8 +32,7 @@ from builder.detect.image.composition import (
     Composition,
     classify_mount,
 )
-from builder.detect.image.table_text import render_entries
-from builder.detect.plan_text import GeneratedPlan, report_required_service
+from builder.detect.plan_text import GeneratedPlan, render_connections, report_required_service
 from builder.image.core.configuration import choose_port, convert_healthcheck, quote_command
 from builder.image.core.documents import Healthcheck
 from builder.plan.hooks import EXPORT_ENV_TABLE
@@ -81,11 +80,7 @@ def render_image_plan(
         lines.append("overlap = true  # update without downtime, unless the image stores data")
     lines.append(f"run = {quote_lines(_render_script(main, composition, requirements))}")
     lines += _render_probes(main, has_port=has_port)
-    if has_port:
-        lines += ["", "[exports]", 'port = "port"', 'exposes = ["port"]']
-    if requirements:
-        lines += ["", "[binds_optional]"]
-        lines += [f'{requirement.service.name} = ["port"]' for requirement in requirements]
+    lines += render_connections(requirements, has_port=has_port)
     lines += _render_processes(composition, requirements)
     unset = [variable for variable in variables if variable.name not in values]
     files = {
@@ -173,8 +168,7 @@ def _list_settings(image: Image, main: Service) -> list[Setting]:
         if number < FIRST_UNPRIVILEGED_PORT:
             number += 8000
         settings.append(Setting(key=key, value=number, note="the port on the host"))
-    note = "use 127.0.0.1 to accept local connections only"
-    return [*settings, Setting(key="host", value=ANY_ADDRESS, note=note)]
+    return [*settings, HOST_SETTING]
 
 
 def _render_script(

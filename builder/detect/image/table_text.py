@@ -1,31 +1,16 @@
-"""Write and edit the tables of an image's plan. This module performs no I/O."""
+"""Edit the tables of an image's plan. This module performs no I/O."""
 
 from __future__ import annotations
 
 import re
 import tomllib
-from collections.abc import Mapping
 from contextlib import suppress
 
-from builder.detect.configuration.toml_text import quote_string
+from builder.detect.configuration.toml_text import render_entries
 from builder.plan.image_table import BUILD_KEYS, SOURCE_KEYS
 from builder.plan.model import Image
 from hart.config.toml_lines import find_key_lines
 from steadlib.errors import PlanError
-
-
-def render_entries(table: Mapping[str, object]) -> list[str]:
-    def render(value: object) -> str:
-        if isinstance(value, dict):
-            return f"{{ {', '.join(render_entries(value))} }}"
-        if isinstance(value, tuple):
-            return f"[{', '.join(map(render, value))}]"
-        return quote_string(value) if isinstance(value, str) else str(value).lower()
-
-    return [
-        f"{key if re.fullmatch('[A-Za-z0-9_-]+', key) else quote_string(key)} = {render(value)}"
-        for key, value in table.items()
-    ]
 
 
 def replace_source(text: str, image: Image, *, thing: str) -> str:

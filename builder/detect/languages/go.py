@@ -62,22 +62,17 @@ def detect(application: Application) -> Detected | None:
         lock_file=lock,
         lock_command="go mod tidy" if needs_downloads and not lock else "",
         build=(build_command,),
-        install=(
-            *compiled_program.build_copy_steps(application, ".go"),
-            'cp "$name.bin" "$out/bin/$name"',
-        ),
+        install=('cp "$name.bin" "$out/bin/$name"',),
         start=compiled_program.infer_start(application, ".go"),
         pre_start_command=adapt_release_command(
             application, names=(*module_names, application.name, PurePosixPath(directory).name)
         ),
-        runtime_files=compiled_program.find_runtime_files(application, ".go"),
-        lists_working_dir=compiled_program.lists_working_directory(application, ".go"),
         port=detect_port(application, ".go") or find_gin_port(application),
-        source_suffixes=(".go",),
         tool_caches=("go",),
         findings=findings,
     )
     parent_workspace = application.workspaces.get("go")
+    detected = compiled_program.add_source_settings(application, detected, ".go")
     return (
         workspace.adapt_to_workspace(detected, parent_workspace) if parent_workspace else detected
     )

@@ -15,7 +15,6 @@ from pathlib import PurePosixPath
 from builder.detect import compiled_program, toolchains
 from builder.detect.application import Application, Detected, StartCommand
 from builder.detect.choice import choose_program
-from builder.detect.port import detect_port
 from builder.detect.release import adapt_release_command
 
 SUFFIXES = (".c", ".cc", ".cpp", ".cxx", ".h", ".hpp")
@@ -53,17 +52,13 @@ def detect_cmake(application: Application) -> Detected | None:
     if start:
         preferred = (project["name"], application.name)
         name = choose_program(application, names, noun="programs", preferred=preferred)
-    copy_steps = compiled_program.build_copy_steps(application, *SUFFIXES)
-    pre_start = adapt_release_command(application, (name, application.name))
     if has_install_target:
         install_step = 'DESTDIR="$destdir" cmake --install build'
-        start = fill_program_name(start, name)
-        pre_start = fill_program_name(pre_start, name)
     else:
         install_step = (
             f"""cp "$(find build -name {name} -type f -perm -u+x | head -n 1)" "$out/bin/$name\""""
         )
-    return Detected(
+    detected = Detected(
         kind="CMake project",
         toolchain=toolchains.choose_for_c(application, "cmake"),
         file=file,
@@ -72,15 +67,11 @@ def detect_cmake(application: Application) -> Detected | None:
             'cmake -S . -B build -DCMAKE_BUILD_TYPE=Release -DCMAKE_INSTALL_PREFIX="$prefix"',
             'cmake --build build --parallel "$jobs"',
         ),
-        install=(*copy_steps, install_step),
+        install=(install_step,),
         start=start,
-        pre_start_command=pre_start,
-        runtime_files=compiled_program.find_runtime_files(application, *SUFFIXES),
-        lists_working_dir=compiled_program.lists_working_directory(application, *SUFFIXES),
-        port=detect_port(application, *SUFFIXES),
-        source_suffixes=SUFFIXES,
         tool_caches=("build",),
     )
+    return complete(application, detected, name, keeps_name=has_install_target)
 
 
 def detect_autotools(application: Application) -> Detected | None:
@@ -109,25 +100,16 @@ def detect_autotools(application: Application) -> Detected | None:
     if not application.has("configure"):
         generators = ("autoconf", "automake", "libtool")
         build_steps.insert(0, "autoreconf --force --install")
-    return Detected(
+    detected = Detected(
         kind="autotools project",
         toolchain=toolchains.choose_for_c(application, *generators),
         file=file,
         version=version,
         build=tuple(build_steps),
-        install=(
-            *compiled_program.build_copy_steps(application, *SUFFIXES),
-            'make install DESTDIR="$destdir"',
-        ),
-        start=fill_program_name(start, name),
-        pre_start_command=fill_program_name(
-            adapt_release_command(application, (name, application.name)), name
-        ),
-        runtime_files=compiled_program.find_runtime_files(application, *SUFFIXES),
-        lists_working_dir=compiled_program.lists_working_directory(application, *SUFFIXES),
-        port=detect_port(application, *SUFFIXES),
-        source_suffixes=SUFFIXES,
+        install=('make install DESTDIR="$destdir"',),
+        start=start,
     )
+    return complete(application, detected, name, keeps_name=True)
 
 
 def detect_make(application: Application) -> Detected | None:
@@ -145,27 +127,19 @@ def detect_make(application: Application) -> Detected | None:
     executable = find_linked_program(application, text, rules)
     start = compiled_program.infer_start(application, *SUFFIXES) if executable else None
     name = PurePosixPath(executable).name
-    copy_steps = compiled_program.build_copy_steps(application, *SUFFIXES)
-    pre_start = adapt_release_command(application, (name, application.name))
     if has_install_target:
         install_step = 'make install DESTDIR="$destdir" PREFIX="$prefix" prefix="$prefix"'
-        start = fill_program_name(start, name)
-        pre_start = fill_program_name(pre_start, name)
     else:
         install_step = f'cp {executable} "$out/bin/$name"'
-    return Detected(
+    detected = Detected(
         kind="Makefile project",
         toolchain=toolchains.choose_for_c(application),
         file=file,
         build=('make -j"$jobs"',),
-        install=(*copy_steps, install_step),
+        install=(install_step,),
         start=start,
-        pre_start_command=pre_start,
-        runtime_files=compiled_program.find_runtime_files(application, *SUFFIXES),
-        lists_working_dir=compiled_program.lists_working_directory(application, *SUFFIXES),
-        port=detect_port(application, *SUFFIXES),
-        source_suffixes=SUFFIXES,
     )
+    return complete(application, detected, name, keeps_name=has_install_target)
 
 
 def find_linked_program(application: Application, text: str, rules: dict[str, str]) -> str:
@@ -187,6 +161,17 @@ def find_linked_program(application: Application, text: str, rules: dict[str, st
     if not targets:
         return ""
     return choose_program(application, targets, noun="programs", preferred=(application.name,))
+
+
+def complete(
+    application: Application, detected: Detected, name: str, *, keeps_name: bool
+) -> Detected:
+    """Add the common settings. Unless `keeps_name`, the program gets the package's name."""
+    start, release = detected.start, adapt_release_command(application, (name, application.name))
+    if keeps_name:
+        start, release = fill_program_name(start, name), fill_program_name(release, name)
+    detected = replace(detected, start=start, pre_start_command=release)
+    return compiled_program.add_source_settings(application, detected, *SUFFIXES)
 
 
 def fill_program_name(start: StartCommand | None, name: str) -> StartCommand | None:

@@ -38,31 +38,20 @@ from builder.detect.servers import FILE_SERVER
 from builder.detect.shell_commands import split_words
 
 SUFFIXES = (".js", ".mjs", ".cjs", ".ts", ".mts", ".tsx")
-# Maps each lock file to its package manager, the install command, and the command that removes
-# development dependencies.
+NPM_COMMANDS = ("npm ci --no-audit --no-fund", "npm prune --omit=dev --no-audit --no-fund")
+# Maps each lock file to the commands that install dependencies and remove those for development.
 MANAGERS = {
-    "package-lock.json": (
-        "npm",
-        "npm ci --no-audit --no-fund",
-        "npm prune --omit=dev --no-audit --no-fund",
-    ),
-    "npm-shrinkwrap.json": (
-        "npm",
-        "npm ci --no-audit --no-fund",
-        "npm prune --omit=dev --no-audit --no-fund",
-    ),
+    "package-lock.json": NPM_COMMANDS,
+    "npm-shrinkwrap.json": NPM_COMMANDS,
     "pnpm-lock.yaml": (
-        "pnpm",
         "pnpm install --frozen-lockfile",
         "CI=true pnpm prune --prod --ignore-scripts",
     ),
     "yarn.lock": (
-        "yarn",
         "yarn install --frozen-lockfile --non-interactive",
         "yarn install --production --frozen-lockfile --non-interactive",
     ),
     "bun.lock": (
-        "bun",
         "bun install --frozen-lockfile",
         "rm -rf node_modules && bun install --frozen-lockfile --production",
     ),
@@ -134,10 +123,7 @@ def detect(application: Application) -> Detected | None:
         return None
     manifest = application.read_table("package.json")
     scripts = {str(name): str(text) for name, text in (manifest.get("scripts") or {}).items()}
-    dependencies = {
-        **(manifest.get("dependencies") or {}),
-        **(manifest.get("devDependencies") or {}),
-    }
+    dependencies = read_dependencies(manifest)
     start = choose_start(application, manifest, scripts, dependencies)
     has_build_script = "build" in scripts
     if start is None or FILE_SERVER.match(start.command):
@@ -194,12 +180,16 @@ def detect(application: Application) -> Detected | None:
         environment={"NODE_ENV": "production"},
         start=start,
         pre_start_command=release_command,
-        port=detect_port(application, *SUFFIXES) or get_framework_port(manifest),
+        port=detect_port(application, *SUFFIXES) or get_framework_port(dependencies),
         assets=assets.find_framework_assets(dependencies),
         source_suffixes=SUFFIXES,
         workspace=parent_workspace,
         tool_caches=tuple(cache),
     )
+
+
+def read_dependencies(manifest: dict[str, Any]) -> set[str]:
+    return {*(manifest.get("dependencies") or ()), *(manifest.get("devDependencies") or ())}
 
 
 def choose_start(
@@ -316,18 +306,13 @@ def resolve_script(
     return replace(start, command=" && ".join([*run_commands[:-1], f"{variables}{last}"]))
 
 
-def detect_bundle(application: Application, app_manifest: dict[str, object]) -> Detected | None:
+def detect_bundle(application: Application, app_manifest: dict[str, Any]) -> Detected | None:
     """Detect a project whose build produces static files that any web server can serve."""
     parent_workspace = find_workspace(application, app_manifest)
-    manifests: list[dict[str, Any]] = [app_manifest]
-    if parent_workspace:
-        manifests.append(parent_workspace.root.read_table("package.json"))
-    dependencies = {
-        name
-        for manifest in manifests
-        for key in ("dependencies", "devDependencies")
-        for name in manifest.get(key) or {}
-    }
+    root = parent_workspace.root if parent_workspace else application
+    dependencies = read_dependencies(app_manifest) | read_dependencies(
+        root.read_table("package.json")
+    )
     bundler = next((name for name in OUTPUT_DIRS_BY_BUNDLER if name in dependencies), None)
     if bundler is None:
         return None
@@ -336,8 +321,7 @@ def detect_bundle(application: Application, app_manifest: dict[str, object]) -> 
     )
     directory = find_output_directory(application) or OUTPUT_DIRS_BY_BUNDLER[bundler]
     start, files = build_page_server()
-    root = parent_workspace.root if parent_workspace else application
-    engines = manifests[0].get("engines") or {}
+    engines = app_manifest.get("engines") or {}
     node = build_runtime_dependency("node", (application, root), engines.get("node"))
     enter_member = [f"cd {shlex.quote(parent_workspace.member)}"] if parent_workspace else []
     return Detected(
@@ -404,7 +388,7 @@ def choose_dependency_steps(
         parent_workspace.root.read_table("package.json") if parent_workspace else manifest
     )
     if lock is not None:
-        _name, install, prune = MANAGERS[lock]
+        install, prune = MANAGERS[lock]
         install_steps: tuple[str, ...] = (install,)
         # A preinstall script that runs `only-allow` to check the package manager would contact the
         # registry.
@@ -420,11 +404,11 @@ def choose_dependency_steps(
         # By default, older versions of Bun write a lock file that only Bun can read.
         lock_command = "bun install --save-text-lockfile --lockfile-only"
         install = "bun install"
-        _, _, prune = MANAGERS["bun.lock"]
+        _, prune = MANAGERS["bun.lock"]
     else:
         lock_command = "npm install --package-lock-only --ignore-scripts --no-audit --no-fund"
         install = "npm install --no-audit --no-fund"
-        _, _, prune = MANAGERS["package-lock.json"]
+        _, prune = MANAGERS["package-lock.json"]
     return None, lock_command, (install,), (prune,)
 
 
@@ -497,13 +481,9 @@ def needs_dev_dependency(manifest: dict[str, Any], program: str, command: str) -
     return any(name in words or name.rpartition("/")[2] in words for name in names)
 
 
-def get_framework_port(manifest: dict[str, Any]) -> Port | None:
+def get_framework_port(dependencies: Collection[str]) -> Port | None:
     """Return the port for frameworks that generate a server, which reads PORT."""
     frameworks = ("nuxt", "@remix-run/serve", "@react-router/serve", "@sveltejs/adapter-node")
-    dependencies = {
-        **(manifest.get("dependencies") or {}),
-        **(manifest.get("devDependencies") or {}),
-    }
     if any(name in dependencies for name in frameworks):
         return Port(number=3000, variable="PORT")
     return None

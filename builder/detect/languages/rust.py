@@ -45,17 +45,17 @@ def detect(application: Application) -> Detected | None:
     lock = application.find_first("Cargo.lock")
     parent_workspace = application.workspaces.get("rust")
     port = detect_port(application, ".rs")
+    environment = None
     if rocket_launch := application.search(ROCKET, ".rs"):
         port = Port(number=8000, place=rocket_launch.location, variable="ROCKET_PORT")
+    if port and port.variable == "ROCKET_PORT":
+        environment = {"ROCKET_ADDRESS": "0.0.0.0"}  # noqa: S104  other hosts must reach it
     version = package.get("version")
     build_command = "cargo build --release"
     if lock or parent_workspace:
         build_command += " --locked"
     if parent_workspace:
         build_command += " --target-dir target"
-    environment = None
-    if port and port.variable == "ROCKET_PORT":
-        environment = {"ROCKET_ADDRESS": "0.0.0.0"}  # noqa: S104  other hosts must reach it
     detected = Detected(
         kind="Rust program",
         file="Cargo.toml",
@@ -67,19 +67,14 @@ def detect(application: Application) -> Detected | None:
         lock_file=lock,
         lock_command="" if lock else "cargo generate-lockfile",
         build=(f"{build_command} --bin {name}",),
-        install=(
-            *compiled_program.build_copy_steps(application, ".rs"),
-            f'cp target/release/{name} "$out/bin/$name"',
-        ),
+        install=(f'cp target/release/{name} "$out/bin/$name"',),
         environment=environment,
         start=compiled_program.infer_start(application, ".rs"),
         pre_start_command=adapt_release_command(application, (name, application.name)),
-        runtime_files=compiled_program.find_runtime_files(application, ".rs"),
-        lists_working_dir=compiled_program.lists_working_directory(application, ".rs"),
         port=port,
-        source_suffixes=(".rs",),
         tool_caches=("cargo",),
     )
+    detected = compiled_program.add_source_settings(application, detected, ".rs")
     return (
         workspace.adapt_to_workspace(detected, parent_workspace) if parent_workspace else detected
     )

@@ -46,7 +46,10 @@ def detect(application: Application) -> Detected | None:
         file=str(PurePosixPath(directory, "index.html")),
         runtime=build_runtime_dependency("python", projects=()),  # Python provides the file server.
         install=build_site_install_steps(directory),
-        start=build_file_server_start(),
+        start=StartCommand(
+            command="python3 -m http.server {port} --bind {host}",
+            note="Python's built-in web server",
+        ),
         # A release script is packaged only if the whole application directory is the site.
         pre_start_command=adapt_release_command(application, names=())
         if directory == "."
@@ -74,10 +77,3 @@ def build_page_server() -> tuple[StartCommand, dict[str, str]]:
     note = f"{SERVER_SCRIPT}, which serves index.html for client-side routes"
     command = f"python3 {{prefix}}/{SERVER_SCRIPT} {{host}} {{port}}"
     return StartCommand(command=command, note=note), {SERVER_SCRIPT: text}
-
-
-def build_file_server_start() -> StartCommand:
-    """Return a command that serves files with Python's http.server."""
-    return StartCommand(
-        command="python3 -m http.server {port} --bind {host}", note="Python's built-in web server"
-    )

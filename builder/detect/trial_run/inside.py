@@ -81,17 +81,6 @@ def list_listening_ports() -> set[int]:
     return listening
 
 
-def count_failed_connections() -> int:
-    """Return the number of failed TCP connection attempts in the sandbox."""
-    # The file has two "Tcp:" lines: the names of the counters, and then their values.
-    lines = [
-        line.split()
-        for line in Path("/proc/net/snmp").read_text().splitlines()
-        if line.startswith("Tcp:")
-    ]
-    return int(dict(zip(*lines, strict=False)).get("AttemptFails", 0))
-
-
 def list_pids() -> set[int]:
     """Return the PIDs in the sandbox, excluding init and this process."""
     entries = os.listdir("/proc")  # noqa: PTH208  only the names are needed
@@ -237,7 +226,6 @@ def observe(child: subprocess.Popen[bytes], task: Task, modified_since: float) -
     - "code": the exit code, or None if the program is still running.
     - "after_s": the duration of the observation.
     - "in_background": whether the program has daemonized.
-    - "refused": the number of failed outgoing connections.
     - "second": the result of `run_second_instance`, if a second instance was started.
 
     Files that were modified after the timestamp `modified_since` count as the program's data.
@@ -257,7 +245,6 @@ def observe(child: subprocess.Popen[bytes], task: Task, modified_since: float) -
         "code": child.poll(),
         "after_s": time.monotonic() - started_s,
         "in_background": child.poll() == 0 and bool(list_pids()),
-        "refused": count_failed_connections(),
     }
     if child.poll() is None and task["second"] and task["second"]["first_port"] in open_ports:
         observations["second"] = run_second_instance(child, task, task["second"], modified_since)
@@ -435,11 +422,7 @@ def main(task_file: str, result_file: str) -> None:
             if command is not task["commands"][-1]:
                 code, timed_out = wait_for_init_hook(child, task["prepares_s"], output)
                 if code:
-                    result = {
-                        "code": code,
-                        "init_timed_out": timed_out,
-                        "refused": count_failed_connections(),
-                    }
+                    result = {"code": code, "init_timed_out": timed_out}
                     break
                 continue
             result = observe(child, task, modified_since)

@@ -123,7 +123,6 @@ class Facts(Struct, frozen=True, kw_only=True):
     answers: Mapping[int, Mapping[str, int]] = {}
     exit_code: int | None = field(default=None, name="code")
     in_background: bool = False
-    failed_connection_count: int = field(default=0, name="refused")  # Outgoing connections.
     output: str = ""
     written: tuple[str, ...] = ()  # Paths relative to the package. Directories end with a slash.
     second: SecondInstance | None = None
