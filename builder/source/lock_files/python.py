@@ -144,6 +144,7 @@ def pin(file: Path, context: FetchContext) -> Path:
             raise UnavailableError(
                 str(file), "locking requires uv, or pip 25.1 or newer", next="pipx install uv"
             )
+        output = "\n".join(line for line in output.splitlines() if not IGNORED_RELEASE.search(line))
         raise UnavailableError(str(file), f"could not be locked: {extract_error(output)}", next="")
     return lock_file
 

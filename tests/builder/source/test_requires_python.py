@@ -95,8 +95,9 @@ def test_a_fetch_ignores_the_releases_of_other_packages(pip_without_multidict, l
 
 def test_locking_ignores_the_releases_of_other_packages(pip_without_multidict, lock):
     lock.lock_file.write_text("django\nmultidict==6.0\n")
-    with pytest.raises(UnavailableError):
+    with pytest.raises(UnavailableError) as error:
         python.pin(lock.lock_file, lock.context)
+    assert ">=3.12" not in error.value.cause
 
 
 @pytest.mark.slow
