@@ -39,6 +39,8 @@ HOST_PATHS: Final = (
     "/dev", "/etc/localtime", "/etc/ssl", "/etc/timezone", "/proc", "/run", "/sys",
     "/usr/share/zoneinfo", "/var/run",
 )  # fmt: skip
+# The reverse proxy provides TLS, so a Compose file without it fits better.
+TLS_WORDS: Final = frozenset({"https", "letsencrypt", "ssl", "tls"})
 BUILD_OUTPUT: Final = TOOL_GENERATED | {".next", ".nuxt", "bundle", "site-packages", "vendor"}
 FILE_NAME: Final = re.compile(r".*\.(?:cfg|conf|crt|env|ini|js|json|key|pem|php|py|toml|xml|ya?ml)")
 
@@ -71,6 +73,7 @@ def read_compose_files(application: Application) -> dict[str, ComposeFile]:
     paths.sort(
         key=lambda path: (
             path.count("/"),
+            not TLS_WORDS.isdisjoint(split_words(path)),
             PRODUCTION_WORDS.isdisjoint(split_words(path)),
             posixpath.basename(path) not in COMPOSE_FILES,
             len(path),
@@ -141,7 +144,8 @@ def find_composition(
                 example_names={
                     name
                     for name, value in main.environment.items()
-                    if main.env_files and example.values.get(name) == value
+                    if example.values.get(name) == value
+                    and (main.env_files or f"${{{name}" in application.texts.get(path, ""))
                 },
                 awaited=awaited,
                 siblings=tuple(siblings),
@@ -230,7 +234,11 @@ def classify_mount(application: Application, composition: Composition, mount: Mo
         return "disposable"
     if mount.kind != "bind":  # In development, anonymous volumes shield build output.
         return "" if composition.is_development and not mount.source else "volumes"
-    if mount.source == "/" or is_within(mount.source, *HOST_PATHS):
+    if (
+        mount.source == "/"
+        or is_within(mount.source, *HOST_PATHS)
+        or name.endswith((".crt", ".key", ".pem"))
+    ):
         return ""
     if DATABASE_FILE_NAME.fullmatch(name):
         return "data_files"

@@ -141,12 +141,12 @@ def select_values(service: Service) -> dict[str, str]:
 def omit_local_examples(
     values: Mapping[str, str], composition: Composition, image: Image
 ) -> dict[str, str]:
-    """Remove the values of an example .env file that describe a developer's machine."""
+    """Remove the values of an example .env file that are placeholders or local addresses."""
     ports = [str(port) for port in (image.ports or {}).values()]
 
     def is_local(name: str, value: str) -> bool:
         is_other_port = name == "PORT" and ports and value not in ports
-        return bool(is_other_port or re.search(r"localhost|127\.0\.0\.1", value))
+        return bool(is_other_port or re.search(r"(?i)localhost|127\.0\.0\.1|\byour[_-]", value))
 
     return {
         name: value

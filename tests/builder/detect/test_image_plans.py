@@ -238,3 +238,11 @@ def test_a_development_configuration_is_not_deployed() -> None:
     plan = init({"Dockerfile": DOCKERFILE, "compose.yml": compose, "a-dev.cfg": ""})
     assert plan.service.health is None
     assert tomllib.loads(Path("habitat/default.toml").read_text())["env"] == {}
+
+
+def test_plain_http_is_preferred_and_placeholders_are_omitted() -> None:
+    compose = "services: {web: {build: ., ports: [%s], environment: ['A=${A}', 'B=${B}']}}"
+    files = {"compose-ssl.yml": compose % 443, "compose-http.yml": compose % 8080}
+    plan = init({"Dockerfile": DOCKERFILE, ".env.example": "A=your_name\nB=2\n", **files})
+    assert plan.image.ports == {"port": 8080}
+    assert tomllib.loads(Path("habitat/default.toml").read_text())["env"] == {"B": "2"}
