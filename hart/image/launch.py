@@ -51,7 +51,7 @@ class Request(Struct, frozen=True, kw_only=True):
     """What a hook wants to run. `inbound_ports` pairs ports of the host with those of the image."""
 
     argv: list[str]
-    environment: dict[str, str]
+    environment: dict[str, str]  # These override the variables of the image.
     listen_address: str
     inbound_ports: list[tuple[int, int]]
     outbound_ports: list[int]
@@ -101,7 +101,7 @@ def parse_request(data: bytes, image: ImageSettings, initial: Mapping[str, str])
     outbound_ports = set(map(port_number, [*outbound.split(","), *url_ports]))
     return Request(
         argv=argv,
-        environment={**image.environment, **exported},
+        environment=exported,
         listen_address=address.removesuffix(","),
         inbound_ports=[
             pair for pair in zip(host_ports, image.ports.values(), strict=False) if pair[0]

@@ -172,7 +172,8 @@ def test_the_port_is_discovered_and_stays_closed_until_the_image_listens(root, h
 
 
 def test_the_health_check_runs_in_the_instance_and_is_killed_if_it_hangs(root, host) -> None:
-    check = {"Test": ["CMD-SHELL", "[ ! -e /tmp/hang ] || sleep 777"], "Timeout": 3 * 10**9}
+    check = {"Test": ["CMD-SHELL", "[ ! -e ${MARKER?} ] || sleep 777"], "Timeout": 3 * 10**9}
+    host.apply(f"{SHOP}.default", 1, '[env]\nMARKER = "/tmp/hang"')
     host.load(build(root, 1, Healthcheck=check | {"Interval": 10**9, "Retries": 2}))
     run_in(root, "echo >/tmp/hang")
     host.until("it is unhealthy", lambda: host.row(SHOP)["health"] == "unhealthy")

@@ -9,6 +9,7 @@ Neither it nor the container depends on the supervisor or the holder.
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import signal
 import sys
@@ -48,6 +49,7 @@ from steadlib.linux.system_calls import memfd_create
 
 EXIT_FAILED: Final = 125
 PORTS_OPEN: Final = "ports-open"  # A marker in the runtime directory of a layer.
+VARIABLES_FILE: Final = "variables.json"  # It is in the same directory, which only root can reach.
 START_S: Final = 10.0  # The time after which a process without a port counts as started.
 PORT_POLL_MAX_S: Final = 0.5
 STARTUP_HOOKS: Final = ("init", "release")
@@ -91,6 +93,8 @@ def has_terminal() -> bool:
 
 
 def join_instance(launch: Launch, request: Request, layer: Layer) -> int:
+    inherited = json.loads((layer.runtime / VARIABLES_FILE).read_text())
+    request = msgspec.structs.replace(request, environment=inherited | request.environment)
     process = runtime_spec.build_process(launch, request, has_terminal=has_terminal())
     with guard_processes(launch.program_path) as processes:
         forward_signals(os.kill)
@@ -107,6 +111,7 @@ def run_instance(launch: Launch, request: Request, layer: Layer) -> int:
         "/etc/hostname": f"{hostname}\n",
     }
     mounts.mount_root(layer)
+    mounts.mount_tun_device()
     binds = list(mounts.stage_mounts(launch, layer, files))
     process = runtime_spec.build_process(launch, request, has_terminal=has_terminal())
 
@@ -192,7 +197,12 @@ def run_image(launch: Launch, request: Request) -> int:
         inputs=hashlib.sha256(ascii(inputs).encode()).hexdigest(),
     )
     with store.use_layer(record) as layer:
-        return run_instance(launch, request, layer)
+        variables = layer.runtime / VARIABLES_FILE
+        variables.write_text(json.dumps(request.environment))
+        try:
+            return run_instance(launch, request, layer)
+        finally:
+            variables.unlink(missing_ok=True)
 
 
 def read_hook_environment(environ: Mapping[str, str]) -> dict[str, str]:

@@ -23,6 +23,7 @@ from steadlib.linux.enter_view import AT_FDCWD, AT_RECURSIVE, READ, WRITE, call
 
 # runc reads this directory as the image's root user, who cannot enter the image store.
 STAGE: Final = Path("/run/stead-image")
+TUN_DEVICE: Final = "/dev/net/tun"
 ROOT: Final = STAGE / "root"
 # The image sees these directories of its service, read-only and at the same paths as the host.
 VISIBLE_DIRECTORIES: Final = ("config", "files", "aws-role", "data/certificates")
@@ -41,6 +42,14 @@ def enter_stage() -> None:
     # runc then leaves the instance in the holder's cgroup. The call fails if nothing is mounted.
     with suppress(OSError):
         enter_view.make_read_only(AT_FDCWD, "/sys/fs/cgroup", AT_RECURSIVE)
+
+
+def mount_tun_device() -> None:
+    """Let pasta open /dev/net/tun, even if the host reserves its own device file for root."""
+    device = STAGE / "tun"
+    os.mknod(device, stat.S_IFCHR, Path(TUN_DEVICE).stat().st_rdev)
+    device.chmod(0o666)
+    enter_view.apply_steps([(enter_view.BIND, str(device), TUN_DEVICE)])
 
 
 def mount_root(layer: Layer) -> None:

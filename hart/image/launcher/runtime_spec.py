@@ -56,7 +56,7 @@ def build_process(launch: Launch, request: Request, *, has_terminal: bool) -> di
     image = launch.image
     groups = [image.gid, *image.groups, *([0] if launch.needs_service_group else [])]
     held = CAPABILITIES if image.uid == 0 else ()
-    environment = {"HOSTNAME": get_hostname(launch), **request.environment}
+    environment = {"HOSTNAME": get_hostname(launch), **image.environment, **request.environment}
     return {
         "terminal": has_terminal,
         "user": {"uid": image.uid, "gid": image.gid, "additionalGids": groups, "umask": 0o022},

@@ -91,7 +91,7 @@ def test_an_image_reaches_only_its_own_database(ann: Laptop, hosts: Lab) -> None
                 for word in run_as(hosts, host, name, SEARCH)
                 if "secret" in word or "KEY" in word
             }
-            assert secrets <= {f"secret-of-{name}"}
+            assert secrets == {f"secret-of-{name}"}
     write_application(ann.folder / "image.tar", "two")
     ann.commit()
     with hosts.requests(members[0], DOMAIN) as responses:

@@ -63,16 +63,14 @@ def test_a_restored_file_keeps_its_owner_in_the_image() -> None:
 
 
 def test_the_image_gets_the_variables_of_the_hook_but_not_those_of_the_host() -> None:
-    image = ImageSettings(
-        root_digest="a", entrypoint=("/entry",), environment={"PATH": "/app"}, ports={"port": 80}
-    )
+    image = ImageSettings(root_digest="a", entrypoint=("/entry",), ports={"port": 80})
     initial = {"PATH": "/bin", "SSL_CERT_FILE": "/hab/ca.pem", "HOME": "/hab", "LEADER_TERM": "1"}
     exported = {"HOME": "/data", "EMPTY": "", "URL": "postgres://a:b@127.0.0.1:5433/a?b=c"}
     variables = [f"{name}={value}" for name, value in (initial | exported).items()]
     words = [",", "8080,,", "6379,,,", "2", "a b", "", "PWD=/hab", *variables, ""]
     request = parse_request("\0".join(words).encode(), image, initial)
     assert request.argv == ["/entry", "a b", ""]
-    assert request.environment == {"PATH": "/app", "LEADER_TERM": "1", **exported}
+    assert request.environment == {"LEADER_TERM": "1", **exported}
     assert (request.inbound_ports, request.outbound_ports) == ([(8080, 80)], [5433, 6379])
 
 
