@@ -11,7 +11,7 @@ from typing import Final
 
 from builder.detect.application import Application, Finding
 from builder.detect.docker_and_procfile.hints import find_compose_file, read_compose
-from hart.runtime.postgresql_variant import Variant, require_supported
+from hart.runtime.postgresql_variant import OLDEST_VERSION, Variant, require_supported
 from steadlib.errors import FormatError, with_next
 
 IMAGES: Final = (
@@ -33,6 +33,12 @@ VERSION: Final = re.compile(r"(?:.*\bpg)?(9|[1-9][0-9])(?![0-9])")
 
 
 def detect_variant(application: Application) -> Variant:
+    """Return the declared variant, or the oldest supported one if its version is too old."""
+    declared = _read_variant(application)
+    return Variant(declared.version and max(declared.version, OLDEST_VERSION), declared.extensions)
+
+
+def _read_variant(application: Application) -> Variant:
     for service in read_compose(application).services.values():
         if re.fullmatch(IMAGES, service.pulled_name):
             image = service.image.partition("@")[0].rpartition("/")[2]
@@ -46,6 +52,8 @@ def report_variant(application: Application, *, is_bound: bool) -> Iterator[Find
     if (variant := detect_variant(application)) == Variant():
         return
     message = f"uses {variant}"
+    if is_raised := (declared := _read_variant(application)) != variant:
+        message += f", because Stead does not support version {declared.version}"
     if not is_bound:
         message += ": set database, postgresql-version and postgresql-extensions in stead.toml"
     try:
@@ -53,4 +61,4 @@ def report_variant(application: Application, *, is_bound: bool) -> Iterator[Find
     except FormatError as error:
         message = with_next(error)
     key = "default.toml: postgresql" if is_bound else ""
-    yield Finding(what=message, file=find_compose_file(application), key=key)
+    yield Finding(what=message, file=find_compose_file(application), key=key, guessed=is_raised)

@@ -246,3 +246,9 @@ def test_plain_http_is_preferred_and_placeholders_are_omitted() -> None:
     plan = init({"Dockerfile": DOCKERFILE, ".env.example": "A=your_name\nB=2\n", **files})
     assert plan.image.ports == {"port": 8080}
     assert tomllib.loads(Path("habitat/default.toml").read_text())["env"] == {"B": "2"}
+
+
+def test_an_unsupported_postgresql_is_replaced_by_the_oldest_supported_one() -> None:
+    init({"Dockerfile": DOCKERFILE, "compose.yml": COMPOSE.replace("postgres:16", "postgres:13")})
+    defaults = tomllib.loads(Path("habitat/default.toml").read_text())
+    assert defaults["postgresql"]["server_version"] == 14
