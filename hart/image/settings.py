@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from msgspec import Struct
 
-from hart.toml import loads
 from steadlib.errors import FormatError
 
 if TYPE_CHECKING:
@@ -95,6 +94,8 @@ def read_image_settings(metadata: Metadata) -> ImageSettings | None:
 
 @lru_cache(maxsize=64)
 def _parse(service_toml: str, subject: str) -> ImageSettings | None:
+    from hart.toml import loads
+
     table = loads(service_toml, thing=subject).get("image")
     try:
         return None if table is None else msgspec.convert(table, ImageSettings)

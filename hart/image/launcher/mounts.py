@@ -63,7 +63,7 @@ def mount_root(layer: Layer) -> None:
         options = f"lowerdir={os.path.relpath(layer.root, layer.path)},{OVERLAY_OPTIONS}"
         try:
             with chdir(layer.path):
-                call("overlay", "mount", "overlay", str(ROOT), "overlay", 0, options)
+                call(str(layer.files), "mount", "overlay", str(ROOT), "overlay", 0, options)
         except OSError as error:
             if error.errno not in (errno.EINVAL, errno.ENODEV) or any(layer.files.iterdir()):
                 raise

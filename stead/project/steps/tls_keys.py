@@ -84,7 +84,9 @@ def apply_restriction(hosts: Hosts, row: CertificateHosts, stored: StoredSecret 
         return
     if host is None:
         assert stored is not None
-        option = "--all" if desired is None else f"--for {','.join(sorted(desired))}"
+        # The current readers may still be serving the site.
+        sharers = sorted({*(desired or ()), *(readers or ())})
+        option = "--all" if desired is None else f"--for {','.join(sharers)}"
         command = f"sudo stead certificate hosts {PROXY_GROUP} '{row.name}' {option}"
         require_departed_readers(hosts, row.name, stored, command)
         authority.discard_unreadable(hosts, {stored.key: stored}, share_command=command)

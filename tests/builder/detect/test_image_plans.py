@@ -227,7 +227,7 @@ def test_the_manual_supplies_the_volumes_that_no_file_declares() -> None:
     docker run -d \\
       -v /path/to/pages:/pages --volume=/etc/a:/etc/a:ro acme/shop:2
     """
-    plan = init({"Dockerfile": DOCKERFILE + "COPY . /app/\n", "docs/docker.md": manual})
+    plan = init({"Dockerfile": DOCKERFILE + "COPY . /app/\n", "doc/docker.md": manual})
     assert plan.image.volumes == ("/pages",)
 
 
