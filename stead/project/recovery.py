@@ -294,6 +294,8 @@ def run_cutover(
         backing_services.start_backing_services(
             hosts, deployment.release, package, context.used_ports
         )
+        if not operation.from_environment:
+            restore_settings.update_url_copies(hosts, staged_backup, package)
         application.start_restored(hosts, deployment.release, config_changes, binds)
 
     cutover.run(operation, record_changes, staged_backup, package, load_command, start_application)

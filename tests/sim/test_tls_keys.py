@@ -485,3 +485,12 @@ def test_removing_a_host_that_an_operator_added_requires_confirmation(ring):
     ring.expect(SHOP, a, b, c)
     up("shop", [a, b])
     ring.expect(SHOP, a, b)
+
+
+def test_the_advice_to_share_a_key_keeps_the_host_that_serves_it(ring):
+    a, b, _ = ring.fleet.hosts
+    up("shop", [a])
+    ring.expect(SHOP, a)
+    with pytest.raises(ConflictError) as refusal:
+        tls_keys.apply_restrictions(connect("shop", [b]))
+    assert all(host.inside.sys.member_id in refusal.value.next for host in (a, b))

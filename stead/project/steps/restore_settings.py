@@ -14,11 +14,17 @@ from msgspec import UNSET
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project import desired_state
-from stead.project.agent_protocol.operations import ForgetSecrets, ReplaceFiles, StoreSecrets
+from stead.project.agent_protocol.operations import (
+    ForgetSecrets,
+    GetDatabasePassword,
+    ReplaceFiles,
+    StoreSecrets,
+)
 from stead.project.agent_protocol.replies import GroupSettings, Package, StagedBackup
 from stead.project.configuration import variables
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
+from stead.project.steps.backing_services import DATABASE_URL_KEY, format_database_url
 
 
 def list_host_specific_keys(
@@ -92,6 +98,32 @@ def restore_all_groups(
                 kept_keys=() if is_move else host_specific_keys,
                 skipped_keys=host_specific_keys,
             )
+
+
+def update_url_copies(hosts: Hosts, backup_settings: GroupSettings, package: Package) -> None:
+    """Give the current DATABASE_URL to the restored variables that were copies of the old one."""
+    project, host = hosts.project, hosts.data_host
+    old_url = backup_settings.secrets.get(DATABASE_URL_KEY)
+    if not old_url or not desired_state.needs_database_url(project, package):
+        return
+    for key, query in find_url_copies(backup_settings, old_url).items():
+        password = host.call(GetDatabasePassword(project.service))
+        url = format_database_url(password, hosts.project_record.database.partition(" ")[2])
+        if url != old_url:
+            settings.store_secret(hosts, host, project.group, key, url + query)
+            host.say(f"updated {key.removeprefix('env.')}, which is a copy of DATABASE_URL")
+
+
+def find_url_copies(backup_settings: GroupSettings, url: str) -> dict[str, str]:
+    """Map each other key whose value is the URL to the query that follows it, if any."""
+    values = dict(variables.flatten(backup_settings.config))
+    for key, name in variables.map_keys_to_secret_names(backup_settings.config).items():
+        values[key] = backup_settings.secrets.get(name)
+    return {
+        key: value.removeprefix(url)
+        for key, value in values.items()
+        if key != DATABASE_URL_KEY and isinstance(value, str) and value.partition("?")[0] == url
+    }
 
 
 def is_derived_from_domains(key: str, value: object, config: Mapping[str, Any]) -> bool:

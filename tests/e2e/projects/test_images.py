@@ -99,3 +99,18 @@ def test_an_image_reaches_only_its_own_database(ann: Laptop, hosts: Lab) -> None
         ann.stead("rollback")
     assert set(responses) == {"one", "two"}
     assert pages(hosts, members) == {"one"}
+
+
+def test_a_copy_of_the_database_url_follows_a_restore(ann: Laptop, hosts: Lab) -> None:
+    host, new_host = hosts.boot(2, with_disk=True)
+    create_project(ann, DATABASE)
+    ann.stead("up", "--image=image.tar", f"--host={host}")
+    old_url = ann.run("run", "printenv", "DATABASE_URL").stdout.strip()
+    ann.stead("set", "DSN", given=f"{old_url}?sslmode=disable\n")
+    ann.stead("backup", f"--copy-to={ann.home / 'copy'}")
+    hosts.lose(host)
+    ann.stead("restore", f"--host={new_host}", f"--from={ann.home / 'copy'}", "--yes")
+    url, copy = ann.run("run", "printenv", "DATABASE_URL", "DSN").stdout.split()
+    assert url != old_url
+    assert copy == f"{url}?sslmode=disable"
+    assert run_as(hosts, new_host, "greeter", CONNECT, "127.0.0.1:5432") == ["127.0.0.1:5432"]
