@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import os
 import pwd
+import random
 import shutil
 import signal
 import socket
@@ -20,6 +21,7 @@ import pytest
 
 from hart.ident import Ident
 from hart.image.owners import get_range_start
+from hart.image.rules import Volumes
 from hart.image.settings import SIGNAL_MARKER
 from hart.installed.tree import InstalledTree
 from hart.root import Root
@@ -52,6 +54,20 @@ overlap = true
 [image]
 archive = "image.tar"
 """
+COMPOSE = """
+services:
+  web:
+    build: .
+    ports: ["8080:80"]
+    volumes: &volumes ["data:/data"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  migrate: {build: ., volumes: *volumes, command: "sh -c 'echo migrated >>/data/schema'"}
+  worker:
+    build: .
+    volumes: *volumes
+    environment: {QUEUE: mail}
+    command: sh -c 'cat /data/schema >/data/$$QUEUE; exec sleep 600'
+"""
 
 
 def stead(root: Root, *words: str, **options) -> subprocess.CompletedProcess[str]:
@@ -68,12 +84,16 @@ def build(root: Root, version: int, plan: str = "", name: str = SHOP, members=()
     write_application(directory / "image.tar", str(version), *members, **config)
     (directory / "plan.toml").write_text(PLAN.format(name=name, version=version) + plan)
     (directory / "default.toml").write_text(f"port = {PORTS[name]}\n[env]\n")
+    build_and_install(root, directory)
+    return str(InstalledTree(root).get(Ident.parse(f"t/{name}/{version}")).ident)
+
+
+def build_and_install(root: Root, directory: Path) -> None:
     shutil.rmtree(directory / "results", ignore_errors=True)
     result = stead(root, "pkg", "build", cwd=directory)
     assert result.returncode == 0, result.stderr
     result = stead(root, "pkg", "install", *map(str, directory.glob("results/*.hart")))
     assert result.returncode == 0, result.stderr
-    return str(InstalledTree(root).get(Ident.parse(f"t/{name}/{version}")).ident)
 
 
 @pytest.fixture(scope="module")
@@ -299,6 +319,52 @@ def test_a_rollback_keeps_the_data_that_no_plan_names(root, host) -> None:
     run_in(root, "mkdir notes; echo a >notes/a.md")
     update(host, first)
     assert run_in(root, "cat notes/a.md") == "a"
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seed", range(3))
+def test_no_sequence_of_changes_loses_a_write(root, host, seed) -> None:
+    rng, written = random.Random(seed), {}
+    releases = [build(root, 1), build(root, 2, 'volumes = ["/data"]')]
+    host.load(releases[-1])
+    for step in range(3, 11):
+        path = rng.choice(["/app/a.db", "/app/uploads/b", "/data/c", "/srv/notes/d.md"])
+        action = rng.choice(["kill", "configure", "update", "roll back"])
+        script = rng.choice([f"echo {step} >{path}", f"echo {step} >{path}~; mv {path}~ {path}"])
+        print(f"{script}; then {action}")
+        run_in(root, f"mkdir -p {Path(path).parent}; {script}")
+        written[path], row = str(step), host.row(SHOP)
+        if action == "kill":
+            os.kill(row["pid"], signal.SIGKILL)
+            host.until_again(SHOP, row["pid"])
+        elif action == "configure":
+            host.apply(f"{SHOP}.default", step, f'[env]\nGREETING = "{step}"')
+            host.until_again(SHOP, row["pid"])
+        elif action == "roll back" and len(releases) > 1:
+            releases.pop()
+            update(host, releases[-1])
+        else:
+            advice = Volumes(**row.get("unsaved", {}).get("volumes", {})).format_settings()
+            releases.append(build(root, step, advice.replace(" and ", "\n")))
+            update(host, releases[-1])
+        assert run_in(root, f"cat {' '.join(written)}").split() == [*written.values()]
+
+
+def test_the_services_of_a_compose_file_share_their_volume(root, host, tmp_path) -> None:
+    (source := tmp_path / SHOP).mkdir()
+    (source / "Dockerfile").write_text("FROM base\n")
+    (source / "compose.yaml").write_text(COMPOSE)
+    write_application(source / "image.tar", "1")
+    result = stead(root, "plan", "init", "--origin=t", "--image=Dockerfile", cwd=source)
+    assert result.returncode == 0, result.stderr
+    plan = source / "habitat/plan.toml"  # The archive stands in for the builder's output.
+    plan.write_text(plan.read_text().replace('dockerfile = "Dockerfile"', 'archive = "image.tar"'))
+    shutil.copy(root.path.with_name("plan") / "conda.lock", plan.parent)
+    build_and_install(root, source)
+    host.load(f"t/{SHOP}")
+    report = root.service(SHOP) / "data/data/mail"
+    host.until("the worker has run", lambda: report.exists() and report.read_text())
+    assert (get(), run_in(root, "cat /data/mail")) == ("1", "migrated")
 
 
 def test_a_release_hook_and_a_job_use_the_volumes(root, host) -> None:

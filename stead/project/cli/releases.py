@@ -12,9 +12,9 @@ from stead.project.agent_protocol.operations import GetInventory
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option, show_equivalent_command
 from stead.project.configuration import variables
-from stead.project.health.examination import check_database_url
+from stead.project.health.examination import check_database_url, check_site
 from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.steps import application, claims, settings, states
+from stead.project.steps import application, claims, settings, states, web
 from stead.project.steps.rollout_progress import follow_rollout
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows, warn
@@ -29,6 +29,7 @@ from supervisor.model.messages.deploy import (
     StartRollout,
 )
 from supervisor.model.projects.record import Record, State
+from supervisor.model.verdict import Level
 
 
 class ReleaseRow(Struct, kw_only=True):
@@ -246,7 +247,7 @@ def build_return_request(
 def show_rollback_result(
     hosts: Hosts, host: Host, old_config: dict[str, Any], *, as_json: bool
 ) -> None:
-    """Show the release that now runs, and the settings that the rollback has reverted."""
+    """Show the release that now runs, the reverted settings, and what is still broken."""
     host.refresh_services()
     release = host.services[hosts.project.service].release
     deployment = hosts.project_record.find_deployment(release)
@@ -261,5 +262,7 @@ def show_rollback_result(
     if reverted_keys:
         text += f"; reverted: {', '.join(reverted_keys)}"
     show_outcome({"release": release, "changed": reverted_keys}, text, as_json=as_json)
-    for check in check_database_url(hosts, host):
-        warn(check.summary)
+    certificates = web.list_certificates(host) if hosts.project.domains else {}
+    for check in (*check_database_url(hosts, host), *check_site(hosts, certificates)):
+        if check.result is Level.FAILED:
+            warn(check.summary)

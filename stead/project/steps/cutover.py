@@ -152,8 +152,11 @@ class Cutover:
             for row in self._coordinator.send(ListRollouts()).groups
         ):
             if time.monotonic() > deadline:
+                labels = ", ".join(login.label for login in hosts.unreachable)
                 raise ServiceError(
-                    service, "still has a service on a host that is not part of the project"
+                    service,
+                    f"still runs on {labels or 'a host outside the project'}, where this command "
+                    "cannot stop it; shut that host down, or make it reachable over SSH",
                 )
             time.sleep(0.1)
 

@@ -115,6 +115,8 @@ def test_status_names_the_cause_of_an_outage(ann, hosts):
     hosts.run(first, "touch /opt/refuse")
     assert "HTTP 400" in await_first_problem(ann)
     ann.stead("up", code=11)
+    current = ann.json("releases")[0]["number"]
+    assert "HTTP 400" in ann.run("rollback", str(current)).stderr
     hosts.run(first, "rm /opt/refuse")
     ann.stead("status")
 

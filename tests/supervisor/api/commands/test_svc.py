@@ -14,6 +14,9 @@ from typing import Any
 import pytest
 
 from hart.root import Root
+from steadlib.errors import SteadError
+from supervisor.api.commands.svc import SLOW_START_S
+from supervisor.base.control.progress import WarningEvent, get_event
 from tests.supervisor.real_command import STEAD, stead
 from tests.supervisor.real_supervisor import SERVICE_TOML, Supervised, lay_package, supervised
 from tests.supervisor.simulated_supervisor import Simulated, simulated
@@ -395,6 +398,12 @@ def test_a_pipe_gets_a_table_where_a_person_reads_it_and_tabs_in_scripts(real: S
     shown = output_at_a_terminal(real.root, "why crash", typed=True).splitlines()
     assert all(len(line) <= 80 or len(line.split()) == 1 for line in shown)
     assert any(line.startswith("now: ") for line in shown[-3:])
+
+
+def test_a_slow_start_is_reported_while_the_command_waits(host: Simulated) -> None:
+    with pytest.raises(SteadError):
+        host.ask("load", ident="t/hang", options={}, wait_s=2 * SLOW_START_S)
+    assert WarningEvent(is_slow_start=True) in map(get_event, host.said)
 
 
 def test_a_command_that_waits_says_what_the_service_waits_for(host: Simulated) -> None:
