@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import argparse
 import cProfile
+import dataclasses
 import gc
 import io
 import pstats
@@ -23,8 +24,9 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import redirect_stderr
-from dataclasses import replace
 from pathlib import Path
+
+from msgspec.structs import replace
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
@@ -74,7 +76,10 @@ def measure_service_update_ms(host: Simulated, field: str, values: Sequence[obje
     return measure_fact_update_ms(
         host,
         f"{facts.SERVICE_FACT_PREFIX}{GROUP}",
-        [facts.encode_service_fact(replace(member, **{field: value})) for value in values],
+        [
+            facts.encode_service_fact(dataclasses.replace(member, **{field: value}))
+            for value in values
+        ],
     )
 
 
@@ -154,7 +159,9 @@ def measure_proxy_cases(host: Simulated, peer_count: int) -> Iterator[tuple[str,
         host,
         f"{facts.SERVICE_FACT_PREFIX}{GROUP}",
         [
-            facts.encode_service_fact(replace(get_member(host, number), web=SHOP_WEB_SETTINGS))
+            facts.encode_service_fact(
+                dataclasses.replace(get_member(host, number), web=SHOP_WEB_SETTINGS)
+            )
             for number in range(peer_count)
         ],
     )

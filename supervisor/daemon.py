@@ -21,8 +21,10 @@ import secrets
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
+
+from msgspec import Struct
 
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
@@ -226,8 +228,7 @@ def resolve_advertised_address(listen_address: str, host_address: str) -> str:
     return host_address if listen_address in ("0.0.0.0", "::") else listen_address  # noqa: S104
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OfflineContext:
+class OfflineContext(Struct, frozen=True, kw_only=True):
     """The resources needed to validate and load a service without a running supervisor."""
 
     root: Root

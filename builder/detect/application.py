@@ -12,9 +12,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Any
+
+from msgspec import Struct, field
 
 from hart import toml
 from hart.config import json_text
@@ -60,8 +62,7 @@ def detect_language(path: str, text: str) -> str:
     return EXTENSIONS_BY_INTERPRETER[shebang[1]] if shebang else ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Application:
+class Application(Struct, frozen=True, kw_only=True):
     """An in-memory snapshot of an application's source directory.
 
     `name` is the name of the directory, and `files` lists all of its files, shallowest first.
@@ -139,8 +140,7 @@ class Application:
                 yield SourceMatch(path, text.count("\n", 0, match.start()) + 1, match)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Workspace:
+class Workspace(Struct, frozen=True, kw_only=True):
     """An ancestor directory that is required to build the application.
 
     `kind` is the kind of package manager, and `root` is a snapshot of the workspace root.
@@ -159,8 +159,7 @@ class Workspace:
         return "/".join([".."] * len(PurePosixPath(self.member).parts))
 
 
-@dataclass(frozen=True, slots=True)
-class SourceMatch:
+class SourceMatch(Struct, frozen=True):
     """A regular expression match in a source file."""
 
     file: str
@@ -287,8 +286,7 @@ class TrialResult:
     temporary_databases: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StartCommand:
+class StartCommand(Struct, frozen=True, kw_only=True):
     """The shell command that runs the program in the foreground, without a leading `exec`.
 
     {host} and {port} stand for the configured address and port. {name} and {prefix} stand for the
@@ -306,16 +304,14 @@ class StartCommand:
     variables: Mapping[str, str] = field(default_factory=dict)  # These apply only to this command.
 
 
-@dataclass(frozen=True, slots=True)
-class Toolchain:
+class Toolchain(Struct, frozen=True):
     """The `build_deps` of a plan, and the libraries that its compiled code needs in `deps`."""
 
     tools: tuple[str, ...] = ()
     libraries: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Detected:
+class Detected(Struct, frozen=True, kw_only=True):
     """A description of how to build and start an application.
 
     The `build` and `install` steps are lines of shell code. `start` is None if the package has no

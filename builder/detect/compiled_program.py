@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import re
 import shlex
-from dataclasses import replace
 from pathlib import PurePosixPath
+
+from msgspec.structs import replace
 
 from builder.detect.application import Application, Detected, StartCommand
 from builder.detect.docker_and_procfile import declared

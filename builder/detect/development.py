@@ -15,9 +15,11 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from builder.detect.application import Application, StartCommand
 
@@ -43,8 +45,7 @@ ALLEXPORT_COMMANDS: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Wrapper:
+class Wrapper(Struct, frozen=True, kw_only=True):
     """A program that launches the command that follows its options.
 
     `value_options` lists the options that take a value. `interpreter` is the interpreter that the
@@ -56,8 +57,7 @@ class Wrapper:
     loads_env_file: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DevelopmentOptions:
+class DevelopmentOptions(Struct, frozen=True, kw_only=True):
     """The development-only options of a program.
 
     `flags` lists the flags, and `value_options` lists the options that take a value.
@@ -261,8 +261,7 @@ def strip_development_tools(start: StartCommand, application: Application) -> St
     )
 
 
-@dataclass(slots=True)
-class CommandRewriter:
+class CommandRewriter(Struct):
     """A rewriter for the commands in one line of shell code.
 
     Each command is represented as a list of words that retain their quotes.

@@ -9,9 +9,10 @@ import os
 import tempfile
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
+
+from msgspec.structs import replace
 
 from builder.detect.application import Toolchain, TrialResult
 from builder.detect.configuration.other_processes import find_other_processes

@@ -10,10 +10,13 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
 from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from builder.detect import workspace, writes
 from builder.detect.application import (
@@ -92,8 +95,7 @@ class HealthCheck(NamedTuple):
     file: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GeneratedPlan:
+class GeneratedPlan(Struct, frozen=True, kw_only=True):
     """A generated plan: its files, keyed by path, and the findings that explain them.
 
     `lacks_lock_file` is true if the lock file is missing, so that every build needs the network. If
@@ -132,7 +134,9 @@ def render_plan(
         application, detected, start, other_processes, trial, former
     )
     if trial is not None and data_path_entries and trial.beside == "" and not trial.shares:
-        trial = replace(trial, beside=None)  # Two instances with separate data prove nothing.
+        trial = dataclasses.replace(
+            trial, beside=None
+        )  # Two instances with separate data prove nothing.
     linked_paths = choose_linked_paths(detected, data_path_entries)
     requirements: Sequence[ServiceRequirement] = ()
     if start is not None:
@@ -283,7 +287,7 @@ def resolve_start_and_port(
     if port is not None and port.number < 1024 and not port.fixed:
         # Services don't run as root, so they can't bind privileged ports. Port 80 becomes 8080,
         # and `asked` records the original number.
-        port = replace(port, number=port.number + 8000, asked=port.number)
+        port = dataclasses.replace(port, number=port.number + 8000, asked=port.number)
     if (
         start is not None
         and port is not None
@@ -304,7 +308,7 @@ def apply_exposed_port(
     if port is None and not application.search(LISTENING_CODE, *suffixes):
         return None
     port = port or Port(number=number, variable="PORT")
-    return replace(port, number=number, place=hints.find_dockerfile(application))
+    return dataclasses.replace(port, number=number, place=hints.find_dockerfile(application))
 
 
 def build_configuration(

@@ -11,8 +11,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 from builder.detect.application import Application, Finding
 from builder.detect.docker_and_procfile import hints
@@ -42,8 +43,7 @@ JAVA_TARGET_VERSION: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Language:
+class Language(Struct, frozen=True, kw_only=True):
     """The places in which a project can pin the version of a language.
 
     `files` lists the version manager files that contain only a version. `tools` lists the

@@ -13,11 +13,11 @@ import posixpath
 import re
 import shlex
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Any, Final
 
 import yaml
+from msgspec.structs import replace
 
 from builder.detect.application import Application, Detected, Finding, Workspace
 from builder.detect.docker_and_procfile import declared

@@ -16,9 +16,10 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass
 from itertools import takewhile
 from pathlib import PurePosixPath
+
+from msgspec import Struct
 
 from builder.detect.application import TEST_PATH, Application
 from builder.detect.docker_and_procfile import declared, hints
@@ -121,8 +122,7 @@ SETTINGS_DIRS = frozenset(
 JS_ENTRY_POINT = re.compile(r"(?:^|\s)(?:\./)?([\w-][\w./-]*?)(?:\.[cm]?js)?(?=\s|$)")
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class DataPath:
+class DataPath(Struct, frozen=True, order=True):
     """A file or directory that the program writes, relative to the application.
 
     `is_directory` is true for a directory. `has_initial_content` is true if the application ships

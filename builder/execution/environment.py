@@ -17,9 +17,10 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
+
+from msgspec import Struct
 
 from builder.execution.deps import ResolvedDependencies
 from builder.execution.environment_merge import merge_environments
@@ -38,8 +39,7 @@ REPRODUCIBILITY_VARIABLES = {
 HOST_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuildPaths:
+class BuildPaths(Struct, frozen=True, kw_only=True):
     """The absolute paths of one build's directories.
 
     The files under `destdir` + `prefix` become the package.

@@ -11,8 +11,9 @@ import re
 import sys
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from builder.execution.process import TAIL_LINE_LENGTH_MAX, Log
 from builder.plan.private_content import without_credentials
@@ -117,8 +118,7 @@ class Reporter:
         return Tee(log, echo=self.verbose, warning=None if self.verbose else self.warning)
 
 
-@dataclass(frozen=True, slots=True)
-class Tee:
+class Tee(Struct, frozen=True):
     """A writer that sends output to a log and, with -v, also to stderr.
 
     Passwords and tokens in URLs are removed from both. The builder's warnings are always printed.

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.plan.model import Image
 from hart.toml import dumps, loads
@@ -21,8 +22,7 @@ REGISTRIES_VARIABLE: Final = "CONTAINERS_REGISTRIES_CONF"
 SEARCH_KEY: Final = "unqualified-search-registries"
 
 
-@dataclass(frozen=True, slots=True)
-class Engine:
+class Engine(Struct, frozen=True):
     """An installed Docker, Podman or Buildah."""
 
     name: str

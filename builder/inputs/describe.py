@@ -7,9 +7,10 @@ import re
 import shutil
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from builder.execution.deps import ResolvedDependencies
 from builder.execution.environment import HOST_PATH

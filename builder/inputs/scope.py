@@ -10,9 +10,11 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from dataclasses import astuple, dataclass, field
+from dataclasses import astuple
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct, field
 
 from builder.execution.sandbox.host import find_home_dirs, find_project_root
 from builder.execution.sandbox.view import SYSTEM_DIRS, is_under
@@ -43,8 +45,7 @@ SCRIPT_SIZE_MAX: Final = 256 * 1024  # Larger files are generated code or data.
 HOST_DIRS: Final = (*SYSTEM_DIRS, "/dev", "/proc", "/sys")
 
 
-@dataclass(slots=True, kw_only=True)
-class Scope:
+class Scope(Struct, kw_only=True):
     """The paths that a build may read. They need not exist.
 
     - `own` is the plan's directory, and `named` holds the paths that the steps mention. Every file

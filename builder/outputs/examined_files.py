@@ -14,11 +14,12 @@ import ctypes
 import mmap
 import os
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.runtimes.shared_libraries.needed_c_library import read_symbol_versions
 from builder.runtimes.shared_libraries.programs import may_be_elf_file
@@ -39,8 +40,7 @@ _memmem.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p, ctypes.c_
 _memmem.restype = ctypes.c_void_p
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Findings:
+class Findings(Struct, frozen=True, kw_only=True):
     """The results of examining the files of a package.
 
     For each build path, `files_by_build_path` lists the first files and symlinks that contain the

@@ -7,6 +7,7 @@ fails to start is reported as a failed check so that the remaining suites still 
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import re
 import shlex
@@ -14,9 +15,11 @@ import socket
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from builder.build import load
 from builder.detect.monorepo.plan_location import find_plan
@@ -67,8 +70,7 @@ TAIL_LINES: Final = 10  # The number of output lines shown for a failed test pro
 PORT_KEY = re.compile(r"(?:.*[_-])?port", re.IGNORECASE)  # Matches "port" or "http_port".
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PlanTestOptions:
+class PlanTestOptions(Struct, frozen=True, kw_only=True):
     """The options of a test run. `package` is an artifact to test instead of building one."""
 
     suites: tuple[str, ...] = ()
@@ -78,8 +80,7 @@ class PlanTestOptions:
     wait_s: float = 120.0
 
 
-@dataclass(slots=True, kw_only=True)
-class SuiteReport:
+class SuiteReport(Struct, kw_only=True):
     """The results of one suite. `started` is true if the suite had to run the package."""
 
     name: str
@@ -87,8 +88,7 @@ class SuiteReport:
     results: list[CheckResult] = field(default_factory=list)
 
 
-@dataclass(slots=True, kw_only=True)
-class PlanTestReport:
+class PlanTestReport(Struct, kw_only=True):
     """The results of a test run. `kept_root` is the root of the supervisor left running, if any."""
 
     ident: Ident | None = None
@@ -96,8 +96,7 @@ class PlanTestReport:
     kept_root: Path | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceToLoad:
+class ServiceToLoad(Struct, frozen=True):
     """A service to load once the services that it binds to have been loaded."""
 
     package: Ident
@@ -200,7 +199,7 @@ class PlanTest:
         self.test_options = test_options  # The options of `stead plan test`, such as --keep.
         self.reporter = reporter
         self.temporary_root = temporary
-        self.build_options = replace(options, results=temporary.root.path / "results")
+        self.build_options = dataclasses.replace(options, results=temporary.root.path / "results")
         # Installed packages, keyed by plan directory.
         self._packages: dict[Path, InstalledPackage] = {}
 

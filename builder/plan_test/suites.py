@@ -13,9 +13,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from builder.plan.folder import read_text
 from hart.checks.core.check_file import CheckFile, GivenBind, read_checks
@@ -32,8 +34,7 @@ DEFAULT_SUITE: Final = "default"
 RENDERED_PROPERTIES: Final = frozenset({"exists", "content", "json"})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Suite:
+class Suite(Struct, frozen=True, kw_only=True):
     """A test suite.
 
     `files` lists the check files to pass to the supervisor. `needs_service` is true if the service

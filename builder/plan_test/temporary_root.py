@@ -18,9 +18,10 @@ import shutil
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from depot.client.install_hook import run_pending_hooks
 from hart.ident import Ident
@@ -52,8 +53,7 @@ RELAY_RUN: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class TemporaryRoot:
+class TemporaryRoot(Struct, frozen=True):
     """A temporary `root` for tests, together with the user's regular root, `user_root`."""
 
     root: Root

@@ -16,7 +16,6 @@ import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -38,8 +37,7 @@ FAST_STOP_OPTIONS: Final = ("--drain=0", "--shutdown-timeout=2")
 STOP_TIMEOUT_S: Final = 120.0
 
 
-@dataclass(frozen=True, slots=True)
-class CommandResult:
+class CommandResult(Struct, frozen=True):
     """The result of running a `stead` command with `--json`.
 
     `error` is the error message, including the suggested next command.
@@ -64,8 +62,7 @@ class Verification(Struct):
     checks: list[CheckResult]
 
 
-@dataclass(frozen=True, slots=True)
-class TemporarySupervisor:
+class TemporarySupervisor(Struct, frozen=True):
     root: Root
     process: subprocess.Popen[bytes]
     environ: Mapping[str, str]

@@ -9,8 +9,9 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from builder.plan.source import Pin
 from builder.source.file_copy import copy_file
@@ -23,8 +24,7 @@ from steadlib.files import (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class SourceCache:
+class SourceCache(Struct, frozen=True):
     """A directory of downloaded source files, indexed by checksum."""
 
     path: Path

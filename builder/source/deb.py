@@ -17,10 +17,11 @@ import re
 import tarfile
 import tempfile
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote
+
+from msgspec import Struct
 
 from builder.plan.source import Pin
 from builder.source import debian
@@ -56,8 +57,7 @@ FORMER_PATHS: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class BinaryPackage:
+class BinaryPackage(Struct, frozen=True):
     """A binary package in the Debian or Ubuntu archive."""
 
     name: str

@@ -16,9 +16,11 @@ import shlex
 import shutil
 import tempfile
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
+
+from msgspec import Struct
 
 from builder.plan.source import SOURCE_TYPES, Pin, Scheme, Source
 from builder.source.cache import SourceCache
@@ -33,8 +35,7 @@ def load_fetcher(scheme: Scheme) -> Fetcher:
     return fetcher
 
 
-@dataclass(frozen=True, slots=True)
-class CachedSource:
+class CachedSource(Struct, frozen=True):
     """A cached source file, with its file name and the pin that provided it."""
 
     path: Path

@@ -17,10 +17,11 @@ import os
 import shutil
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from hashlib import blake2b, file_digest
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.plan.private_content import SCANNED_SIZE_MAX, SCANNED_SUFFIXES, has_credentials
 from builder.plan.private_names import (
@@ -54,8 +55,7 @@ PRIVATE_REASONS: Final = (ExclusionReason.CREDENTIALS, ExclusionReason.DATABASE)
 LISTED_NAMES_MAX: Final = 12  # The maximum number of names listed in one message.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Selection:
+class Selection(Struct, frozen=True, kw_only=True):
     """The files that were selected for copying from a directory.
 
     `excluded` maps each excluded path to the reason for its exclusion. An entry for a directory

@@ -20,10 +20,11 @@ import ssl
 import string
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, urljoin, urlsplit, urlunsplit
+
+from msgspec import Struct
 
 from builder.plan.source import filename_of
 from builder.source.guard import find_denial_reason
@@ -54,8 +55,7 @@ REDIRECTS = (301, 302, 303, 307, 308)
 sleep: Callable[[float], None] = time.sleep
 
 
-@dataclass(slots=True)
-class PartialDownload:
+class PartialDownload(Struct):
     """A partially downloaded file.
 
     `validator` is the ETag or Last-Modified value that is needed to resume the download. It is

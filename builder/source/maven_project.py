@@ -10,8 +10,9 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 # A function that takes a path and returns the file's text without comments, or an empty string if
 # the file does not exist.
@@ -29,8 +30,7 @@ MODULE: Final = re.compile(r"<module>\s*([^<\s]+)\s*</module>")
 PARENT: Final = re.compile(r"<parent>(.*?)</parent>", re.DOTALL)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Reactor:
+class Reactor(Struct, frozen=True, kw_only=True):
     """The Maven build to which a module belongs.
 
     `file` is the pom.xml that builds the module, which may be the module's own. `root_dir` is the

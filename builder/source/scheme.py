@@ -13,6 +13,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
+from msgspec import Struct
+
 from builder.plan.source import Pin
 from hart.target import Target, host_target
 
@@ -47,8 +49,7 @@ class FetchContext:
         return f"stead plan pin {shlex.quote(str(plan_dir))}"
 
 
-@dataclass(frozen=True, slots=True)
-class FetchedFile:
+class FetchedFile(Struct, frozen=True):
     """A downloaded file. If `path` is None, only the file's checksum is available."""
 
     path: Path | None

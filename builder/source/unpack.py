@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import stat
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path, PurePosixPath
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.archive.entry_reader import read_archive
 from hart.archive.members import MemberKind
@@ -27,8 +29,7 @@ UNPACK_MEMBERS_MAX: Final = 200_000
 UNPACK_MAX: Final = 16 * GIB  # The limit on the unpacked size of one archive.
 
 
-@dataclass(slots=True)
-class Quota:
+class Quota(Struct):
     """The members and bytes that were read from one archive."""
 
     archive_name: str

@@ -21,6 +21,8 @@ from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 
+from msgspec import Struct
+
 from builder.build_state import Session
 from builder.execution.builddir import remove
 from builder.execution.cross_compilation.binaries import describe_foreign_binaries
@@ -103,8 +105,7 @@ class BuiltArtifact:
     extra_artifacts: tuple[ExtraArtifact, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TreeSize:
+class TreeSize(Struct, frozen=True, kw_only=True):
     """The size of a directory tree. `content_bytes` is in bytes and counts hard links once."""
 
     member_count: int

@@ -9,10 +9,11 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path, PurePosixPath
 from typing import Final
+
+from msgspec import Struct
 
 from builder.conda.lock import LOCK_NAME, get_lock_path
 from builder.conda.tools import link_tools
@@ -47,8 +48,7 @@ from steadlib.text import BYTE_ORDER_MARK, normalize_newlines
 C_COMPILERS: Final = frozenset({"gcc", "gxx"})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PinResult:
+class PinResult(Struct, frozen=True, kw_only=True):
     """The checksums and the lock file that pinning added.
 
     `plan` is None if the directory contains an application but no plan.

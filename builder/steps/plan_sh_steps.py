@@ -23,9 +23,11 @@ import shutil
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path, PurePath
 from typing import TypeAlias
+
+from msgspec import Struct
 
 from builder.build_state import Session
 from builder.execution import process
@@ -308,8 +310,7 @@ def build_base_environment(
     }
 
 
-@dataclass(slots=True)
-class ShellBuild:
+class ShellBuild(Struct):
     """The request handler for one bash process.
 
     `session` is replaced whenever the plan's variables change.

@@ -16,11 +16,11 @@ import os
 import tomllib
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec import Struct
 
 from builder.execution.builddir import remove
 from builder.execution.environment import release_to_epoch
@@ -48,8 +48,7 @@ class CacheState(msgspec.Struct, frozen=True):
     cargo_lock: str = ""  # The hash of the lock files that listed those crates.
 
 
-@dataclass(frozen=True, slots=True)
-class StepCache:
+class StepCache(Struct, frozen=True):
     """A plan's locked cache directory. `names` is the plan's `cache` setting."""
 
     path: Path

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import os
 import time
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
+
+from msgspec import Struct, field
 
 from builder.execution.options import Options
 from builder.execution.process import interruptible
@@ -46,8 +48,7 @@ class Workers(Protocol):
     def close(self) -> None: ...
 
 
-@dataclass(slots=True)
-class WorkspaceBuild:
+class WorkspaceBuild(Struct):
     """A single workspace build. `results` holds the outcomes of the completed plans."""
 
     plans: dict[Ident, WorkspacePlan]

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from depot import routes
 from depot.cli.local_depot import data_option, locate_storage, require_depot, resolve_data_directory
@@ -223,8 +223,7 @@ def restore(
     copied.show(as_json=as_json, **details)
 
 
-@dataclass(frozen=True, slots=True)
-class CopyResult:
+class CopyResult(Struct, frozen=True):
     """The result of copying a depot.
 
     `target_locations` holds the storage locations of the destination. `problems` describes what is

@@ -22,6 +22,8 @@ from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeAlias
 
+from msgspec import Struct
+
 from depot.channels import UNSTABLE
 from depot.client.api import Depot
 from depot.client.local_install import (
@@ -56,8 +58,7 @@ KEY_PRECHECK_MIN_SIZE: Final = 1 * MIB
 CLOSURE_MAX: Final = 2000
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Downloading:
+class Downloading(Struct, frozen=True, kw_only=True):
     """An event that reports download progress in bytes. `total` is None if unknown."""
 
     ident: Ident
@@ -65,8 +66,7 @@ class Downloading:
     total: int | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Downloaded:
+class Downloaded(Struct, frozen=True, kw_only=True):
     ident: Ident
     path: Path
 
@@ -80,16 +80,14 @@ class DeltaDownloaded:
     size: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CacheDropped:
+class CacheDropped(Struct, frozen=True, kw_only=True):
     """An event for a corrupt or mismatched file that was deleted from the artifact cache."""
 
     path: Path
     because: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyTrusted:
+class KeyTrusted(Struct, frozen=True, kw_only=True):
     """An event for a missing key that was downloaded from the depot.
 
     This host now trusts the key, unless `saved_in` is set. In that case, the key was only saved in

@@ -10,10 +10,11 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from hart.installed.tree import InstalledPackage
 from steadlib.errors import NotFoundError
@@ -31,8 +32,7 @@ class LinkState(StrEnum):
     FILE_EXISTS = "skipped: a file exists"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Link:
+class Link(Struct, frozen=True, kw_only=True):
     path: Path
     target: Path
     state: LinkState

@@ -16,9 +16,10 @@ cache lacks it. A key in DIR is not trusted until it is imported.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+from msgspec import Struct
 
 from depot.client.api import Depot
 from depot.client.artifacts import Artifacts, Noticed, build_not_in_channel_error
@@ -36,8 +37,7 @@ from steadlib.errors import FormatError, NotFoundError, TrustError
 from steadlib.text import decode_text
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PackageSelection:
+class PackageSelection(Struct, frozen=True, kw_only=True):
     """A set of packages to download from one channel for one target."""
 
     idents: tuple[Ident, ...]

@@ -24,9 +24,10 @@ import signal
 import subprocess
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
+
+from msgspec import Struct
 
 from hart.config.layers import host_layers, layered
 from hart.ident import Ident
@@ -54,8 +55,7 @@ INSTALL_HOOK_OUTPUT_MAX: Final = 1 * MIB
 PROXY_VARIABLES = frozenset({"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HookRun:
+class HookRun(Struct, frozen=True, kw_only=True):
     """The result of running a hook.
 
     `code` is the exit code, the negated number of the signal that killed the hook, or None if the

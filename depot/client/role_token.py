@@ -15,8 +15,9 @@ import json
 import os
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from depot import role_proof, routes
 from depot.client import responses
@@ -30,8 +31,7 @@ SendRequest = Callable[[DepotRequest], Awaitable[DepotResponse]]
 SIGN_IN_DESCRIPTION = f"sign-in with {role_proof.AWS_STS}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CachedToken:
+class CachedToken(Struct, frozen=True, kw_only=True):
     """A cached token with its expiry time (`expires_at_s`) and renewal time (`renew_at_s`).
 
     Both times are in seconds since the host booted.

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from msgspec import Struct, field
@@ -235,8 +234,7 @@ async def delete_origin(depot: Depot, origin: str) -> None:
 # --- signing in
 
 
-@dataclass(frozen=True, slots=True)
-class PendingLogin:
+class PendingLogin(Struct, frozen=True):
     """A login that completes when the user confirms `code` at `confirmation_url`.
 
     The client presents `secret` to collect the token, and polls every `poll_interval_s` seconds.

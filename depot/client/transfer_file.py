@@ -13,9 +13,10 @@ import hashlib
 import json
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
+
+from msgspec import Struct
 
 from depot.client.responses import Notice
 from depot.client.responses import notice as parse_notice
@@ -35,8 +36,7 @@ ALLOWED_NAME: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Transfer:
+class Transfer(Struct, frozen=True, kw_only=True):
     """A set of releases for one target that are to be copied into a channel.
 
     `signer` is None until the transfer has been signed. `private` lists the packages that are not

@@ -26,9 +26,10 @@ from __future__ import annotations
 import hmac
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 from depot import channels
 from depot.routes import ACCOUNT, needed_token
@@ -101,8 +102,7 @@ def get_inviter_role(role: Role) -> Role:
     return Role.MAINTAINER if role is Role.READONLY_MEMBER else Role.ADMINISTRATOR
 
 
-@dataclass(frozen=True, slots=True)
-class Scope:
+class Scope(Struct, frozen=True):
     """A permission that a token holds or that a request requires.
 
     In a token's scope, `origin` is a name or `*`, and a `channel` of None means all channels. In a
@@ -157,8 +157,7 @@ class Scope:
 DEFAULT_SCOPES: Final = (Scope(Verb.ADMIN),)
 
 
-@dataclass(frozen=True, slots=True)
-class Grant:
+class Grant(Struct, frozen=True):
     """A permission granted to a request, recorded so that it can be checked again later.
 
     `deny_with_401` and `minimum_role` are passed to `check_permission`, the latter as `at_least`.
@@ -169,8 +168,7 @@ class Grant:
     minimum_role: Role | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredToken:
+class StoredToken(Struct, frozen=True, kw_only=True):
     """A token as stored in the catalog, without its secret.
 
     Times are in microseconds since the Unix epoch. `granted` lists the permissions granted during

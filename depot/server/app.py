@@ -15,12 +15,12 @@ import logging
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 from aiohttp import http_parser, web
+from msgspec.structs import replace
 
 from depot import openapi, routes
 from depot.address import format_peer_address

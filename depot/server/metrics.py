@@ -15,10 +15,10 @@ import os
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from depot.server.connections.refused_connections import RefusedConnections
 from depot.server.request import RequestContext
@@ -64,8 +64,7 @@ class RequestCounts:
 REQUEST_COUNTS: Final = web.AppKey("counts", RequestCounts)
 
 
-@dataclass(frozen=True, slots=True)
-class Availability:
+class Availability(Struct, frozen=True):
     """The errors that currently prevent reading and publishing, or None where there is none."""
 
     read_error: SteadError | None

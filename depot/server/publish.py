@@ -33,10 +33,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import BinaryIO, Final, TypeVar
 from weakref import WeakValueDictionary
+
+from msgspec import Struct
 
 from depot.server.access import StoredToken
 from depot.server.database import permissions
@@ -72,8 +73,7 @@ T = TypeVar("T")
 UPLOAD_RETRY_AFTER_S: Final = 10
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UploadParameters:
+class UploadParameters(Struct, frozen=True, kw_only=True):
     """The parameters in an upload's URL.
 
     `checksum` is the lowercase hex BLAKE2b-256 of the body. If `target` is None, the artifact's own

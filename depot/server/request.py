@@ -11,16 +11,18 @@ client and older Stead clients get Habitat's format.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import json
 import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext
-from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
 from urllib.parse import parse_qsl
 
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
+from msgspec import Struct
+from msgspec.structs import replace
 
 from depot import routes
 from depot.server import access
@@ -50,8 +52,7 @@ UNSUPPORTED_FORMAT_ADVICE: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Cacheable:
+class Cacheable(Struct, frozen=True):
     """A marker for a response that may be cached until the catalog changes.
 
     `catalog_version` is the catalog's change count from before the response's data was read. If
@@ -70,8 +71,7 @@ _LOCAL_PATH: Final = re.compile(r"/(?![/\\])[\x21-\x5b\x5d-\x7e]*")
 CACHEABLE: Final = web.ResponseKey("storable", Cacheable)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UpstreamQuery:
+class UpstreamQuery(Struct, frozen=True, kw_only=True):
     """The origin or package that a client requested, to be looked up upstream.
 
     `ident` is None if the request concerns only the origin. The client will wait up to `wait_s`
@@ -95,8 +95,7 @@ class Mirror(Protocol):
     async def has_origin(self, origin: str) -> bool: ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DepotServer:
+class DepotServer(Struct, frozen=True, kw_only=True):
     """The state shared by all requests. The URL `prefix` begins with a slash."""
 
     store: Store
@@ -108,8 +107,7 @@ class DepotServer:
     direct_downloads: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class RequestContext:
+class RequestContext(Struct, frozen=True):
     """An HTTP request together with its depot and its validated token.
 
     `token` is None for anonymous requests. Requests with an invalid token are rejected earlier.
@@ -249,7 +247,7 @@ class RequestContext:
             return package
         return replace(
             package,
-            artifact=replace(
+            artifact=dataclasses.replace(
                 package.artifact, checksum=file.checksum, size=file.size, key_name=file.key_name
             ),
         )

@@ -14,10 +14,11 @@ packages.py and downloads.py decide which responses are cacheable, and connectio
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from email.utils import formatdate
 from functools import lru_cache
 from typing import BinaryIO, Final, TypeAlias
+
+from msgspec import Struct
 
 from steadlib import limits
 
@@ -29,8 +30,7 @@ ReadBody: TypeAlias = Callable[[], bytes | BinaryIO | None]
 ENTRY_OVERHEAD_BYTES: Final = 300
 
 
-@dataclass(frozen=True, slots=True)
-class CachedResponse:
+class CachedResponse(Struct, frozen=True):
     """A cached response, split around the value of its Date header.
 
     A download's body is not cached. Instead, `read_body` reads the file for each request.

@@ -16,10 +16,10 @@ from __future__ import annotations
 import re
 import types
 from collections.abc import Callable, Coroutine, Generator, Mapping
-from dataclasses import dataclass
 from typing import Any, BinaryIO, Final, TypeAlias, cast
 
 from aiohttp import web
+from msgspec import Struct
 from multidict import MultiDict, MultiDictProxy
 
 from depot import routes
@@ -45,8 +45,7 @@ ALLOWED_HEADERS: Final = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class SimpleRequest:
+class SimpleRequest(Struct, frozen=True):
     """A lightweight stand-in for aiohttp's request, with the attributes that handlers use."""
 
     app: web.Application

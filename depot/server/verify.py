@@ -10,9 +10,10 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Callable, Iterator
-from dataclasses import dataclass
 from functools import partial
 from typing import BinaryIO, Final
+
+from msgspec import Struct
 
 from depot.server import evidence
 from depot.server.database import audit
@@ -36,8 +37,7 @@ OMITTED_KEY_ADVICE: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class DepotFinding:
+class DepotFinding(Struct, frozen=True):
     """A problem found during verification.
 
     `left_out` is true if the item is missing because an older Stead release did not back it up.
@@ -48,8 +48,7 @@ class DepotFinding:
     left_out: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class VerifyReport:
+class VerifyReport(Struct, frozen=True):
     """The result of verifying a depot.
 
     `head` is the hash of the newest audit entry. A copy of it kept outside the depot can later
@@ -205,8 +204,7 @@ def _check_audit(reader: SqliteReader) -> tuple[str | None, tuple[int, bytes]]:
     return audit.find_first_break(iter_entries(), head), head
 
 
-@dataclass(frozen=True, slots=True)
-class Digests:
+class Digests(Struct, frozen=True):
     """The size of copied data, and its checksums as lowercase hex."""
 
     size: int

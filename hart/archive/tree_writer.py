@@ -14,8 +14,9 @@ import stat
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from hart.archive.directories import NO_DIRECTORY_ERRNOS, Directories, write_all
 from hart.archive.members import MemberKind, Parts
@@ -24,8 +25,7 @@ from steadlib.files import translate_os_errors
 from steadlib.limits import ARCHIVE_COMPONENT_MAX, ARCHIVE_PATH_MAX
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Entry:
+class Entry(Struct, frozen=True, kw_only=True):
     """A file, directory or link to write. Its name and link target are not yet validated."""
 
     name: str

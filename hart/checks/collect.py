@@ -24,9 +24,10 @@ import time
 import urllib.parse
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from hart.checks.core.compare import ERROR, HINT, CheckOutcome, CheckResult, evaluate_check
 from hart.checks.core.kinds import Check
@@ -48,8 +49,7 @@ LOOPBACK: Final = "127.0.0.1"
 KILL_TIMEOUT_S: Final = 1.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CheckEnvironment:
+class CheckEnvironment(Struct, frozen=True, kw_only=True):
     """The environment in which checks run.
 
     `base_url` is the service's URL for HTTP checks that give only a path, and is empty if the

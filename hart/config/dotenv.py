@@ -16,9 +16,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.limits import MIB
 from steadlib.text import BYTE_ORDER_MARK, normalize_newlines
@@ -77,8 +78,7 @@ class Problem(Enum):
     TOO_LARGE = "has variable references whose expansion exceeds the size limit"
 
 
-@dataclass(frozen=True, slots=True)
-class EnvFile:
+class EnvFile(Struct, frozen=True):
     """The parsed variables of a `.env` file.
 
     `source_text` maps each variable to its source text. `problems` maps line numbers to the first

@@ -10,8 +10,9 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from hart.config.toml_lines import find_statement_end, parse_dotted_key
 from hart.toml import loads
@@ -20,8 +21,7 @@ from steadlib.errors import FormatError
 Keys = tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Statement:
+class Statement(Struct, frozen=True):
     """A table header or an assignment, with its position. `keys` is empty for a header."""
 
     table: Keys

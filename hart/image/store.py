@@ -16,7 +16,6 @@ import stat
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -53,8 +52,7 @@ class LayerRecord(Struct, frozen=True, kw_only=True):
     known_data: tuple[bytes, ...] = ()  # The paths that earlier instances wrote after their start.
 
 
-@dataclass(frozen=True, slots=True)
-class Layer:
+class Layer(Struct, frozen=True):
     path: Path
     root: Path
     record: LayerRecord

@@ -10,12 +10,12 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackingService:
+
+class BackingService(Struct, frozen=True, kw_only=True):
     """The information needed to configure a backing service and bind to it.
 
     `password_key` is the dotted key of the password in the service's configuration. `account` is

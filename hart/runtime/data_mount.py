@@ -8,9 +8,10 @@ own data directory is mounted on the links' target.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from hart.runtime.view import try_steps
 from steadlib.linux.enter_view import BIND, Step
@@ -18,8 +19,7 @@ from steadlib.linux.enter_view import BIND, Step
 MOUNTABLE_DIRECTORIES: Final = set[Path]()  # Directories for which a test mount has succeeded.
 
 
-@dataclass(frozen=True, slots=True)
-class DataMount:
+class DataMount(Struct, frozen=True):
     """A bind mount of a service's data directory, `source`, on the path `mount_point`."""
 
     source: Path

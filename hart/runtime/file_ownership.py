@@ -16,9 +16,10 @@ import pwd
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct, field
 
 from hart.image.owners import is_image_id, transfer_owner
 from hart.metafiles import read_bounded
@@ -134,8 +135,7 @@ def _write_owners(service_dir: Path, owners: list[Owner]) -> None:
     )
 
 
-@dataclass(slots=True)
-class OwnerChange:
+class OwnerChange(Struct):
     """A recursive ownership change, with counts of the changed and the skipped files."""
 
     previous_gids_by_uid: dict[int, int]  # Maps the UID of each previous user to its GID.

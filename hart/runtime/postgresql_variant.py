@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
@@ -21,8 +22,7 @@ EXTENSION_PACKAGES: Final = {"postgis": "postgis", "vector": "pgvector"}
 PLAN_NAME: Final = re.compile(r"postgresql(?:@(?P<version>[0-9]{1,3}))?(?P<extensions>(?:\+\w+)*)")
 
 
-@dataclass(frozen=True, slots=True)
-class Variant:
+class Variant(Struct, frozen=True):
     """A major version, which is 0 if any will do, and the extensions beyond PostgreSQL's own."""
 
     version: int = 0

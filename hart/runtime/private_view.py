@@ -15,9 +15,10 @@ import shutil
 import stat
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from hart.runtime.data_mount import DataMount
 from hart.runtime.host_paths import HostPaths
@@ -35,8 +36,7 @@ SHARED_MEMORY_DIRECTORY: Final = "/dev/shm"  # noqa: S108  This is a mount point
 _probe_results: Final[list[str]] = []  # The result of `find_view_obstacle`, once it is certain.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PrivateView:
+class PrivateView(Struct, frozen=True, kw_only=True):
     """The view of an isolated service. `packages` lists the visible package directories."""
 
     root: Path

@@ -16,8 +16,9 @@ import shutil
 import stat
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from steadlib.errors import StorageError
 from steadlib.files import make_dirs, make_world_readable, translate_os_errors
@@ -98,8 +99,7 @@ def find_missing_directories(service_dir: Path) -> list[str]:
         ]
 
 
-@dataclass(frozen=True, slots=True)
-class FilePermissions:
+class FilePermissions(Struct, frozen=True):
     """The owner, group and mode of a rendered file.
 
     If `uid` or `gid` is None, the ID of the current process applies.

@@ -15,9 +15,10 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.execution.builddir import remove
 from builder.outputs.export.entries import Entry, normalize_entries, write_tar
@@ -63,8 +64,7 @@ IGNORED_VARIABLES: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BundleRequest:
+class BundleRequest(Struct, frozen=True, kw_only=True):
     """The description of a bundle to build.
 
     If `keys` is None, a new key signs the packages and its secret half is then deleted. Hosts get

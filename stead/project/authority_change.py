@@ -10,9 +10,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
+
+from msgspec import Struct
 
 from supervisor.cluster.certificates.core.documents import DOMAIN_PATTERN
 from supervisor.model.messages.certificate import CertificateRow
@@ -29,8 +30,7 @@ class AuthorityAction(Enum):
     RENEW = auto()  # The hosts already use the new CA, but may still serve older certificates.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AffectedNames:
+class AffectedNames(Struct, frozen=True, kw_only=True):
     """The domain names that need a certificate from a new CA.
 
     `new` holds the project's names that have no certificate yet, and `existing` those that have

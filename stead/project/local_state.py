@@ -5,8 +5,9 @@ from __future__ import annotations
 import hashlib
 import os
 import sys
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from hart.keys.format import revision_at
 from stead.bundle.release_number import SOURCE_DIR, find_own_release
@@ -69,8 +70,7 @@ def get_backup_keys_path(service: str) -> Path:
     return get_state_dir() / "backup-keys" / service
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Archive:
+class Archive(Struct, frozen=True, kw_only=True):
     """A host bundle for one architecture, from a release or from the cache."""
 
     path: Path

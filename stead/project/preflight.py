@@ -6,8 +6,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from hart.installed.c_library import OLDEST_GLIBC, is_older, parse_version
 from stead.project.agent_protocol.replies import Artifact
@@ -41,8 +42,7 @@ PROGRAM: Final = "/hab/bin/stead"
 REQUIRED_FREE_BYTES: Final = GIB
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Survey:
+class Survey(Struct, frozen=True, kw_only=True):
     """The facts that `SURVEY_SCRIPT` collects about a host.
 
     `stead_release` is the Stead release that a project command last installed. `program` and `root`

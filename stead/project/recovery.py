@@ -74,7 +74,7 @@ def restore_project(
         require_own_settings(hosts)
     if options.before_release:
         options = plan.resolve_release(hosts, options, deployment, force=context.request.force)
-        context = dataclasses.replace(
+        context = replace(
             context, request=dataclasses.replace(context.request, restore_options=options)
         )
     restored: dict[str, float] = {}
@@ -87,7 +87,7 @@ def restore_project(
         )
         context.checkout.save()
         request = dataclasses.replace(context.request, checks_protection=False)
-        deployment = resume(dataclasses.replace(context, request=request), deployment)
+        deployment = resume(replace(context, request=request), deployment)
     else:
         deployment, restored = run_restore(context, deployment, options)
         removal.mark_lost_hosts_departed(hosts)
@@ -125,7 +125,7 @@ def resume(context: RunContext, checkout: Deployment) -> Deployment:
     source = releases.describe_code(hosts, checkout)
     if releases.has_same_code(hosts.project_dir, deployed, source):
         return run_deployment(
-            dataclasses.replace(context, builder=None), replace(source, release=deployed.release)
+            replace(context, builder=None), replace(source, release=deployed.release)
         )
     assert context.builder is not None
     return run_deployment(

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from hart.ident import Ident
@@ -88,8 +88,7 @@ class Request:
     checks_protection: bool = True  # Removing a host exposes nothing, and may be urgent.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunContext:
+class RunContext(Struct, frozen=True, kw_only=True):
     """The context of a command that holds the locks on all hosts.
 
     `used_ports` is the set of ports that were in use when the command started, or that belong to

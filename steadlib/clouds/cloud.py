@@ -9,14 +9,14 @@ Each provider's subpackage has a `cloud.py` whose `open_cloud(environ, signs=…
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Protocol
+
+from msgspec import Struct
 
 from steadlib.clouds.registry import Feature, find_cloud, load_cloud
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Caller:
+class Caller(Struct, frozen=True, kw_only=True):
     """The identity that signed a proof. `role` and `session` are empty for an IAM user."""
 
     account: str

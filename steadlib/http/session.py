@@ -18,11 +18,11 @@ import os
 import socket
 import ssl
 from collections.abc import Mapping, MutableSet
-from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Final, Self
 
 import aiohttp
+from msgspec import Struct
 
 from steadlib.http.network_error import build_proxy_refused_error, build_proxy_unreachable_error
 from steadlib.http.proxy import Proxy, choose_proxy
@@ -36,8 +36,7 @@ KEEPALIVE_OPTIONS: Final[Mapping[int, int]] = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HttpResponse:
+class HttpResponse(Struct, frozen=True, kw_only=True):
     """A complete HTTP response."""
 
     status: int

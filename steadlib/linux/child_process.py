@@ -14,8 +14,9 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import IO, Protocol
+
+from msgspec import Struct
 
 from steadlib.limits import COPY_CHUNK_SIZE, STEP_DEADLINE_S
 from steadlib.linux.leftover_processes import Program, may_keep_running
@@ -25,8 +26,7 @@ from steadlib.linux.system_calls import pidfd_open
 TICK_S = 0.5
 
 
-@dataclass(frozen=True, slots=True)
-class ExitStatus:
+class ExitStatus(Struct, frozen=True):
     """The outcome of a command. `code` is its exit code, or the negated signal number."""
 
     code: int

@@ -3,15 +3,15 @@
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final
+
+from msgspec import Struct
 
 TCP_LISTEN: Final = "0A"  # The value of the state column for a listening socket.
 
 
-@dataclass(frozen=True, slots=True)
-class Listener:
+class Listener(Struct, frozen=True):
     """A listening TCP socket or a bound UDP socket. `host` is an IP address."""
 
     host: str

@@ -14,12 +14,12 @@ import os
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
+from msgspec import Struct
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProgramResult:
+
+class ProgramResult(Struct, frozen=True, kw_only=True):
     """The exit code and output of a program.
 
     `code` is None if the program failed to start or timed out, and `failure_reason` then gives the

@@ -15,10 +15,11 @@ import shlex
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import FormatError, NotFoundError, SteadError, StorageError
 from steadlib.limits import MIB
@@ -36,8 +37,7 @@ UTC_TIME_TAG = 0x17  # The DER tag of a time with a two-digit year, used until 2
 PEM_DELIMITER = "-----"  # The delimiter around the BEGIN and END lines of a PEM block.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TlsFiles:
+class TlsFiles(Struct, frozen=True, kw_only=True):
     """A server's TLS files. Clients need a certificate if `client_authorities` is set."""
 
     certificate: Path

@@ -3,15 +3,15 @@
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from steadlib.errors import NotFoundError
 from steadlib.files import open_regular
 
 
-@dataclass(frozen=True, slots=True)
-class RotatingFile:
+class RotatingFile(Struct, frozen=True):
     """A file of lines with mode 0600, which is renamed to `NAME.1` once it has `max_size` bytes."""
 
     path: Path

@@ -18,10 +18,13 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from hart.config.layers import dotted, key_path, merge
 from hart.config.redacted import REDACTED
@@ -65,8 +68,7 @@ class HostAction(StrEnum):
     UNLOAD = "unload"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DesiredHost:
+class DesiredHost(Struct, frozen=True, kw_only=True):
     """The desired state of a host, as described by a host file."""
 
     services: Mapping[str, ServiceSpec] = field(default_factory=dict)
@@ -76,8 +78,7 @@ class DesiredHost:
     entries: Mapping[EntryId, Value] = field(default_factory=dict)  # The backup entries.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AppliedConfig:
+class AppliedConfig(Struct, frozen=True, kw_only=True):
     """The configuration that is currently applied to a group.
 
     `table` is None if the configuration cannot be read. `has_local_service` is true if a service of
@@ -94,8 +95,7 @@ class AppliedConfig:
     has_schema: bool = True
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CurrentHost:
+class CurrentHost(Struct, frozen=True, kw_only=True):
     """The current state of a host.
 
     `groups_to_back_up` contains the groups whose configuration, files and secrets would be lost if
@@ -108,8 +108,7 @@ class CurrentHost:
     groups_to_back_up: frozenset[ServiceGroup] = frozenset()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostStep:
+class HostStep(Struct, frozen=True, kw_only=True):
     """A single step of a plan. Which optional fields are set depends on the action.
 
     - RESTORE sets `restoration`.
@@ -140,8 +139,7 @@ class HostStep:
         }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostPlan:
+class HostPlan(Struct, frozen=True, kw_only=True):
     """The steps that bring a host to its desired state.
 
     `unlisted_services` lists the services that stay loaded although they are not in the file.
@@ -311,7 +309,7 @@ def render_host_file(host_state: CurrentHost, *, secrets: bool) -> tuple[str, li
 
 def get_non_default_fields(spec: ServiceSpec) -> dict[str, object]:
     """Return a spec's non-default fields, excluding fields added by other programs."""
-    table = loads(replace(spec, other={}).render(), thing="spec")
+    table = loads(dataclasses.replace(spec, other={}).render(), thing="spec")
     defaults = loads(ServiceSpec(ident=spec.ident).render(), thing="spec")
     return {
         key: value
@@ -497,7 +495,7 @@ def plan_service_steps(
         )
         return
     # A host file never removes the fields that other programs added, or turns off `share_data`.
-    desired_spec = replace(
+    desired_spec = dataclasses.replace(
         desired_spec,
         other=current_spec.other,
         share_data=desired_spec.share_data or current_spec.share_data,
@@ -506,7 +504,9 @@ def plan_service_steps(
         return
     reconciliation = reconcile(current_spec, desired_spec)
     # A spec's desired state says whether the service should be up or down.
-    only_desired_state_differs = replace(current_spec, desired=desired_spec.desired) == desired_spec
+    only_desired_state_differs = (
+        dataclasses.replace(current_spec, desired=desired_spec.desired) == desired_spec
+    )
     if only_desired_state_differs:
         yield HostStep(
             action=HostAction.START if desired_spec.should_run else HostAction.STOP,

@@ -14,10 +14,10 @@ import asyncio
 import os
 import sys
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 import click
+from msgspec import Struct
 
 from hart.root import DEFAULT_ROOT, Root
 from steadlib.cli import declare
@@ -40,8 +40,7 @@ from supervisor.model.settings import Settings
 POLL_S = 0.05
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class VersionChange:
+class VersionChange(Struct, frozen=True, kw_only=True):
     """The versions and processes before and after an upgrade."""
 
     old_version: str

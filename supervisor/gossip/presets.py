@@ -7,16 +7,17 @@ derives further values from them.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.limits import LEASE_S, UPDATE_PERIOD_S
 
 HOUR_S: Final = 3600.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Preset:
+class Preset(Struct, frozen=True, kw_only=True):
     """The parameters for one kind of network."""
 
     name: str

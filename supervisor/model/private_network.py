@@ -12,12 +12,11 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 
 NETWORK_SERVICE: Final = "private-network"
 NETWORK_GROUP: Final = f"{NETWORK_SERVICE}.default"
@@ -90,8 +89,7 @@ class TunnelStatus(Struct, frozen=True):
     links: dict[str, Link] = {}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PrivateNetwork:
+class PrivateNetwork(Struct, frozen=True, kw_only=True):
     """The private network as one host sees it. `range` is None if that host has no tunnel.
 
     `addresses` holds the tunnel addresses of the host and its peers by member ID, and `users` the

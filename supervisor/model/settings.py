@@ -14,12 +14,13 @@ import argparse
 import re
 import socket
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import ip_address
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from hart.root import Root
 from steadlib.clouds.registry import Feature, find_cloud
@@ -122,8 +123,7 @@ def format_listen_address(address: Address) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RingSettings:
+class RingSettings(Struct, frozen=True, kw_only=True):
     """The settings for this host's membership in a ring.
 
     If `name` is empty, the ring has no key and is reachable only over loopback.
@@ -163,8 +163,7 @@ class RingSettings:
             )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HttpSettings:
+class HttpSettings(Struct, frozen=True, kw_only=True):
     """The settings of the HTTP gateway, which is disabled if `listen` is None."""
 
     listen: Address | None = (LOOPBACK, HTTP_PORT)
@@ -176,8 +175,7 @@ class HttpSettings:
     ca_certs: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
+class Settings(Struct, frozen=True, kw_only=True):
     """The supervisor's settings. Durations are in seconds.
 
     `ip` is advertised to other members and appears in templates as `sys.ip`. If it is empty, it is

@@ -8,8 +8,9 @@ sender (`SenderReport`) to the ring. That state is not part of the report to the
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from steadlib.errors import SteadError, with_next
 from supervisor.base import clock

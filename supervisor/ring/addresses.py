@@ -19,9 +19,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.backoff import compute_backoff_s
 
@@ -37,8 +38,7 @@ CHANGE_WINDOW_S: Final = 86_400.0
 TRANSLATOR_NETWORK: Final = ip_network("192.0.0.0/24")
 
 
-@dataclass(frozen=True, slots=True)
-class InterfaceAddress:
+class InterfaceAddress(Struct, frozen=True):
     """An address assigned to an interface.
 
     `is_stable` is False for a temporary address that the kernel replaces automatically.
@@ -53,8 +53,7 @@ class InterfaceAddress:
         return 6 if ":" in self.host else 4
 
 
-@dataclass(frozen=True, slots=True)
-class Network:
+class Network(Struct, frozen=True):
     """The addresses of this host.
 
     `sources` holds the source addresses of the default routes, at most one each for IPv4 and IPv6.
@@ -72,8 +71,7 @@ class Network:
         return any(address.host == host for address in self.assigned)
 
 
-@dataclass(frozen=True, slots=True)
-class AddressChoice:
+class AddressChoice(Struct, frozen=True):
     """An address, and whether it was on the default route when it was chosen."""
 
     host: str

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from steadlib.errors import InputError
 from supervisor.gossip.keys.identity import member_id

@@ -11,9 +11,10 @@ restricts gossip to the local host and reports the problem.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from steadlib.errors import UnavailableError
 from steadlib.files import make_dirs, write_atomic

@@ -20,9 +20,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable, Mapping
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
+
+from msgspec import Struct
 
 from hart.ident import Ident
 from steadlib.errors import InputError, ServiceError, SteadError
@@ -41,8 +42,7 @@ from supervisor.service.instance import Service
 CHECK_INTERVAL_S: Final = 1.0  # The minimum interval between checks for polls that are due.
 
 
-@dataclass(slots=True)
-class ChannelPoll:
+class ChannelPoll(Struct):
     """The polling schedule of one service or service group."""
 
     due_at: float  # The time of the next poll, on the monotonic clock.

@@ -16,8 +16,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Final, assert_never
+
+from msgspec.structs import replace
 
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.limits import CRASH_LOOP_FAILURES, STALL_POLL_S

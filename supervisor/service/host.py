@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Protocol
 
+from msgspec import Struct
+
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from supervisor.base.condition import ChangeCondition
@@ -35,8 +37,7 @@ from supervisor.service.lifecycle_hooks.running_init_hooks import InitHookRegist
 from supervisor.service.request_counters import REQUEST_COUNTERS_DIR, RequestCounters
 
 
-@dataclass(slots=True)
-class HostState:
+class HostState(Struct):
     """The values that are replaced while the supervisor runs."""
 
     sys: Sys  # This host's name, address and version, which templates see as `sys`.

@@ -12,9 +12,10 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from hart.config.redacted import REDACTED
 from steadlib.errors import SteadError

@@ -13,7 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, SteadError
 from steadlib.limits import STOP_ALL_TIMEOUT_S

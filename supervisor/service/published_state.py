@@ -7,8 +7,10 @@ carries the status of the channel, the set of releases from which the group rece
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
+import dataclasses
 from zlib import crc32
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
@@ -174,13 +176,13 @@ class PublishedState:
         cfg = run.applied_cfg if keeps_serving and run.applied_cfg else run.cfg
         member = build_own_member(service.host, service.spec, run.prepared, cfg)
         if member.web is not None and self._split is not None:
-            member = replace(member, web=replace(member.web, split=self._split))
+            member = dataclasses.replace(member, web=replace(member.web, split=self._split))
         state = machine.state if old_run is None else ServiceState.READY
         is_crash_looping = (
             machine.consecutive_failures >= CRASH_LOOP_FAILURES
             and machine.state is not ServiceState.READY
         )
-        return replace(
+        return dataclasses.replace(
             member,
             serving=service.serving,
             is_restarting=self._restart_timer is not None,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from hart.ident import Ident
 from hart.version import ident_key
@@ -10,8 +10,7 @@ from supervisor.model.lifecycle.release_choice import find_available_update
 from supervisor.service.interfaces import ServicePort
 
 
-@dataclass(frozen=True, slots=True)
-class Quarantine:
+class Quarantine(Struct, frozen=True):
     release: Ident
     description: str
     has_failed: bool = True  # False if an operator has chosen to leave the release.

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
+
+from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core import decide, proposal, transitions
 from supervisor.cluster.rollout.core.decide import MemberInputs, RolloutAction, RolloutDecision
@@ -161,7 +164,7 @@ def carries_steps_over(mine: LocalState, change: Rollout, me: MemberInputs) -> L
 
 
 def forgets_failures(mine: LocalState, change: Rollout, me: MemberInputs) -> LocalState:
-    return real_acknowledged(mine, replace(change, replaced_ids=()), me)
+    return real_acknowledged(mine, dataclasses.replace(change, replaced_ids=()), me)
 
 
 def starts_the_target(self: Rollout) -> Any:

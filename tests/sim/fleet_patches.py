@@ -10,13 +10,13 @@ import os
 import secrets
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import replace
 from hashlib import blake2b
 from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, cast
 from unittest.mock import patch
 
+from msgspec.structs import replace
 from nacl.bindings import crypto_box, crypto_box_NONCEBYTES, crypto_scalarmult_base
 
 from supervisor import daemon

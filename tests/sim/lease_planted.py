@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from random import Random
 from typing import Any
+
+from msgspec.structs import replace
 
 from supervisor.cluster.lease.core import lease
 from supervisor.cluster.lease.core.lease import LEASE_DRIFT, Lease, Phase, Snapshot

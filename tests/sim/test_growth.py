@@ -9,10 +9,10 @@ import asyncio
 import os
 import shutil
 from collections import deque
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from hart.keys.cache import KeyCache
 from hart.root import Root

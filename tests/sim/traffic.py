@@ -11,10 +11,12 @@ from __future__ import annotations
 
 import statistics
 import sys
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import product
 from random import Random
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from steadlib.limits import NOTIFY_POLL_S
 from supervisor.cluster.rollout import traffic_gate, traffic_watch

@@ -1,9 +1,10 @@
 """Two configurations with one version number are never mistaken for each other."""
 
+import dataclasses
 import sys
-from dataclasses import replace
 
 import pytest
+from msgspec.structs import replace
 
 from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.cluster.rollout.core.document import key_of
@@ -186,8 +187,10 @@ def test_the_hashes_survive_a_revision_by_an_older_host(fleet):
     a, _, admin = split(fleet, "rolling")
     diverge(fleet, a, admin)
     rollout = a.inside.rollouts.get_rollout(WEB)
-    target, base = (replace(state, config_hash="") for state in (rollout.target, rollout.base))
-    put(a, key_of(WEB), replace(rollout, target=target, base=base).body())
+    target, base = (
+        dataclasses.replace(state, config_hash="") for state in (rollout.target, rollout.base)
+    )
+    put(a, key_of(WEB), dataclasses.replace(rollout, target=target, base=base).body())
     rewritten = a.inside.rollouts.get_rollout(WEB)
     assert rewritten.revision_id > rollout.revision_id
     assert rewritten.body() == rollout.body()

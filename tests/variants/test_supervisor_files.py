@@ -10,12 +10,12 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 import pytest
 from msgspec import structs
+from msgspec.structs import replace
 
 import stead
 from depot.cli.account import read_password

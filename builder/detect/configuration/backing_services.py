@@ -18,8 +18,9 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from builder.detect.application import Application, Finding
 from builder.detect.configuration import postgresql_image
@@ -34,8 +35,7 @@ TLS_PARAMETER: Final = re.compile(r"(?i)(?:ssl\w*|channel_?binding)=.*")
 TLS_IS_OFF: Final = re.compile(r"(?i)ssl(?:mode)?=(?:disable|false|0)")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Client:
+class Client(Struct, frozen=True, kw_only=True):
     """The patterns by which applications refer to a backing service.
 
     The regular expressions match image names, URL schemes, variable name prefixes and client
@@ -134,8 +134,7 @@ SOURCE_SUFFIXES: Final = sorted(set().union(*OPTIONAL_PATTERNS) - {".tsx", ".ru"
 PLACEHOLDER: Final = re.compile(r"\{(host|port|account|password)\}")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceRequirement:
+class ServiceRequirement(Struct, frozen=True, kw_only=True):
     """A backing service that the application requires.
 
     `location` is the file or source line that shows the requirement. `variables` maps environment

@@ -12,9 +12,11 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from builder.detect.application import Application, Detected, Finding, StartCommand
 from builder.detect.configuration.toml_text import quote_lines, quote_string
@@ -42,8 +44,7 @@ ATTACH_DAEMON: Final = re.compile(r"^[ \t]*attach-daemon[ \t]*=[ \t]*(\S.*?)[ \t
 COMPILED_PROGRAM: Final = "{prefix}/bin/{name}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OtherProcess:
+class OtherProcess(Struct, frozen=True, kw_only=True):
     """An additional process or scheduled job of the application.
 
     `cron` is the schedule of a job. If `is_manual` is true, the process has no instances until the

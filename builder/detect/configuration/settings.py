@@ -11,7 +11,9 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from builder.detect.application import Application, Port, StartCommand
 from builder.detect.configuration.backing_services import ServiceRequirement
@@ -28,8 +30,7 @@ IGNORED_VARIABLE = re.compile(
 ANY_ADDRESS = "0.0.0.0"  # noqa: S104  other hosts must reach the service by default
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Setting:
+class Setting(Struct, frozen=True, kw_only=True):
     """A key in default.toml, passed to the program in the environment variable `variable`.
 
     `note` is the comment next to the key. Two fields apply only to the port: `value_template` is

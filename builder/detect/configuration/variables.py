@@ -9,8 +9,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from builder.detect.application import Application
 
@@ -56,8 +57,7 @@ SYSTEM_VARIABLE: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Variable:
+class Variable(Struct, frozen=True, order=True):
     """An environment variable and the first source location that reads it.
 
     `is_required` is true if the source code shows that the program exits without the variable.

@@ -8,13 +8,15 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+import dataclasses
 import posixpath
 import shlex
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
 import yaml
+from msgspec import Struct, field
 
 from builder.detect.docker_and_procfile.dockerfile import parse_port
 from builder.detect.docker_and_procfile.interpolation import interpolate
@@ -32,8 +34,7 @@ IGNORED_KEYS: Final = frozenset({
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class Build:
+class Build(Struct, frozen=True):
     """How an image is built. `dockerfile` is relative to `context`."""
 
     context: str = "."
@@ -47,11 +48,10 @@ class PublishedPort:
     target: int
     published: str = ""
     protocol: str = "tcp"
-    is_loopback: bool = field(default=False, compare=False)
+    is_loopback: bool = dataclasses.field(default=False, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
-class Mount:
+class Mount(Struct, frozen=True):
     """An entry of `volumes`. `kind` is "volume", "bind" or "tmpfs". `source` is as written."""
 
     target: str
@@ -73,27 +73,27 @@ class Service:
     name: str
     image: str = ""
     build: Build | None = None
-    ports: list[PublishedPort] = field(default_factory=list)
-    expose: list[PublishedPort] = field(default_factory=list)
-    volumes: list[Mount] = field(default_factory=list)
-    environment: dict[str, str] = field(default_factory=dict)
-    unset: set[str] = field(default_factory=set)
-    env_files: list[str] = field(default_factory=list)
+    ports: list[PublishedPort] = dataclasses.field(default_factory=list)
+    expose: list[PublishedPort] = dataclasses.field(default_factory=list)
+    volumes: list[Mount] = dataclasses.field(default_factory=list)
+    environment: dict[str, str] = dataclasses.field(default_factory=dict)
+    unset: set[str] = dataclasses.field(default_factory=set)
+    env_files: list[str] = dataclasses.field(default_factory=list)
     entrypoint: tuple[str, ...] | None = None
     command: tuple[str, ...] | None = None
     healthcheck: tuple[str, ...] | None = None
-    health_options: dict[str, str] = field(default_factory=dict)  # Such as `interval`.
+    health_options: dict[str, str] = dataclasses.field(default_factory=dict)  # Such as `interval`.
     user: str = ""
     working_dir: str = ""
-    profiles: list[str] = field(default_factory=list)
-    depends_on: dict[str, str] = field(default_factory=dict)
+    profiles: list[str] = dataclasses.field(default_factory=list)
+    depends_on: dict[str, str] = dataclasses.field(default_factory=dict)
     restart: str = ""
     replicas: int = 1
     privileged: bool = False
-    cap_add: list[str] = field(default_factory=list)
-    devices: list[str] = field(default_factory=list)
+    cap_add: list[str] = dataclasses.field(default_factory=list)
+    devices: list[str] = dataclasses.field(default_factory=list)
     network_mode: str = ""
-    unread: list[Unread] = field(default_factory=list)
+    unread: list[Unread] = dataclasses.field(default_factory=list)
 
     @property
     def pulled_name(self) -> str:
@@ -101,8 +101,7 @@ class Service:
         return "" if self.build else self.image.partition("@")[0].rpartition("/")[2].split(":")[0]
 
 
-@dataclass(frozen=True, slots=True)
-class ComposeFile:
+class ComposeFile(Struct, frozen=True):
     """The services of a file. `unread` excludes the entries that each service has for itself."""
 
     services: Mapping[str, Service]

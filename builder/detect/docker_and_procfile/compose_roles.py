@@ -9,9 +9,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
+
+from msgspec import Struct
 
 from builder.detect.application import Application
 from builder.detect.docker_and_procfile.compose_file import Service
@@ -22,8 +23,7 @@ MAIN_NAMES: Final = ("web", "app", "server", "api")  # The conventional names of
 DECISIVE_KEYS: Final = (".command", ".deploy", ".entrypoint", ".extends", ".profiles", ".scale")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ComposeRoles:
+class ComposeRoles(Struct, frozen=True, kw_only=True):
     """The application's own services.
 
     `release` lists, in order, the services that must succeed before the application starts.

@@ -14,8 +14,9 @@ import re
 from collections import ChainMap
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from builder.detect.docker_and_procfile.interpolation import REFERENCE, interpolate
 from builder.detect.docker_and_procfile.unread import Unread
@@ -28,8 +29,7 @@ OPTIONS: Final = re.compile(r"^(?:--\S+\s+)+")
 WORD_TOKEN: Final = re.compile(rf"{REFERENCE.pattern}|\\.|\w+|.")
 
 
-@dataclass(slots=True, kw_only=True)
-class Stage:
+class Stage(Struct, kw_only=True):
     """A build stage, including what it inherits from earlier stages.
 
     `image` is the external image that the stage is ultimately based on. `ports` holds TCP ports.
@@ -51,8 +51,7 @@ class Stage:
     healthcheck: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Dockerfile:
+class Dockerfile(Struct, frozen=True):
     stages: tuple[Stage, ...]
     unread: tuple[Unread, ...]
 

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from builder.detect.docker_and_procfile.unread import Unread
 
@@ -18,8 +19,7 @@ SHELL_TOKEN: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Procfile:
+class Procfile(Struct, frozen=True):
     """The shell commands of a Procfile without their comments, keyed by process name."""
 
     processes: Mapping[str, str]

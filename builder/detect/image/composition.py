@@ -5,8 +5,9 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from builder.detect.application import Application
 from builder.detect.configuration.backing_services import CLIENTS, UNPACKAGED_SERVICES
@@ -45,8 +46,7 @@ BUILD_OUTPUT: Final = TOOL_GENERATED | {".next", ".nuxt", "bundle", "site-packag
 FILE_NAME: Final = re.compile(r".*\.(?:cfg|conf|crt|env|ini|js|json|key|pem|php|py|toml|xml|ya?ml)")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Composition:
+class Composition(Struct, frozen=True, kw_only=True):
     """A Compose file's view of the application. Without a file, it declares nothing.
 
     `siblings` are the other services with the same image, and `foreign` those with another one.

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import dataclasses
 import glob
 import os
 import posixpath
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from builder.detect.application import Application, Finding
 from builder.detect.docker_and_procfile.compose_file import ComposeFile
@@ -110,7 +112,7 @@ def generate_image_plan(
             is_volume = classify_mount(application, Composition(), mount) == "volumes"
             has_code = any(is_within(path, mount.target) for path in list_copy_targets(text, stage))
             if is_volume and not has_code and mount.target not in image.volumes:
-                image = replace(image, volumes=(*image.volumes, mount.target))
+                image = dataclasses.replace(image, volumes=(*image.volumes, mount.target))
                 findings.append(Finding(what=f"`docker run` mounts {mount.target}", file=page))
     plan = render_image_plan(application, image, stage, composition, package)
     findings += plan.findings
@@ -188,7 +190,9 @@ def _add_build_settings(
 ) -> Image:
     text = application.texts.get(image.dockerfile, "")
     find = partial(glob.glob, root_dir=app_dir, include_hidden=True)
-    image = replace(image, context=dockerfiles.choose_context(image.dockerfile, text, find))
+    image = dataclasses.replace(
+        image, context=dockerfiles.choose_context(image.dockerfile, text, find)
+    )
     build = composition.main.build
     if build and get_dockerfile(composition.main) == image.dockerfile:
         args = {name: value for name, value in build.args.items() if not is_credential(name, value)}
@@ -200,11 +204,11 @@ def _add_build_settings(
         )
         is_usable = dockerfiles.is_for_production(build.target) and not mounts_project
         target = build.target if is_usable else ""
-        image = replace(image, context=build.context, target=target, args=args)
+        image = dataclasses.replace(image, context=build.context, target=target, args=args)
     stages = [stage.name for stage in parse_dockerfile(text).stages]
     if stages and not image.target and not dockerfiles.is_for_production(stages[-1]):
         production = (name for name in stages if name in dockerfiles.PRODUCTION_WORDS)
-        image = replace(image, target=next(production, ""))
+        image = dataclasses.replace(image, target=next(production, ""))
     copied = {
         posixpath.normpath(path)
         for pattern in dockerfiles.list_copied_paths(text)
@@ -219,7 +223,7 @@ def _add_build_settings(
     ]
     if (app_dir / ".git").exists() and dockerfiles.needs_history(application, text):
         include.append(".git")
-    return replace(image, include=tuple(include))
+    return dataclasses.replace(image, include=tuple(include))
 
 
 def _holds_private_file(app_dir: Path, name: str) -> bool:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from typing import Final
+
+from msgspec.structs import replace
 
 from builder.detect.application import Application, Finding
 from builder.detect.configuration import postgresql_image
@@ -124,11 +127,13 @@ def _select_production_settings(composition: Composition, stage: Stage) -> Servi
     if not composition.is_development or not (stage.command or stage.entrypoint or stage.ports):
         return main
     if stage.command or stage.entrypoint or (main.build and main.build.target):
-        main = replace(main, command=None, entrypoint=None, user="", working_dir="")
+        main = dataclasses.replace(main, command=None, entrypoint=None, user="", working_dir="")
     if stage.ports and not main.command:
         ports = [port for port in main.ports if port.target in stage.ports]
         values = {name: text for name, text in main.environment.items() if name != "PORT"}
-        main = replace(main, ports=ports, expose=[], environment=values, healthcheck=None)
+        main = dataclasses.replace(
+            main, ports=ports, expose=[], environment=values, healthcheck=None
+        )
     return main
 
 
@@ -144,7 +149,7 @@ def _complete_image(
                 paths[key][mount.target] = None
     declared = [port.target for port in main.ports or main.expose if port.protocol == "tcp"]
     port = choose_port(declared or stage.ports)
-    return replace(
+    return dataclasses.replace(
         image,
         ports=image.ports or ({"port": port} if port else None),
         user=image.user or (main.user if re.fullmatch(r"[\w.-]+(:[\w.-]+)?", main.user) else ""),
@@ -302,7 +307,7 @@ def _report_services(
     if any(requirement.variant for requirement in requirements):
         narrowed = environment.narrow_application(application, composition)
         for finding in postgresql_image.report_variant(narrowed, is_bound=True):
-            yield replace(finding, file=composition.path or finding.file)
+            yield dataclasses.replace(finding, file=composition.path or finding.file)
     for service in composition.siblings:
         text, key = f"also runs {service.name}", f"[process.{service.name}]"
         if service.name in composition.awaited:

@@ -9,8 +9,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from pathlib import PurePosixPath
+
+from msgspec.structs import replace
 
 from builder.detect import compiled_program, toolchains
 from builder.detect.application import Application, Detected, StartCommand

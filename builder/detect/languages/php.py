@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
+
+from msgspec.structs import replace
 
 from builder.detect.application import Application, Detected, Finding, Port, StartCommand
 from builder.detect.configuration import assets

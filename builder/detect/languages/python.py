@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import re
 import shlex
-from dataclasses import replace
 from pathlib import Path, PurePosixPath
 from typing import Any
+
+from msgspec.structs import replace
 
 from builder.detect import toolchains, workspace
 from builder.detect.application import (

@@ -11,9 +11,11 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from builder.detect.writes import DataPath
 from builder.plan.model import Plan
@@ -26,8 +28,7 @@ DATA_EXPORT: Final = re.compile(r"export (\w+)=\{\{sh pkg\.svc_data_path\}\}/(\S
 GENERATED_HOOK_HEADER: Final = "#!/bin/sh\nset -e\ncd {{sh pkg.path}}/app\n"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FormerPlan:
+class FormerPlan(Struct, frozen=True, kw_only=True):
     """The parts of an existing plan that must be preserved.
 
     The paths in `data` are relative to the application, and directories end with a slash.

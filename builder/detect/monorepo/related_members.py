@@ -6,7 +6,8 @@ This module performs no I/O.
 from __future__ import annotations
 
 import shlex
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from builder.detect import workspace
 from builder.detect.application import Application, Detected, Finding

@@ -13,11 +13,11 @@ import stat
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec import Struct
 
 from builder.build_state import Session
 from builder.detect.trial_run import base_root
@@ -68,8 +68,7 @@ SETTLE_DELAY_S: Final = 0.7
 CRAWL_DURATION_S: Final = 8.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SecondInstanceSettings:
+class SecondInstanceSettings(Struct, frozen=True, kw_only=True):
     """The settings for a second instance, which starts if the first listens on `first_port`."""
 
     first_port: int

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from pathlib import PurePath
 from typing import Final
+
+from msgspec import Struct
 
 from builder.execution.sandbox.view import Access, Mount, find_mount
 
@@ -26,8 +27,7 @@ ROOT_CAPABILITIES: Final = (
 CHILD_PID: Final = re.compile(rb'"child-pid": ([0-9]+)[,\s}]')
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Identity:
+class Identity(Struct, frozen=True, kw_only=True):
     """The user and privileges with which steps run.
 
     If `uses_dedicated_user` is true, steps run as a dedicated sandbox user instead of the caller.

@@ -7,10 +7,11 @@ import os
 import pwd
 import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.execution.environment import HOST_PATH
 from builder.execution.sandbox.view import (
@@ -61,8 +62,7 @@ BLOCKING_SYSCTLS: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Bubblewrap:
+class Bubblewrap(Struct, frozen=True):
     """The path to bubblewrap, or the reason why it is unusable and a suggested fix."""
 
     program: str

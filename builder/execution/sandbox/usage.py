@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from builder.plan.build_settings import BuildLimits
 from hart.runtime.resource_limits import format_amount
@@ -13,8 +14,7 @@ from steadlib.limits import MIB
 STEP_DISK_RESERVE: Final = 256 * MIB
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Usage:
+class Usage(Struct, frozen=True, kw_only=True):
     """A snapshot of a step's resource usage.
 
     `written` is the decrease in free disk space since the step started, and `free` is the remaining

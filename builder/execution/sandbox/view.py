@@ -14,10 +14,12 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import PurePath
 from typing import Final
+
+from msgspec import Struct, field
 
 from builder.plan.private_names import HOME_CREDENTIAL_PATHS
 
@@ -108,8 +110,7 @@ class Host:
     homes: Sequence[str]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MountRequest:
+class MountRequest(Struct, frozen=True, kw_only=True):
     """The sandbox requirements of one build.
 
     `writable` and `read` map sandbox paths to host directories, which are mounted read-write and

@@ -7,8 +7,9 @@ counts as a program that may find files by itself, which costs only a rebuild.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from builder.inputs.core.references import ANCHORED
 
@@ -40,8 +41,7 @@ ASSIGNMENTS: Final = re.compile(r"(?:\w+\+?=\S*\s*)+|\w+ [:+?]?=.*|")
 INLINE_SCRIPT: Final = re.compile(r"\s-\w*c\b|^\S+\s*(?:_\s*)?$")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Commands:
+class Commands(Struct, frozen=True, kw_only=True):
     """What a script's commands do.
 
     `enters_project` means that a path in the project is used for more than reading its files.

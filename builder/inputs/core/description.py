@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 # Raise this number when keys start to cover a new input, so that older entries are not found.
 KEY_FORMAT: Final = 4
@@ -21,8 +22,7 @@ class FileState(NamedTuple):
     is_attested: bool  # Whether the file counts toward the digest that the provenance publishes.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Description:
+class Description(Struct, frozen=True, kw_only=True):
     """The inputs of a build. `unknown` explains why they are incomplete, or is empty."""
 
     files: Mapping[str, FileState]

@@ -7,8 +7,9 @@ part, such as `../lib/$name.sh`, stands for the directory that precedes that par
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 # The variables through which steps find the plan directory and the directory that is being built.
 PLAN_VARIABLES: Final = ("plan_dir", "PLAN_CONTEXT")
@@ -37,8 +38,7 @@ GIT_QUERY: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class References:
+class References(Struct, frozen=True, kw_only=True):
     """The paths in a script. `anchored` holds pairs of a variable and a path relative to it."""
 
     anchored: frozenset[tuple[str, str]]

@@ -8,10 +8,11 @@ audit` imports this module.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any, Final
 
+from msgspec import Struct, field
+from msgspec.structs import replace
 from univers import versions
 
 from builder.outputs.attestations.advisory_list import AdvisoryList
@@ -57,8 +58,7 @@ def parse_version(ecosystem: str, version: str) -> Any:
         raise ValueError(version) from error
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Vulnerability:
+class Vulnerability(Struct, frozen=True, kw_only=True):
     """A known vulnerability in a component.
 
     `fixed` is the first version with a fix, or empty if there is none. `packages` lists the audited
@@ -76,8 +76,7 @@ class Vulnerability:
     summary: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AuditReport:
+class AuditReport(Struct, frozen=True, kw_only=True):
     """The result of an audit.
 
     `unchecked` lists the components that could not be checked, because their version could not be

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree as ET
+
+from msgspec import Struct
 
 from steadlib.errors import FormatError, NotFoundError
 from steadlib.files import read_optional
@@ -14,8 +15,7 @@ from steadlib.limits import MIB
 REPORT_MAX: Final = 64 * MIB  # This is enough for 100,000 tests with their output.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JunitReport:
+class JunitReport(Struct, frozen=True, kw_only=True):
     """The names of the passed and failed tests. Skipped tests are in neither list."""
 
     passed: tuple[str, ...]

@@ -11,8 +11,9 @@ attestations "evidence".
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from depot.client.api import Depot
 from hart.evidence import bundle
@@ -28,8 +29,7 @@ REBUILD_HINT: str = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UnverifiedAttestations:
+class UnverifiedAttestations(Struct, frozen=True, kw_only=True):
     """Unverified attestations, and the digests of the package that they must refer to."""
 
     ident: Ident

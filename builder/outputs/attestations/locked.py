@@ -6,9 +6,10 @@ import json
 import tomllib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from builder.build_state import Session
 from builder.outputs.attestations import lock_graph

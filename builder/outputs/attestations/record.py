@@ -10,9 +10,10 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+
+from msgspec import Struct
 
 from builder.build_state import Session
 from builder.conda.lock import read_contents
@@ -47,8 +48,7 @@ FROM_HOST = "build dependency from the host"
 MANIFEST_HEADER_LINES = 20
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TreeInventory:
+class TreeInventory(Struct, frozen=True, kw_only=True):
     """The information that is collected before a package's tree is removed.
 
     `file_list_subject` holds the digest of FILES, the signed file list that remains available after

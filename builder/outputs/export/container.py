@@ -13,9 +13,10 @@ from __future__ import annotations
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.outputs.export import host, image, layout
 from builder.outputs.export.entries import Entry, normalize_entries
@@ -33,16 +34,14 @@ LAYERS_MAX: Final = 100
 WRITABLE_DIRS: Final = ("sup", "svc", "user", "cache")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ImageName:
+class ImageName(Struct, frozen=True, kw_only=True):
     """The name and tags of an image. The most specific tag comes first."""
 
     name: str
     tags: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Image:
+class Image(Struct, frozen=True, kw_only=True):
     """An exported image.
 
     `id` is the SHA-256 digest of its configuration, and `digest` is that of its manifest.

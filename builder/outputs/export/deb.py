@@ -15,9 +15,11 @@ import re
 import shutil
 import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from builder.outputs.export import deb_control, host
 from builder.outputs.export.deb_control import Control
@@ -44,8 +46,7 @@ DEFAULT_ENVIRONMENT_FILE: Final = b"""# Environment of the supervisor, for examp
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DebPackage:
+class DebPackage(Struct, frozen=True, kw_only=True):
     """A Debian package that has not been written yet."""
 
     control: Control

@@ -15,11 +15,12 @@ from __future__ import annotations
 import gzip
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from shlex import quote
 from textwrap import wrap
 from typing import Final
+
+from msgspec import Struct
 
 from builder.outputs.export.manifest_fields import ManifestFields
 from hart.ident import Ident
@@ -50,8 +51,7 @@ COMMON_LICENSE_FILES: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Control:
+class Control(Struct, frozen=True, kw_only=True):
     """The fields of a Debian control file. `depends` uses the control file's syntax."""
 
     name: str

@@ -10,16 +10,16 @@ import io
 import os
 import tarfile
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
+
+from msgspec import Struct
 
 from steadlib.errors import ConflictError
 from steadlib.files import translate_os_errors
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Entry:
+class Entry(Struct, frozen=True, kw_only=True):
     """A file, directory or symlink in an export.
 
     `name` is relative to the root of the file system. The content of a file is either `data` or the

@@ -14,9 +14,10 @@ import os
 import re
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.outputs.export.entries import Entry
 from hart.installed.tree import InstalledPackage
@@ -68,8 +69,7 @@ SHELL_WORDS: Final = frozenset((
 ))  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Python:
+class Python(Struct, frozen=True, kw_only=True):
     """The Python interpreter for packages that need one.
 
     `path` is its location in the image, and `version` has the form 3.12.

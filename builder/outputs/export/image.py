@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from msgspec import Struct
+
 from hart.target import Target
 
 MANIFEST_MEDIA_TYPE: Final = "application/vnd.oci.image.manifest.v1+json"
@@ -38,8 +40,7 @@ class Layer:
     made_by: str  # The layer's description in the image's history.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Process:
+class Process(Struct, frozen=True, kw_only=True):
     """The settings of the process that a container runs."""
 
     entrypoint: tuple[str, ...]

@@ -10,9 +10,10 @@ import hashlib
 import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
+
+from msgspec import Struct
 
 from builder.outputs.export.entries import Entry, write_tar
 from builder.outputs.export.image import Layer
@@ -27,8 +28,7 @@ COMPRESSION_LEVEL: Final = 6
 GZIP_WBITS: Final = 31
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LayerContent:
+class LayerContent(Struct, frozen=True, kw_only=True):
     """The contents of a layer that has not been written yet.
 
     `created_by` describes the layer in the image's history.

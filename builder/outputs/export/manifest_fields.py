@@ -6,14 +6,14 @@ This module performs no I/O.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 # Captures the name and the value in a line such as "* __License__: MIT".
 MANIFEST_FIELD = re.compile(r"^\* __(.+?)__: (.*)$", re.MULTILINE)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ManifestFields:
+class ManifestFields(Struct, frozen=True, kw_only=True):
     """The descriptive fields of a package.
 
     A field is empty if the plan does not set it. Multiple licenses are separated by spaces.

@@ -12,9 +12,10 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
+
+from msgspec import Struct
 
 from builder.outputs.export.entries import Entry
 from depot.client.api import Depot
@@ -32,8 +33,7 @@ from steadlib.errors import UsageError
 from steadlib.files import translate_os_errors, walk
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DepotAccess:
+class DepotAccess(Struct, frozen=True, kw_only=True):
     """The settings for downloading packages that are not installed.
 
     If `url` is None, only the artifact cache is used.
@@ -45,8 +45,7 @@ class DepotAccess:
     channel: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExportSet:
+class ExportSet(Struct, frozen=True, kw_only=True):
     """The packages that make up an export.
 
     `requested` holds the packages that the user requested. `packages` lists every exported package

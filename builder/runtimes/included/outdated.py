@@ -11,9 +11,10 @@ import re
 import sysconfig
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.conda.refresh import describe_updates
 from builder.execution.options import Options
@@ -34,8 +35,7 @@ DEBS_PATTERN: Final = re.compile(rf"(?m)^{provide.DEBS_COMMENT}(.*)$")
 LIBRARY_DIRS: Final = (f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}", "/usr/lib64")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BundledRelease:
+class BundledRelease(Struct, frozen=True, kw_only=True):
     """A release of an included package that is in use."""
 
     ident: Ident
@@ -46,8 +46,7 @@ class BundledRelease:
     conda_files: Sequence[str] = ()  # The conda-forge files in its dependencies.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Update:
+class Update(Struct, frozen=True, kw_only=True):
     """The program from which to rebuild a package, and what the package lacks."""
 
     program: Program

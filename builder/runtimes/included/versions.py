@@ -11,10 +11,12 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from builder.conda.core.environment import Environment
 from builder.execution.environment import HOST_PATH
@@ -36,8 +38,7 @@ RUNTIME_COMMANDS: Final = {"java": "jlink", "node": "node", "python": "python3"}
 VERSION_PATTERN: Final = re.compile(r"\d+(?:\.\d+)+")  # For example, 3.12.1.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Program:
+class Program(Struct, frozen=True, kw_only=True):
     """A specific version of a program.
 
     `executable` is its path on this host, or empty if the plan downloads the program. `extra_debs`
@@ -56,8 +57,7 @@ ExtraDebsLookup = Callable[[Program, FetchContext], str]
 DownloadLookup = Callable[[str | None, FetchContext], Program | None]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProgramKind:
+class ProgramKind(Struct, frozen=True, kw_only=True):
     """The rules for finding a program on the build host.
 
     - `executable_pattern` matches the file names of its executables.

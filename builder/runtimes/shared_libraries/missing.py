@@ -9,15 +9,15 @@ from __future__ import annotations
 import posixpath
 from collections import deque
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from builder.runtimes.shared_libraries.base_system import BASE_LIBRARIES
 from builder.runtimes.shared_libraries.loader import Link
 from steadlib.linux.elf import Binary
 
 
-@dataclass(slots=True)
-class MissingLibraries:
+class MissingLibraries(Struct):
     """The changes that supply a package's libraries.
 
     `to_copy` maps each library name to the host file to copy. `search_dirs` maps the package's

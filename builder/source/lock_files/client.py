@@ -6,9 +6,10 @@ import os
 import re
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.source import folder
 from builder.source.lock_files.locked import LockFetch
@@ -29,8 +30,7 @@ DEFAULT_ENVIRONMENT: Final = {"NO_COLOR": "1", "NODE_ENV": "development"}
 CONFIG_FILES: Final = (".npmrc", ".yarnrc", ".yarnrc.yml", "auth.json")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PackageManager:
+class PackageManager(Struct, frozen=True, kw_only=True):
     """A package manager, with the patterns that identify failures in its output.
 
     - `checksum_mismatch` matches if a package has the wrong hash.

@@ -12,10 +12,12 @@ import re
 import shutil
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES, iter_wheel_platforms
 from hart.target import Target
@@ -36,8 +38,7 @@ print(json.dumps({
 """  # noqa: E501
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Interpreter:
+class Interpreter(Struct, frozen=True, kw_only=True):
     """A Python interpreter for which packages are selected.
 
     `markers` holds its environment marker variables (PEP 508). `program` is its executable, or

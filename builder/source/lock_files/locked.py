@@ -14,10 +14,11 @@ import re
 import shutil
 import tempfile
 from collections.abc import Callable
-from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.plan.lock_kinds import kind_of
 from builder.plan.source import LockSource
@@ -35,8 +36,7 @@ CACHE_FORMAT_VERSION: Final = "4"
 LOCAL_ARCHIVE: Final = re.compile(r"(?:file:|@(?=\.\.?/))([^\s\"'#]+\.(?:tgz|tar\.gz|tar))")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LockFetch:
+class LockFetch(Struct, frozen=True, kw_only=True):
     """The parameters for fetching the packages of one lock file.
 
     `source` is the plan's entry for the lock file. `output_dir` is an empty directory that receives

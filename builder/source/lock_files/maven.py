@@ -19,10 +19,11 @@ import shlex
 import shutil
 import tempfile
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from xml.sax.saxutils import escape
+
+from msgspec import Struct
 
 from builder.source import maven_project
 from builder.source.cache import sha256_of
@@ -80,8 +81,7 @@ REPOSITORIES_ELEMENT: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Artifact:
+class Artifact(Struct, frozen=True):
     """An entry in the lock file.
 
     `path` has the form GROUP/NAME/VERSION/NAME-VERSION[-CLASSIFIER].TYPE, where the parts of GROUP

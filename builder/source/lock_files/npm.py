@@ -13,9 +13,10 @@ import os
 import re
 import shutil
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct
 
 from builder.execution.cross_compilation.core import toolchain
 from builder.source import npm
@@ -118,8 +119,7 @@ npm() {{
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(Struct, frozen=True):
     """A package in an npm lock file.
 
     `location` is the package's directory, and `resolved` is where npm gets it from, such as a URL.

@@ -14,9 +14,10 @@ from __future__ import annotations
 import os
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from builder.plan.private_content import SCANNED_SIZE_MAX
 from builder.plan.private_names import ExclusionReason
@@ -44,8 +45,7 @@ DEPENDENCY_DIRS: Final = frozenset(
 NPM_HIDDEN_LOCK: Final = ".package-lock.json"
 
 
-@dataclass(frozen=True, slots=True)
-class RedactionResult:
+class RedactionResult(Struct, frozen=True):
     """The application files that were removed from the package or had secrets stripped."""
 
     removed: tuple[str, ...]

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import TypeAlias
+
+from msgspec import Struct
 
 from builder.plan.plan_sh import UNSET_VERSION
 from hart.ident import Ident
@@ -26,8 +27,7 @@ DependencyGraph: TypeAlias = Mapping[Ident, Collection[Ident]]
 COMMENT = re.compile(r"(?:^|\s)#.*")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WorkspacePlan:
+class WorkspacePlan(Struct, frozen=True, kw_only=True):
     """A plan in a workspace.
 
     `context` is the directory to pass to `stead pkg build`. `inputs` lists every path that the

@@ -10,7 +10,8 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from builder.workspace.core.schedule import State
 from builder.workspace.core.task import Result
@@ -31,8 +32,7 @@ UNFINISHED_STATES = (State.RUNNING, State.WAITING)
 BLOCKED_LISTED_MAX = 10  # The number of blocked plans that the summary names for each failure.
 
 
-@dataclass(slots=True)
-class RunningPlan:
+class RunningPlan(Struct):
     started_s: float
     step: str = "prepare"
 

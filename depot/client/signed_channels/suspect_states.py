@@ -7,14 +7,15 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
+
+from msgspec import Struct
 
 from depot.channel_state import ChannelState
 from steadlib.errors import TrustError
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Review:
+class Review(Struct, frozen=True, kw_only=True):
     """The operator's decision about states whose contents this machine does not know."""
 
     accepted_digests: tuple[str, ...] = ()

@@ -11,14 +11,14 @@ from __future__ import annotations
 
 import hashlib
 from array import array
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 CELLS: Final = 1 << 16  # The number of cells in each half of the table, which takes 1 MiB in total.
 
 
-@dataclass(frozen=True, slots=True)
-class RateLimit:
+class RateLimit(Struct, frozen=True):
     """A rate limit that allows a burst of `free` failures, then one every `period_s`."""
 
     free: int

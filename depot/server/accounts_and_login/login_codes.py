@@ -10,8 +10,9 @@ from __future__ import annotations
 import hashlib
 import hmac
 import secrets
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from depot.server.database.sqlite_reader import SqliteReader
 from depot.server.database.sqlite_writer import SqliteWriter
@@ -22,8 +23,7 @@ LOGIN_CODES_MAX: Final = 1000  # The maximum number of pending codes.
 LETTERS: Final = "BCDFGHJKLMNPQRSTVWXZ"  # Vowels are omitted so that codes cannot spell words.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LoginCode:
+class LoginCode(Struct, frozen=True, kw_only=True):
     code: str
     digest: bytes
     address: str  # The IP address of the command-line client.

@@ -9,8 +9,9 @@ and invitation_routes.py.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from depot.channels import PERMANENT_CHANNELS
 from depot.server.access import MINIMUM_ROLES, Role, Verb
@@ -30,8 +31,7 @@ JOIN accounts a ON a.id = i.account_id
 """  # noqa: S608  Only a constant is interpolated.
 
 
-@dataclass(frozen=True, slots=True)
-class Member:
+class Member(Struct, frozen=True):
     """An account's role in an origin.
 
     `group` names the OpenID Connect group that grants the role, and is empty if the account holds
@@ -44,8 +44,7 @@ class Member:
     group: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Invitation:
+class Invitation(Struct, frozen=True, kw_only=True):
     """An invitation to join an origin with the given role.
 
     `ignored` is true if the account has declined. A declined invitation can still be accepted.

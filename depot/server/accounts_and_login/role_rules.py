@@ -12,11 +12,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from glob import escape
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.cli.duration import describe_duration
 from steadlib.clouds.cloud import Caller
@@ -36,8 +37,7 @@ INSTANCE_ID: Final = re.compile(r"i-(?:[0-9a-f]{8}|[0-9a-f]{17})")
 LIST_RULES_ADVICE: Final = "on the depot's host: stead depot aws-role list"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RoleRule:
+class RoleRule(Struct, frozen=True, kw_only=True):
     """A rule that lets hosts with an AWS role obtain tokens for a depot account.
 
     `principal` is a role ARN, or a 12-digit AWS account ID to match all of that account's roles.

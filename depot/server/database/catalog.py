@@ -11,22 +11,22 @@ access.py for access control.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final, NamedTuple
+
+from msgspec import Struct, field
 
 from hart.artifact import BLOCK_FORMAT, FORMAT
 from hart.ident import Ident
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DepotAccount:
+class DepotAccount(Struct, frozen=True, kw_only=True):
     id: int
     name: str
     created_us: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OriginRecord:
+class OriginRecord(Struct, frozen=True, kw_only=True):
     name: str
     owner_id: int
     owner: str
@@ -37,8 +37,7 @@ class OriginRecord:
     secret_key: str | None = None  # The revision of the newest secret signing key.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Channel:
+class Channel(Struct, frozen=True, kw_only=True):
     id: int
     origin: str
     name: str
@@ -47,8 +46,7 @@ class Channel:
     updated_us: int
 
 
-@dataclass(frozen=True, slots=True)
-class ChannelMembership:
+class ChannelMembership(Struct, frozen=True):
     """A package's membership in a channel."""
 
     channel: str
@@ -73,8 +71,7 @@ class ChannelPackage(NamedTuple):
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class PackageFile:
+class PackageFile(Struct, frozen=True):
     """A release's archive in one package format.
 
     `checksum` is the lowercase hex BLAKE2b-256 of the whole file, and is also the blob's name.
@@ -106,8 +103,7 @@ class ArtifactMetadata:
     config: str  # The default configuration, in TOML.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Package:
+class Package(Struct, frozen=True, kw_only=True):
     """A published package.
 
     `artifact` holds the metadata recorded at upload. It describes the file in Habitat's format if
@@ -169,8 +165,7 @@ class ListingEntry:
     platforms: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class CatalogPage:
+class CatalogPage(Struct, frozen=True):
     rows: list[ListingEntry]
     total: int
     yanked: frozenset[str] = frozenset()  # The idents of yanked releases.
@@ -190,8 +185,7 @@ class PackageVersion:
     visibility: str = PUBLIC  # Private if any of the releases is private.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PackageQuery:
+class PackageQuery(Struct, frozen=True, kw_only=True):
     """The filters for a package listing.
 
     `version` requires `name`, and `channel` requires `origin`. `search_terms` searches all origins,
@@ -209,8 +203,7 @@ class PackageQuery:
     name_substring: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class StoredFile:
+class StoredFile(Struct, frozen=True):
     """A package row and the properties that its blob is expected to have."""
 
     id: int

@@ -8,7 +8,7 @@ access.py.
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from depot.server import access
 from depot.server.access import Grant, Role, Scope, StoredToken

@@ -18,9 +18,10 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from functools import lru_cache
 from typing import Any, Final, TypeAlias, TypeVar
+
+from msgspec.structs import replace
 
 from depot.server.access import Role, Scope, StoredToken
 from depot.server.database import version_sort_key

@@ -13,10 +13,10 @@ unyanking, requires the full number of approvals again.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from aiohttp import web
+from msgspec import Struct
 
 from depot import routes
 from depot.channels import BASE, STABLE
@@ -39,16 +39,14 @@ from steadlib.errors import ConflictError, ErrorCode, TrustError, UsageError
 APPROVALS_MAX = 10
 
 
-@dataclass(frozen=True, slots=True)
-class ChannelRules:
+class ChannelRules(Struct, frozen=True):
     """The requirements for promoting a release to a channel. The defaults impose none."""
 
     required_approvals: int = 1  # The number of accounts that must promote the release.
     requires_tests: bool = False  # Whether the release must have passing tests.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UnmetRequirements:
+class UnmetRequirements(Struct, frozen=True, kw_only=True):
     """The requirements that still keep a release out of a channel.
 
     `approvers` lists the accounts that have approved the release. `has_new_approval` is true if the

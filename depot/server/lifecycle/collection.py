@@ -17,10 +17,11 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
 from functools import partial
 from itertools import count
 from typing import Any, Final
+
+from msgspec import Struct
 
 from depot.server.access import DEPOT_ACCOUNT
 from depot.server.database.sqlite_reader import SqliteReader
@@ -35,8 +36,7 @@ INTERVAL_S: Final = 3600.0
 BATCH_SIZE: Final = 100  # The number of releases processed per transaction.
 
 
-@dataclass(frozen=True, slots=True)
-class Removal:
+class Removal(Struct, frozen=True):
     """A batch of deleted releases marked REMOVING at `marked_us`, and the files to remove."""
 
     marked_us: int

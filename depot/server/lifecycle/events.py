@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from depot import routes
 from depot.server import responses
@@ -28,8 +28,7 @@ from steadlib.errors import UnavailableError, UsageError
 OPERATIONS: Final = {"package.promote": "Promote", "package.demote": "Demote"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EventQuery:
+class EventQuery(Struct, frozen=True, kw_only=True):
     """The filters for the event feed.
 
     Times are in microseconds since the Unix epoch, and `until_us` is exclusive. If `account` is

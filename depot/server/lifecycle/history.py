@@ -11,11 +11,11 @@ A revert is recorded as a step, so it can be reverted too. It does not restore d
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from itertools import accumulate, groupby
 from typing import Any, NamedTuple
 
 from aiohttp import web
+from msgspec import Struct
 from msgspec.structs import asdict
 
 from depot import channels, routes
@@ -106,8 +106,7 @@ def list_steps(
     return steps, total_count
 
 
-@dataclass(frozen=True, slots=True)
-class LastStep:
+class LastStep(Struct, frozen=True):
     """The step that a revert would undo, with its first few changes and their total count."""
 
     first_changes: list[ChannelChange]

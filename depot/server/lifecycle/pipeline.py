@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from depot import routes
 from depot.channels import UNSTABLE
@@ -36,8 +36,7 @@ ADDED: Final = "added"
 REMOVED: Final = "removed"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChannelEvent:
+class ChannelEvent(Struct, frozen=True, kw_only=True):
     """An approval, promotion or demotion of a release.
 
     `number` is its sequence number in the audit trail.
@@ -50,8 +49,7 @@ class ChannelEvent:
     kind: str  # APPROVED, ADDED or REMOVED.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChannelStatus:
+class ChannelStatus(Struct, frozen=True, kw_only=True):
     """The status of a release in one channel.
 
     `promoted` is false while the release awaits approval. `at_us` is 0 if the time is unknown.

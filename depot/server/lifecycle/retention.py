@@ -19,11 +19,11 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from depot.channels import UNSTABLE
 from depot.messages import PrunedRelease, PruneResult
@@ -42,8 +42,7 @@ from hart.ident import Ident
 from steadlib.errors import UsageError
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Candidate:
+class Candidate(Struct, frozen=True, kw_only=True):
     """A release for one target that is being considered for pruning.
 
     `is_used` is true if the release is running, is in a channel other than `unstable`, or awaits

@@ -15,11 +15,11 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from depot import routes
 from depot.messages import ReleaseUsage, UsageList, UsageReceipt
@@ -41,8 +41,7 @@ MEMBER_ID: Final = re.compile(r"[0-9a-f]{32}")  # The ID of a supervisor in its 
 MAX_NAMED_HOSTS: Final = 3  # The maximum number of hosts named in an error message.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunningReport:
+class RunningReport(Struct, frozen=True, kw_only=True):
     """A report of the releases running in one ring.
 
     `releases` maps each ident to its hosts, and each host to the Unix time in seconds at which it

@@ -19,6 +19,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode, urlsplit
 
+from msgspec import Struct
+
 from depot.server.openid.claims import EMAIL_CLAIM, get_verified_email, merge_claims, needs_userinfo
 from steadlib.about import advise_extra
 from steadlib.errors import DeniedError, NotFoundError, UnavailableError, UsageError
@@ -39,8 +41,7 @@ BASIC_AUTH_METHOD: Final = "client_secret_basic"
 POST_AUTH_METHOD: Final = "client_secret_post"
 
 
-@dataclass(frozen=True, slots=True)
-class ClientAuth:
+class ClientAuth(Struct, frozen=True):
     """The headers and form fields that authenticate the depot at the token endpoint."""
 
     headers: Mapping[str, str]
@@ -93,8 +94,7 @@ class ClientRefusedError(UnavailableError):
     """The provider rejected the depot's client authentication."""
 
 
-@dataclass(frozen=True, slots=True)
-class SignInAttempt:
+class SignInAttempt(Struct, frozen=True):
     """The secrets of one sign-in attempt, kept in the user's browser until the callback."""
 
     state: str

@@ -7,8 +7,10 @@ by older Stead releases have no record, so their last change is used as their ti
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
+
+from msgspec import Struct
 
 from depot.server.storage.data_files import BACKUP
 from depot.server.storage.locations import StorageLocations, strip_passwords
@@ -17,8 +19,7 @@ from steadlib.files import read_optional, write_atomic
 from steadlib.limits import MIB
 
 
-@dataclass(frozen=True, slots=True)
-class BackupRecord:
+class BackupRecord(Struct, frozen=True):
     """The metadata of a backup.
 
     `created_us` is the backup's start time in microseconds since the Unix epoch. `of` holds the

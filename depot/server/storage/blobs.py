@@ -20,9 +20,10 @@ import re
 import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
+
+from msgspec import Struct
 
 from depot.server.storage.disk_space import build_no_space_error, check_free_space, probe_write
 from depot.server.storage.health import StorageHealth
@@ -40,8 +41,7 @@ _DISK_FAILURE_ERRNOS = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class BlobInfo:
+class BlobInfo(Struct, frozen=True):
     """A blob in the store. `age_s` is the number of seconds since it was written."""
 
     checksum: str

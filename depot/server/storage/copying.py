@@ -17,10 +17,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
+
+from msgspec import Struct
 
 from depot.server.database import schema
 from depot.server.database.sqlite_reader import SqliteReader
@@ -50,16 +51,14 @@ _ATTESTED_QUERY: Final = """
 Progress: TypeAlias = Callable[[int, int], object]
 
 
-@dataclass(frozen=True, slots=True)
-class DepotData:
+class DepotData(Struct, frozen=True):
     """A depot's catalog and blob store."""
 
     catalog: Catalog
     blobs: Blobs
 
 
-@dataclass(frozen=True, slots=True)
-class CopyReport:
+class CopyReport(Struct, frozen=True):
     """The result of copying a depot.
 
     `files` is the total number of blobs, of which `copied` had to be transferred. `problems`

@@ -15,10 +15,10 @@ import sqlite3
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any, Final, TypeVar, cast
 
 import psycopg
+from msgspec import Struct
 from psycopg.adapt import PyFormat, Transformer
 from psycopg.pq import ExecStatus
 
@@ -63,8 +63,7 @@ class _Rows(list[Any]):
         return self
 
 
-@dataclass(slots=True)
-class _Prepared:
+class _Prepared(Struct):
     """A named prepared statement.
 
     `make_row` and the transformer's loaders are set up when the first result arrives.

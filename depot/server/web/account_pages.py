@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote
+
+from msgspec import Struct
 
 from depot.server.access import Role
 from depot.server.database.sqlite_reader import SqliteReader
@@ -56,8 +57,7 @@ ACTION_PHRASES: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class HistoryEntry:
+class HistoryEntry(Struct, frozen=True):
     """An audit entry, split into the parts of a sentence.
 
     Attributes:

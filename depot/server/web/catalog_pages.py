@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from itertools import groupby
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from depot.channels import STABLE, UNSTABLE
 from depot.server.database.catalog import Package, PackageQuery
@@ -55,8 +56,7 @@ def _drop_placeholder(text: str) -> str:
     return "" if _PLACEHOLDER.fullmatch(text) else text
 
 
-@dataclass(frozen=True, slots=True)
-class PackageSummary:
+class PackageSummary(Struct, frozen=True):
     """A package with its newest release in `stable` or, failing that, in any channel."""
 
     origin: str
@@ -66,8 +66,7 @@ class PackageSummary:
     deprecated: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class ListedRelease:
+class ListedRelease(Struct, frozen=True):
     """A release in a listing, combined across all its targets."""
 
     ident: Ident
@@ -213,8 +212,7 @@ def sort_channels(channels: set[str] | Sequence[str]) -> tuple[str, ...]:
     return tuple(sorted(channels, key=lambda name: (name == UNSTABLE, name != STABLE, name)))
 
 
-@dataclass(frozen=True, slots=True)
-class Comparison:
+class Comparison(Struct, frozen=True):
     """The newest release of a package in each compared channel, or None where absent."""
 
     name: str

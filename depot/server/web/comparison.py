@@ -7,11 +7,11 @@ not on it. The rows are built in catalog_pages.py.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import urlencode
 
 from aiohttp import web
+from msgspec import Struct
 
 from depot import routes
 from depot.server.access import Role
@@ -32,8 +32,7 @@ MAX_OFFERED_CHANNELS: Final = 100  # The maximum number of channels offered for 
 VISIBLE_CHANNELS: Final = 12
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ComparisonQuery:
+class ComparisonQuery(Struct, frozen=True, kw_only=True):
     """The parameters of a channel comparison.
 
     `name_filter` filters package names by substring. If `only_differing` is true, only packages

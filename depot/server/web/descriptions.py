@@ -10,10 +10,10 @@ Searching by name is implemented in catalog_pages.py.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from depot.server.database.sqlite_reader import SqliteReader
 from depot.server.web.catalog_pages import PackageSummary, find_newest, parse_manifest
@@ -29,8 +29,7 @@ MAX_SUGGESTION_ATTEMPTS: Final = 3
 Name = tuple[str, str]  # An origin and a package name.
 
 
-@dataclass(frozen=True, slots=True)
-class DescriptionIndex:
+class DescriptionIndex(Struct, frozen=True):
     """A search index of the descriptions in each package's latest uploads.
 
     `last_package_id` is the highest package ID that has been indexed.

@@ -8,8 +8,10 @@ actions.py for the changes and approval.py for channel rules.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field, replace
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from depot.channels import UNSTABLE
 from depot.server.database.catalog import Package
@@ -24,8 +26,7 @@ from hart.version import ident_key
 MAX_CHANNELS_SHOWN: Final = 12
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReleaseStatus:
+class ReleaseStatus(Struct, frozen=True, kw_only=True):
     """The status of one release in one channel."""
 
     channel: str

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
+
+from msgspec import Struct
 
 from hart.checks.core.kinds import KINDS, Check, ValueType
 from hart.config.regex_cost import safe_pattern
@@ -30,14 +31,12 @@ class CheckOutcome(StrEnum):
     SKIPPED = "skipped"
 
 
-@dataclass(frozen=True, slots=True)
-class Difference:
+class Difference(Struct, frozen=True):
     expected: str
     found: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CheckResult:
+class CheckResult(Struct, frozen=True, kw_only=True):
     """The outcome of one check.
 
     `check` is the kind and name from the check file. For a failed check, `expected` and `found`

@@ -14,10 +14,11 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import click
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.keys.cache import KeyCache, KeyKind, RingKey, generate_ring_key, parse_key
 from stead.aws import role_access
@@ -53,8 +54,7 @@ START_TIMEOUT_S: Final = 60.0  # How long to wait for the supervisor to respond.
 RETRY_DELAY_S: Final = 5.0  # The delay before a step is retried.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BootstrapSettings:
+class BootstrapSettings(Struct, frozen=True, kw_only=True):
     """The options of `stead aws bootstrap`."""
 
     root: str | None

@@ -8,9 +8,10 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Collection, Mapping
-from dataclasses import replace
 from email.utils import parsedate_to_datetime
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from hart.installed.pins import read_table
 from hart.root import Root

@@ -7,9 +7,10 @@ interruptions. This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
+
+from msgspec import Struct
 
 
 class Effect(StrEnum):
@@ -52,8 +53,7 @@ DELETION_POLICY_NOTES: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ResourceChange:
+class ResourceChange(Struct, frozen=True, kw_only=True):
     """A change to one resource. `interruption` describes the downtime or loss that it causes."""
 
     name: str

@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Network
 from typing import Final
 
+from msgspec import Struct
+
 from depot.routes import DEFAULT_PORT as DEPOT_PORT
 from steadlib.errors import UsageError
 from supervisor.model.spec.spec import ROLE_ARN
@@ -54,8 +56,7 @@ SHA256: Final = re.compile(r"[0-9a-f]{64}")
 ARCH_BY_TARGET: Final = {"x86_64-linux": "x86-64", "aarch64-linux": "arm64"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Image:
+class Image(Struct, frozen=True, kw_only=True):
     """A supported operating system image.
 
     `parameter` is the SSM parameter in which AWS publishes the current AMI, with {} as a

@@ -11,9 +11,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from hashlib import sha256
 from typing import Final
+
+from msgspec import Struct
 
 from stead.aws.template.archive import (
     INSTALL_NFTABLES,
@@ -47,8 +48,7 @@ retry {stead}/bin/stead pkg install {packages}{url}
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ImagePlan:
+class ImagePlan(Struct, frozen=True, kw_only=True):
     """The settings for building an image.
 
     `fleet` provides the archive, the operating system and the depot. `packages` lists additional

@@ -5,9 +5,10 @@ The agent is the process that a project command starts on each host over SSH.
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from hart.image.store import ImageStore
 from hart.installed.tree import InstalledTree

@@ -16,6 +16,8 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
+from msgspec import Struct
+
 from hart.image.owners import transfer_owner
 from hart.image.store import ImageStore
 from stead.project import data_rules
@@ -32,8 +34,7 @@ LISTED_FILES_MAX: Final = 100
 NON_DATA_ENTRIES: Final = (WORK_DIR_NAME, "lost+found")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DataDirectory:
+class DataDirectory(Struct, frozen=True, kw_only=True):
     """A service's data directory.
 
     Data is staged in `scratch`. Data that a restore has replaced is kept in `replaced_data_dir`.

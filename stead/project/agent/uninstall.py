@@ -17,9 +17,10 @@ import pwd
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from hart.installed.added_files import find_added_files
 from hart.installed.tree import InstalledTree
@@ -64,8 +65,7 @@ HOST_ID_FILE: Final = ".host"  # Projects record by this ID which host has their
 STEAD_DIRECTORIES: Final = ("bin", "cache", "projects", "scratch", "sup", "svc")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Installation:
+class Installation(Struct, frozen=True, kw_only=True):
     """The files that Stead has put on a host, apart from its units.
 
     `backups` are the local backups of the host's projects. `foreign` lists what others have put

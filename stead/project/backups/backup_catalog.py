@@ -9,7 +9,6 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import groupby
 from operator import attrgetter
@@ -36,8 +35,7 @@ MAINTENANCE_BATCH: Final = 15
 MAINTENANCE_EVERY_S: Final = DAY_S / 2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Snapshot:
+class Snapshot(Struct, frozen=True, kw_only=True):
     """A single backup, which the repository calls a snapshot.
 
     `sequence` is 0 for backups that predate sequence numbers. `writer` has the form HOST@TIME,

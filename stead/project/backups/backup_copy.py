@@ -14,11 +14,12 @@ import json
 import os
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import Enum, auto
 from itertools import chain
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from stead.project.backups.backup_catalog import ListedBackup
 from stead.project.backups.lineage import SHORT_ID_LENGTH
@@ -41,8 +42,7 @@ class CopyAction(Enum):
     KEEP = auto()  # Leave the copy unchanged, and store the download beside it.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Contents:
+class Contents(Struct, frozen=True, kw_only=True):
     """What can be learned about a repository without its key."""
 
     config: bytes  # The file that identifies the repository.

@@ -6,8 +6,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Final, Literal
+
+from msgspec import Struct
 
 from steadlib.errors import FormatError
 
@@ -29,8 +30,7 @@ LOCATION_PATTERNS: Final[tuple[tuple[Literal["folder", "host", "bucket"], str], 
 )
 
 
-@dataclass(frozen=True, slots=True)
-class BackupPlace:
+class BackupPlace(Struct, frozen=True):
     """A backup location. Each service has its own restic repository below `path`."""
 
     kind: Literal["folder", "host", "bucket"]

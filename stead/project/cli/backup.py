@@ -7,10 +7,10 @@ import shlex
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, nullcontext
-from dataclasses import replace
 from pathlib import Path
 
 import click
+from msgspec.structs import replace
 
 from hart.archive.tar_sink import open_tar_sink
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups, RunJob

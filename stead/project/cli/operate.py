@@ -12,12 +12,12 @@ import json
 import re
 import threading
 from collections.abc import Callable
-from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
 import click
 from click import Context
+from msgspec.structs import replace
 
 from stead.project import running_jobs
 from stead.project.agent_protocol.operations import ReadLogs

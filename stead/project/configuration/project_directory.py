@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from stead.project.configuration import project_file
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
@@ -13,8 +14,7 @@ from steadlib.files import read_text, write_atomic
 from steadlib.limits import TOML_MAX
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProjectDirectory:
+class ProjectDirectory(Struct, frozen=True, kw_only=True):
     """A project directory and its stead.toml, with command-line overrides applied.
 
     `text` is the updated content of the file, and `is_changed` is true if it differs from what is

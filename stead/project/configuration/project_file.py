@@ -14,8 +14,9 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from hart.config.redacted import redact_url_passwords
 from hart.config.toml_edit import set_value
@@ -96,8 +97,7 @@ BACKUPS_DISABLED: Final = "never"  # The value of `backup-at` that disables back
 HOSTS_MAX: Final = 32
 
 
-@dataclass(frozen=True, slots=True)
-class Login:
+class Login(Struct, frozen=True):
     """An SSH destination. An empty `user` or `port` defers to the user's SSH configuration."""
 
     user: str
@@ -140,8 +140,7 @@ class Login:
         return ["-p", self.port, destination] if self.port else [destination]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Project:
+class Project(Struct, frozen=True, kw_only=True):
     """The settings of one environment of a project.
 
     `name` is also the origin (namespace) of the project's packages.

@@ -6,12 +6,11 @@ one that needs no transfer. This module performs no I/O.
 
 from __future__ import annotations
 
-import dataclasses
 import math
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from stead.project.backups import lineage, log_catalog
@@ -28,8 +27,7 @@ UNRECORDED_LOG_S: Final = 20.0
 FALLBACK_LOSS_MAX_S: Final = 60.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Source:
+class Source(Struct, frozen=True, kw_only=True):
     """The sorted backups and the archived log at a location."""
 
     name: str
@@ -41,8 +39,7 @@ class Source:
     is_maintained: bool = False  # Other locations may only have leftovers.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Goal:
+class Goal(Struct, frozen=True, kw_only=True):
     """What the user has asked for, and what is known about the current data.
 
     `is_move` means that the data goes to another host, and `is_lost` that its host is unreachable.
@@ -60,8 +57,7 @@ class Goal:
     first_restore: Restore | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class ChosenLog:
+class ChosenLog(Struct, frozen=True):
     source: Source
     recovery: Recovery
 
@@ -71,8 +67,7 @@ class ChosenLog:
         return self.recovery.generation, self.recovery.until + lag_s
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Choice:
+class Choice(Struct, frozen=True, kw_only=True):
     """A backup, and where PostgreSQL comes from: the log, an earlier dump or the backup itself.
 
     `is_short` means that the log does not reach the moment that the backup needs.
@@ -144,9 +139,9 @@ def exclude(sources: Sequence[Source], chosen: Choice, *, is_log: bool) -> list[
     """Return the sources without the chosen base backup, or the chosen repository of backups."""
     if is_log and chosen.log is not None:
         damaged, base = chosen.log.source, chosen.log.recovery.base
-        remainder = dataclasses.replace(damaged, log=[item for item in damaged.log if item != base])
+        remainder = replace(damaged, log=[item for item in damaged.log if item != base])
     else:
-        damaged, remainder = chosen.source, dataclasses.replace(chosen.source, snapshots=())
+        damaged, remainder = chosen.source, replace(chosen.source, snapshots=())
     return [remainder if source is damaged else source for source in sources]
 
 

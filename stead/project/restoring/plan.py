@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.backups.log_catalog import list_ranges

@@ -9,9 +9,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from stead.project import desired_state, local_state
 from stead.project.agent_protocol.operations import (
@@ -37,8 +38,7 @@ from supervisor.model.projects.backup_state import is_in_future
 DIFFERENCES_SHOWN: Final = 20
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestoreOptions:
+class RestoreOptions(Struct, frozen=True, kw_only=True):
     """The user's options for a restore.
 
     `retry_command` is the command line that retries the restore. An empty `backup_id` selects the
@@ -63,8 +63,7 @@ class RestoreOptions:
         return self.origin.project.environment if self.origin else ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Backup:
+class Backup(Struct, frozen=True, kw_only=True):
     """The chosen data, and how the data host reads it."""
 
     choice: choice.Choice

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from stead.project.agent_protocol.operations import (
     PackRepository,
@@ -26,8 +28,7 @@ from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from steadlib.files import walk
 
 
-@dataclass(frozen=True, slots=True)
-class Location:
+class Location(Struct, frozen=True):
     """A place that a host reads. If it `is_expected` to have backups, their absence is reported."""
 
     host: Host

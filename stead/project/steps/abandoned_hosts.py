@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from stead.project import running_jobs
 from stead.project.agent_protocol.operations import GetInventory, ReadRecord, StopSupervisor

@@ -14,11 +14,11 @@ import sys
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from hart.archive.entry_reader import read_tar_stream
 from hart.archive.members import MemberKind

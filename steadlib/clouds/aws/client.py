@@ -18,10 +18,11 @@ import os
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final, TypeVar
+
+from msgspec import Struct
 
 from steadlib.about import advise_extra
 from steadlib.background import import_in_thread, run_in_thread
@@ -43,8 +44,7 @@ CREDENTIALS_HINT: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CallTarget:
+class CallTarget(Struct, frozen=True, kw_only=True):
     """The region and the role to assume for a call. Empty fields select the host's own."""
 
     region: str = ""

@@ -17,13 +17,14 @@ import re
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 from typing import Any, Final
 from urllib.parse import quote, urlencode, urlsplit
 from xml.etree.ElementTree import Element, ParseError, fromstring
+
+from msgspec import Struct
 
 from steadlib.clouds.aws.metadata import Metadata
 from steadlib.clouds.aws.request import request
@@ -67,8 +68,7 @@ REGION: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Credentials:
+class Credentials(Struct, frozen=True, kw_only=True):
     key: str
     secret: str
     token: str = ""

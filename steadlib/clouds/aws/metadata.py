@@ -14,8 +14,9 @@ import asyncio
 import json
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.clouds.aws.request import request
 from steadlib.errors import FormatError, UnavailableError
@@ -35,8 +36,7 @@ HOP_LIMIT_HINT: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class InstanceIdentity:
+class InstanceIdentity(Struct, frozen=True, kw_only=True):
     """The fields of this instance's signed identity document."""
 
     instance: str

@@ -20,11 +20,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
-from msgspec import structs
+from msgspec import Struct, structs
+from msgspec.structs import replace
 
 from hart.config.secret_reference import SecretReference, references
 from hart.ident import Ident
@@ -102,8 +102,7 @@ from supervisor.service.logs.query import suggest_log_command
 RETRY_HINT: Final = "stead config history {}; then repeat the command"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Effect:
+class Effect(Struct, frozen=True, kw_only=True):
     """The effect of a configuration document on one group member.
 
     `rendering` is None if the member's binds are not satisfied. In that case the document was only

@@ -12,8 +12,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from copy import deepcopy
-from dataclasses import dataclass, replace
 from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.config.declared_types import convert_to_declared_types, map_variables_to_keys
 from hart.config.default_types import convert_to_default_types
@@ -30,8 +32,7 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.release import refuse_non_finite
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigEdit:
+class ConfigEdit(Struct, frozen=True, kw_only=True):
     """A requested change to a group's configuration.
 
     `version` is an explicit number for the new version. If `expected_version` is set, the change is

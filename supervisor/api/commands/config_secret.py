@@ -11,7 +11,6 @@ called its readers.
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -195,7 +194,7 @@ async def store_value(
     group, name = parse_secret_name(host, request)
     secret = sealed.parse(request.body).without_history()
     if isinstance(request, ApplySecret):
-        secret = dataclasses.replace(secret, at=clock.wall())  # The client's clock may be wrong.
+        secret = replace(secret, at=clock.wall())  # The client's clock may be wrong.
     gone = find_terminated_readers(host.ring, group)
     with suppress(InputError):
         previous = sealed.get_stored_secret(host.records, group, name) or max(
@@ -483,7 +482,7 @@ async def _update_readers(
             )
             if set(remove) & secret.readers.keys():
                 exposed.append(name)
-                updated = dataclasses.replace(updated, is_exposed=True)
+                updated = replace(updated, is_exposed=True)
             updated = updated.with_admitted(key for key in secret.list_admitted() if key not in add)
             if (updated.readers.keys(), updated.admitted) != (
                 secret.readers.keys(),

@@ -12,7 +12,7 @@ of supervisors) can respond, and the general rules in table.py apply.
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, FormatError, NotFoundError, UnavailableError
 from steadlib.limits import LEASE_ELECTORS_MAX, LEASE_S

@@ -9,9 +9,10 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Iterator
-from dataclasses import replace
 from secrets import token_bytes
 from typing import Final
+
+from msgspec.structs import replace
 
 from hart.keys.cache import generate_ring_key
 from hart.runtime.backing_services import BACKING_SERVICES

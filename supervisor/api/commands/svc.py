@@ -12,8 +12,10 @@ manages zero-downtime restarts, in which the old and the new instance run togeth
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.installed.database_releases import find_release_for_data
@@ -298,7 +300,7 @@ def select_release(host: Host, spec: ServiceSpec, release: Ident) -> None:
         if service.release != release:
             service.send(Event.RESTART, f"reloaded as {release}")
     elif choice.quarantined is not None:  # The operator has explicitly chosen the working release.
-        service.records.save(choice=replace(choice, quarantined=None))
+        service.records.save(choice=dataclasses.replace(choice, quarantined=None))
 
 
 def suggest_newer_release(host: Host, spec: ServiceSpec, release: Ident) -> str:
@@ -376,7 +378,7 @@ async def start_one(
 ) -> ServiceRow:
     spec = require_spec(host, name)
     refuse_while_stopping(host)
-    host.specs.write(replace(spec, desired=DesiredState.UP))
+    host.specs.write(dataclasses.replace(spec, desired=DesiredState.UP))
     await retry_adoption(host)
     reconcile_all(host)
     return await wait_ready(host, spec.name, request.wait_s, say)
@@ -533,7 +535,7 @@ async def stop(host: Host, request: StopService, _: ProgressCallback) -> Service
 async def stop_one(host: Host, name: str, request: StopService) -> ServiceRow | AbsentService:
     spec = require_spec(host, name)
     try:
-        host.specs.write(replace(spec, desired=DesiredState.DOWN))
+        host.specs.write(dataclasses.replace(spec, desired=DesiredState.DOWN))
     except StorageError as error:  # This service may be the one that is filling the disk.
         raise StorageError(
             error.thing,

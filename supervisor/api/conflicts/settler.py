@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.errors import InputError, SteadError
 from supervisor.api.commands.ring_expel import replace_keys
@@ -36,8 +38,7 @@ POLL_S: Final = 1.0
 RETRY_S: Final = 15.0
 
 
-@dataclass(frozen=True, slots=True)
-class Repair:
+class Repair(Struct, frozen=True):
     """A repair that the `first` host should do, or else one of the other `hosts`."""
 
     subject: str

@@ -8,8 +8,9 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections import Counter
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from steadlib.server.connection_slots import Refusal
 
@@ -61,8 +62,7 @@ class LagHistogram:
             self._timer.cancel()
 
 
-@dataclass(slots=True)
-class GatewayCounts:
+class GatewayCounts(Struct):
     """The metrics that the gateway collects about itself.
 
     `requests` is keyed by route and status. `refused` counts connections that exceeded a limit or

@@ -11,10 +11,10 @@ built in views.py, habitat.py, ring/status.py and metrics.py.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from steadlib.messages import to_plain
 from supervisor.api.gateway import habitat, views
@@ -28,8 +28,7 @@ if TYPE_CHECKING:
     from supervisor.api.host import Host
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ApiRequest:
+class ApiRequest(Struct, frozen=True, kw_only=True):
     """The context of an authorized request. `privileged` is true for administrators."""
 
     host: Host
@@ -55,8 +54,7 @@ class ApiRequest:
         return self.json_response(health.body, health.status)
 
 
-@dataclass(frozen=True, slots=True)
-class Route:
+class Route(Struct, frozen=True):
     """A route of the read-only API.
 
     `description` is listed at `/`, and is empty for a variant of another route. `handler` receives

@@ -8,8 +8,9 @@ Group members are described as a service that depends on the group would see the
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from steadlib.errors import NotFoundError
 from steadlib.messages import to_plain
@@ -26,8 +27,7 @@ if TYPE_CHECKING:
     from supervisor.service.instance import Service
 
 
-@dataclass(frozen=True, slots=True)
-class HealthResponse:
+class HealthResponse(Struct, frozen=True):
     """The HTTP status and body of a health response."""
 
     status: int

@@ -16,8 +16,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from steadlib.errors import FormatError
 
@@ -38,8 +39,7 @@ UINT64_SIZE: Final = 8
 Fields = dict[int, int | bytes]  # A decoded message, keyed by field number.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HabitatDocument:
+class HabitatDocument(Struct, frozen=True, kw_only=True):
     """A configuration, or a file with a `name`, that was applied to a service group."""
 
     group: str
@@ -49,8 +49,7 @@ class HabitatDocument:
     encrypted: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HabitatRing:
+class HabitatRing(Struct, frozen=True, kw_only=True):
     """The contents of a ring file. `releases` maps groups to the release this host ran."""
 
     releases: Mapping[str, str] = field(default_factory=dict)

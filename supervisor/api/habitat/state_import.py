@@ -16,12 +16,15 @@ a service's runtime state. The *ring* is the cluster of supervisors, and a *depo
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
@@ -51,8 +54,7 @@ HABITAT_RING_MAX: Final = 64 * MIB
 MARKER_FILE: Final = "habitat.toml"  # The marker file, stored next to the `data` directory.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HabitatState:
+class HabitatState(Struct, frozen=True, kw_only=True):
     """The state that Habitat's supervisor left behind, and the progress of its import.
 
     `imported_versions` maps `group` or `group/file` to the document version that has been imported.
@@ -210,7 +212,9 @@ def adopt_service(state: HabitatState, host: Host, spec: ServiceSpec) -> None:
     write_record(
         records_dir,
         name,
-        replace(record, choice=choice, good=NO_GOOD_STATES, previous=None, coming=None, lost=""),
+        dataclasses.replace(
+            record, choice=choice, good=NO_GOOD_STATES, previous=None, coming=None, lost=""
+        ),
     )
     old_release = record.choice.release if record.choice is not None else release
     if old_release != release:
@@ -221,7 +225,7 @@ def adopt_service(state: HabitatState, host: Host, spec: ServiceSpec) -> None:
             f"last ran {old_release}",
         )
     if spec.url == PUBLIC_DEPOT and (own_url := host.depots.configured_url):
-        host.specs.write(replace(spec, url=None))
+        host.specs.write(dataclasses.replace(spec, url=None))
         host.journal.write(
             "service",
             name,

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from steadlib.errors import ConflictError
 from supervisor.api.host import Host
@@ -25,8 +26,7 @@ from supervisor.ring.lock.core.authority import Authority, read_authority
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
 
-@dataclass(slots=True)
-class Proposal:
+class Proposal(Struct):
     """The effects of a list. Its `pages` approve the `documents`, which are published after it.
 
     `replaced` holds the version of each document on which the new one is based.

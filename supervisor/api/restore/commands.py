@@ -15,9 +15,10 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import Counter
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.cli.duration import describe_duration
 from steadlib.errors import ConflictError, LimitError, NotFoundError, ServiceError, UnavailableError
@@ -63,8 +64,7 @@ RESTORE_GROUPS_MAX: Final = 100
 FOLLOW_COMMAND: Final = "stead rollout restore --wait 600"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestorePlan:
+class RestorePlan(Struct, frozen=True, kw_only=True):
     """The planned changes of a restore.
 
     `stages` maps the name of each changed group to its stage. `last_restore` is the ring's previous

@@ -10,11 +10,13 @@ rules are in core/document.py.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from hart.version import ident_key
 from steadlib import legacy_text
@@ -396,7 +398,9 @@ class RestoreDriver(HostPart):
             # to do.
             return
         await host.proposer.write(
-            replace(quarantine_newer_releases(rollout, previous), urgent=restore.urgent),
+            dataclasses.replace(
+                quarantine_newer_releases(rollout, previous), urgent=restore.urgent
+            ),
             over=previous,
         )
         host.journal.write(
@@ -432,7 +436,9 @@ def quarantine_newer_releases(rollout: Rollout, previous: Rollout | None) -> Rol
         for release in sorted(newer, key=ident_key)
         if rollout.find_quarantine_entry(release) is None
     ]
-    return replace(rollout, quarantine=(*rollout.quarantine, *added)[-ROLLOUT_QUARANTINE_MAX:])
+    return dataclasses.replace(
+        rollout, quarantine=(*rollout.quarantine, *added)[-ROLLOUT_QUARANTINE_MAX:]
+    )
 
 
 def is_quarantined_by_restore(rollout: Rollout | None, target: RolloutTarget) -> bool:

@@ -13,8 +13,10 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from steadlib.limits import CLOCK_SKEW_S
 from supervisor.api.restore.core.history import GroupHistory, Period, Sighting
@@ -59,7 +61,7 @@ def correct_times(history: GroupHistory, now_s: float) -> GroupHistory:
         gap_start, gap_end = sighting_gaps[index]
         sightings.append(Sighting(gap_end, sighting.release))
         gaps.append((gap_start, gap_end))
-    return replace(
+    return dataclasses.replace(
         history,
         rollouts=tuple(rollouts),
         configs=tuple(configs),

@@ -13,9 +13,11 @@ groups until then.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import secrets
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from steadlib.clouds.registry import Feature
 from steadlib.errors import (
@@ -284,7 +286,9 @@ class SnapshotKeeper(HostPart):
             stored = await asyncio.to_thread(decrypt, data, keyring, thing=self._url)
             await self._restore(stored, force=force)
         current = transfer.take_snapshot(host, stored)
-        current = replace(current, hosts=current.hosts | {host.ring.identity.key.public_key})
+        current = dataclasses.replace(
+            current, hosts=current.hosts | {host.ring.identity.key.public_key}
+        )
         self._missing_secrets = transfer.list_missing_secrets(host, current)
         # The lineage record identifies the ring that a snapshot belongs to. It is published only if
         # this write succeeds.
@@ -295,7 +299,7 @@ class SnapshotKeeper(HostPart):
                 expect=NO_REVISION,
                 author=host.ring.identity.key,
             )
-            current = replace(current, records=current.records | {lineage})
+            current = dataclasses.replace(current, records=current.records | {lineage})
         # An unchanged snapshot is still rewritten after the ring key has been rotated.
         if current == stored and keyring.uses_primary(data):
             return True

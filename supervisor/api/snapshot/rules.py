@@ -8,9 +8,10 @@ if any of its services is. This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
+
+from msgspec import Struct
 
 from hart.ident import Ident
 from steadlib.errors import SteadError, UnavailableError
@@ -37,8 +38,7 @@ class Verdict(Enum):
     UNRELATED = auto()  # The ring has a different history, so revisions cannot be compared.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RingView:
+class RingView(Struct, frozen=True, kw_only=True):
     """A host's view of its ring.
 
     `incomplete_reason` explains why the view may be missing some running hosts.
@@ -51,8 +51,7 @@ class RingView:
     incomplete_reason: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestoreProgress:
+class RestoreProgress(Struct, frozen=True, kw_only=True):
     """The progress of a host's automatic restore.
 
     A host is new if it has never completed a restore.
@@ -64,8 +63,7 @@ class RestoreProgress:
     has_restored_secrets: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class RestorePlan:
+class RestorePlan(Struct, frozen=True):
     """The decision whether to merge a snapshot, and which revisions to write afterward."""
 
     verdict: Verdict

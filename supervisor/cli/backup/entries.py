@@ -23,9 +23,10 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from steadlib.errors import FormatError
 
@@ -54,8 +55,7 @@ TITLES: Final = {EntryKind.USER_TOML: "user.toml of", EntryKind.CHANNEL_STATE: "
 Value = str | bytes | Mapping[str, Any]
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class EntryId:
+class EntryId(Struct, frozen=True, order=True):
     """The identifier of a backup entry. `group` is empty for host-wide and ring-wide entries."""
 
     kind: EntryKind
@@ -67,8 +67,7 @@ class EntryId:
         return f"{label} of {self.group}" if self.group else label
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostEntries:
+class HostEntries(Struct, frozen=True, kw_only=True):
     """The backup entries that currently exist on a host.
 
     `read_errors` maps each secret that this host cannot read to the reason.
@@ -78,8 +77,7 @@ class HostEntries:
     read_errors: Mapping[EntryId, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
-class Restoration:
+class Restoration(Struct, frozen=True):
     """An entry that needs to be restored, with the reason."""
 
     entry_id: EntryId

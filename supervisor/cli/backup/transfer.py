@@ -8,7 +8,8 @@ needs the ring key, which encrypts the traffic between hosts, to start.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from steadlib.cli.console import say, warn
 from steadlib.cli.invocation import get_remote_host

@@ -18,11 +18,10 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from hart.root import Root
 from steadlib import legacy_text
@@ -284,8 +283,7 @@ def collect_result(
 # one host.
 
 
-@dataclass(frozen=True, slots=True)
-class HostResponse:
+class HostResponse(Struct, frozen=True):
     """One host's response, with its services and the requested names it lacks, or an error."""
 
     host: str

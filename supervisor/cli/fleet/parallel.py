@@ -9,9 +9,10 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
-from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from typing import Any, Final, TextIO, cast
+
+from msgspec import Struct, field
 
 from steadlib.cli.console import standard_output, write_stderr_line
 
@@ -20,8 +21,7 @@ from steadlib.cli.console import standard_output, write_stderr_line
 MAX_THREADS: Final = 16
 
 
-@dataclass(slots=True)
-class CommandResult:
+class CommandResult(Struct):
     """The captured output of a command, with its exit code or exception.
 
     `output` holds (is_stdout, text) tuples, where `is_stdout` is true for standard output. If both

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import grp
 import pwd
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import ServiceError
 from steadlib.files import make_dirs, translate_os_errors, write_atomic
@@ -23,8 +24,7 @@ from supervisor.cli.systemd_unit import adapt_to_selinux
 USER_COMMENT: Final = "Stead services"  # Records that Stead has created the user.
 
 
-@dataclass(frozen=True, slots=True)
-class SystemPaths:
+class SystemPaths(Struct, frozen=True):
     """The host's files outside Stead's root directory. Only tests change `prefix`."""
 
     prefix: Path = Path("/")

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from steadlib.cli.console import say
 from steadlib.clouds.aws.client import Aws, with_aws

@@ -8,17 +8,17 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
+
+from msgspec import Struct
 
 DEVICE: Final = "/dev/sdp"
 XEN_DEVICE: Final = "/dev/xvdp"  # The kernel's name for DEVICE on instance types without NVMe.
 LEGACY_DEVICE: Final = "/dev/sdf"  # Earlier templates had a VolumeAttachment with this device.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DepotVolume:
+class DepotVolume(Struct, frozen=True, kw_only=True):
     """The volume as EC2 reports it. The last four fields are empty while it is detached."""
 
     id: str

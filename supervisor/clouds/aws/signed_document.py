@@ -15,9 +15,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 import binascii
-from dataclasses import dataclass
 from hashlib import sha256
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.about import advise_extra
 from steadlib.errors import FormatError, TrustError, UsageError
@@ -46,8 +47,7 @@ def build_format_error() -> FormatError:
     return FormatError(ERROR_SUBJECT, "has a malformed signature")
 
 
-@dataclass(frozen=True, slots=True)
-class Element:
+class Element(Struct, frozen=True):
     """A BER element.
 
     A primitive element has `content`, and a constructed element has `parts`. `raw` is the complete
@@ -107,8 +107,7 @@ def read_element(data: bytes, offset: int, limit: int, depth: int = 0) -> tuple[
     return Element(tag, b"", tuple(parts), data[offset:end]), end
 
 
-@dataclass(frozen=True, slots=True)
-class SignedDocument:
+class SignedDocument(Struct, frozen=True):
     """A parsed CMS message. `text` must not be trusted until `verify` has succeeded."""
 
     text: bytes

@@ -14,10 +14,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from steadlib.errors import DeniedError
 from steadlib.files import make_dirs, read_optional, write_atomic
@@ -35,8 +36,7 @@ DIGESTS_KEPT: Final = 16
 FILE_MAX: Final = 4096
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TrustedAccount:
+class TrustedAccount(Struct, frozen=True, kw_only=True):
     """A CA account that this host trusts.
 
     `fields` is passed to certificate orders. `proof_fields` holds the seed and digests that other

@@ -16,8 +16,9 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, SteadError, with_next
 from steadlib.linux.system_calls import memfd_create

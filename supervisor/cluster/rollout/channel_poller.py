@@ -19,9 +19,11 @@ from __future__ import annotations
 
 from collections.abc import Container, Hashable
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import (
@@ -67,8 +69,7 @@ INITIAL_SYNC_TIMEOUT_S: Final = 60.0
 PROPOSAL_ATTEMPTS: Final = 3
 
 
-@dataclass(slots=True)
-class FollowedChannel:
+class FollowedChannel(Struct):
     """The polling state for one group's channel. `head` is the release last returned."""
 
     responded_at: float

@@ -9,8 +9,9 @@ lasts until a set time or until it is lifted.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final, Protocol
+
+from msgspec import Struct
 
 from steadlib.errors import InputError
 from steadlib.limits import GROUP_AUTHOR_MAX, GROUP_REASON_MAX, RING_NOTE_MAX
@@ -29,8 +30,7 @@ class RecordReader(Protocol):
     def get(self, key: str, /) -> Record | None: ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Freeze:
+class Freeze(Struct, frozen=True, kw_only=True):
     """A deployment freeze. `until` is a Unix time, or 0 if the freeze does not expire."""
 
     until: float = 0.0

@@ -15,11 +15,13 @@ core/proposal.py builds the proposals and explains when they are repeated.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import secrets
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError, SteadError
@@ -226,7 +228,9 @@ class Proposer:
             if current is not None and current.revision_id != over.revision_id:
                 raise self._build_conflict_error(change.group, over)
         is_locked = self.host.records.is_locked
-        change = replace(change, previous_revision=expected_revision if is_locked else None)
+        change = dataclasses.replace(
+            change, previous_revision=expected_revision if is_locked else None
+        )
         try:
             await self.host.ring.put(
                 key, change.body(), expect=expected_revision, requested=requested
@@ -285,7 +289,7 @@ class Proposer:
     def _identify(self, group: ServiceGroup, state: RolloutTarget) -> RolloutTarget:
         """Add the hash of the text that the state's version number stands for now."""
         config = self.host.group_configs.find(group, state.config_id) if state.config else None
-        return state if config is None else replace(state, config_hash=config.id.hash)
+        return state if config is None else dataclasses.replace(state, config_hash=config.id.hash)
 
     async def _enqueue(
         self, previous: Rollout, target: RolloutTarget, *, urgent: bool, **options: Any
@@ -309,7 +313,7 @@ class Proposer:
             despite_quarantine=options.get("despite", False),
         )
         queued = await self.queue.enqueue(request)
-        return replace(proposal, id=queued.id)
+        return dataclasses.replace(proposal, id=queued.id)
 
     async def _start_queued(self, request: QueuedRequest) -> None:
         await self._propose(
@@ -385,7 +389,7 @@ class Proposer:
             return await self._enqueue(previous, target, urgent=urgent, **options)
         proposal = self.build_proposal(group, target, **options)
         return await self._start_rollout(
-            replace(proposal, urgent=urgent or proposal.urgent),
+            dataclasses.replace(proposal, urgent=urgent or proposal.urgent),
             resubmit_request,
             requested=requested,
         )
@@ -421,7 +425,7 @@ class Proposer:
         previous = self.observed.get_rollout(rollout.group)
         if previous is not None and previous.open:
             replaced_steps = summarize_steps(self._observe_progress(previous).steps())
-            rollout = replace(rollout, replaced_steps_summary=replaced_steps)
+            rollout = dataclasses.replace(rollout, replaced_steps_summary=replaced_steps)
         written = await self.write(rollout, over=previous, requested=requested)
         self._track_request(written, previous, resubmit)
         action = "rollback from" if rollout.mode is Mode.UNDO else "rollout to"
@@ -500,7 +504,9 @@ class Proposer:
             head=head,
         )
         base = self._identify(group, proposal.base)
-        return replace(proposal, base=base, target=proposal.target.with_hash_from([base]))
+        return dataclasses.replace(
+            proposal, base=base, target=proposal.target.with_hash_from([base])
+        )
 
     def find_stranded_service(
         self, group: ServiceGroup, *, include_waiting: bool = False

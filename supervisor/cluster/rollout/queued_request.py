@@ -18,8 +18,10 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.errors import InputError
 from steadlib.limits import GROUP_AUTHOR_MAX, RING_CONFIG_MAX, ROLLOUT_ID_MAX, ROLLOUT_REASON_MAX
@@ -37,8 +39,7 @@ TAKEOVER_DELAY_S: Final = 5.0
 KEY_PREFIX: Final = "ring/next/"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class QueuedRequest:
+class QueuedRequest(Struct, frozen=True, kw_only=True):
     """A queued rollout request.
 
     Values that `target` does not specify stay unchanged. If `policy` is None, the group's policy

@@ -8,8 +8,9 @@ member's turn, the counts come from traffic_gate.py, which can tell the instance
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Result, Rollout

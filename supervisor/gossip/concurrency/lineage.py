@@ -7,7 +7,6 @@ write in a slot has seen the earlier ones. This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -76,8 +75,7 @@ def combine(*lineages: Lineage) -> Lineage:
     return Lineage(dict(newest_first[:SLOTS_MAX]), max(horizons), gap)
 
 
-@dataclass(frozen=True, slots=True)
-class Version:
+class Version(Struct, frozen=True):
     """A decoded version of a document.
 
     `fields` is None for a deletion or an invalid body, and never contains the lineage.

@@ -8,9 +8,9 @@ version has not seen that stamp, and was removed otherwise. This module performs
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, field
 from typing import Any, Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from steadlib.limits import RING_CONFIG_MAX
@@ -34,8 +34,7 @@ SIZE_MAX: Final = RING_CONFIG_MAX - 512  # This leaves room for the lineage.
 Path = tuple[Any, ...]  # The name of a field, followed by an ID if the entry is an element.
 
 
-@dataclass(slots=True)
-class MergedSet:
+class MergedSet(Struct):
     """The result of a merge. `lost` names the values that lost to a concurrent change."""
 
     fields: Fields

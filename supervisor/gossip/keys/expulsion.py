@@ -15,9 +15,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
 from hashlib import blake2b
 from typing import Final
+
+from msgspec.structs import replace
 
 from steadlib.limits import RING_KEYS_MAX
 from supervisor.gossip.keys.key_rotation import (

@@ -32,10 +32,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
 from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta, Struct, field
+from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, FormatError, InputError, LimitError, NotFoundError
 from steadlib.limits import RING_CONFIG_MAX, RING_FACT_MAX, RING_KEYS_MAX
@@ -83,8 +83,7 @@ class IssuedKey(NamedTuple):
         return f"Issued({self.revision}, {self.id.hex()})"
 
 
-@dataclass(frozen=True, slots=True)
-class RingKeys:
+class RingKeys(Struct, frozen=True):
     """The parsed content of the key document.
 
     `keys` is sorted by revision, newest first. `removed` holds key IDs, most recently removed

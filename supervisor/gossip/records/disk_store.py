@@ -38,9 +38,10 @@ import secrets
 import threading
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from steadlib.errors import StorageError
 from steadlib.files import is_absent
@@ -66,8 +67,7 @@ GENERATION_FILES = ("generation", "generation.copy")
 _SEED_SIZE: Final = 32  # The size of an Ed25519 seed in bytes.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Identity:
+class Identity(Struct, frozen=True, kw_only=True):
     """The member key and generation for the current run.
 
     `warnings` describes any problems found on disk and their consequences.
@@ -78,8 +78,7 @@ class Identity:
     warnings: tuple[str, ...] = ()
 
 
-@dataclass(slots=True, kw_only=True)
-class SavedState:
+class SavedState(Struct, kw_only=True):
     """The ring state loaded from disk.
 
     `documents` lists the versions of each key oldest first, so merging them in order rebuilds the

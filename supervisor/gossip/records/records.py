@@ -36,9 +36,10 @@ from __future__ import annotations
 import secrets
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple, Protocol
+
+from msgspec import Struct, field
 
 from steadlib.errors import ConflictError, FormatError, LimitError
 from steadlib.limits import (
@@ -129,8 +130,7 @@ class StoredVersion(NamedTuple):
     record: Record
 
 
-@dataclass(slots=True)
-class RecordSlot:
+class RecordSlot(Struct):
     """The stored versions of one key. `versions` is sorted highest first and is never empty."""
 
     key_info: RecordPlace
@@ -143,8 +143,7 @@ class RecordSlot:
         return self.versions[0].record.body is not None
 
 
-@dataclass(slots=True)
-class QuotaUsage:
+class QuotaUsage(Struct):
     """The quota usage of a set of slots, measured in live keys, total keys and bytes."""
 
     live_keys: int = 0
@@ -182,8 +181,7 @@ MEMBER_QUOTA = QuotaUsage(RING_FACTS + 1, RING_FACT_KEYS, RING_MEMBER_BYTES)
 DOCUMENT_QUOTA = QuotaUsage(RING_DOCUMENTS, RING_DOCUMENT_KEYS, RING_DOCUMENTS_BYTES)
 
 
-@dataclass(slots=True)
-class _MemberRecords:
+class _MemberRecords(Struct):
     """The keys and quota usage of the records that are bound to one member."""
 
     keys: dict[str, None] = field(default_factory=dict)  # An ordered set.

@@ -71,8 +71,7 @@ class UpdateOutcome(StrEnum):
     FAILED = "failed"  # The version is invalid or made the service fail.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigReport:
+class ConfigReport(Struct, frozen=True, kw_only=True):
     """A member's report on its group's configuration.
 
     A revision is the configuration's version number. Revision 0 means that there is none.
@@ -124,8 +123,7 @@ class TurnReport(Struct, frozen=True):
     step: TurnStep = TurnStep.IDLE
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceFailure:
+class ServiceFailure(Struct, frozen=True, kw_only=True):
     """The reason why a service is not working or the latest run of a job failed.
 
     `last_change` describes the last release or configuration change before the failure, and is

@@ -29,9 +29,11 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.toml import loads
 from steadlib.errors import FormatError, InputError, LimitError, NotFoundError
@@ -73,8 +75,7 @@ def parse_hash(value: object) -> str:
     return value if isinstance(value, str) and len(value) == 2 * HASH_BYTES else ""
 
 
-@dataclass(frozen=True, slots=True)
-class ConfigDocument:
+class ConfigDocument(Struct, frozen=True):
     """One version of a group's configuration.
 
     `applied_at` is a Unix time. If the document is unreadable, `read_error` holds the reason.

@@ -7,8 +7,9 @@ users opens a connection. This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from hart.metafiles import port_number
 from steadlib.fields import Fields
@@ -36,8 +37,7 @@ class Rejection(NamedTuple):
     is_to_metadata: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Exposure:
+class Exposure(Struct, frozen=True, kw_only=True):
     """The closed ports of a service. `web_ports` are those that the reverse proxy may use."""
 
     ports: tuple[Port, ...] = ()

@@ -20,8 +20,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import FormatError, InputError, LimitError
 from steadlib.limits import FACT_REASON_MAX, GROUP_AUTHOR_MAX, GROUP_FILE_MAX, RING_FILE_MAX
@@ -55,8 +56,7 @@ def validate_file_name(name: str) -> str:
     return name
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RingFile:
+class RingFile(Struct, frozen=True, kw_only=True):
     """One revision of a group's file.
 
     `by` is the user who uploaded it, and `at` is the Unix time of the upload. `reverted_revision`

@@ -14,9 +14,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final
+
+from msgspec import Struct
 
 from hart.ident import Ident
 from steadlib.errors import InputError
@@ -36,8 +37,7 @@ JOBS: Final = "jobs"  # The name of the fact.
 LAST_RUN_AT_MAX: Final = 253_402_300_799  # Times after the year 9999 cannot be displayed.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobReport:
+class JobReport(Struct, frozen=True, kw_only=True):
     """The published state of one job on a host.
 
     `schedule` is a human-readable description. `failure` is None if the last run succeeded or the

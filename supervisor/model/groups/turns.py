@@ -26,11 +26,14 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from math import inf
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, TurnReport, TurnStep
@@ -54,8 +57,7 @@ class RolloutRole(Enum):
     SWITCHING = auto()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TurnInputs:
+class TurnInputs(Struct, frozen=True, kw_only=True):
     """The local member's situation. `members` is the whole group, and may include this member."""
 
     member_id: str
@@ -75,8 +77,7 @@ class TurnInputs:
     rollout: RolloutRole = RolloutRole.NONE
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TurnState:
+class TurnState(Struct, frozen=True, kw_only=True):
     """The local member's published report, and what it remembers between decisions.
 
     `wait_reason` says what delays the turn that the member or its rollout wants. `uncertain_until`
@@ -158,7 +159,9 @@ def _has_shut_down_in_turn(member: GroupMember) -> bool:
 def _as_starting(member: GroupMember) -> GroupMember:
     """Return a rebooting member as one that is starting. It keeps a turn, but not a request."""
     turn = member.turn if _get_step(member) in (*HELD_STEPS, TurnStep.ROLLOUT) else None
-    return replace(member, serving=False, state=ServiceState.STARTING, failure=None, turn=turn)
+    return dataclasses.replace(
+        member, serving=False, state=ServiceState.STARTING, failure=None, turn=turn
+    )
 
 
 def _is_uncertain(member: GroupMember) -> bool:

@@ -21,6 +21,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from msgspec import Struct
+
 from hart.metafiles import port_number
 from steadlib.errors import FormatError, LimitError
 from steadlib.fields import Fields
@@ -55,8 +57,7 @@ class TrafficSplit:
     control: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class WebTable:
+class WebTable(Struct, frozen=True):
     """The domains and paths that the reverse proxy routes to a service.
 
     `port` is the exported port that receives the requests. `assets` pairs request paths with local

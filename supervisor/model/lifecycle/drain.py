@@ -24,9 +24,11 @@ module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.cli.duration import describe_duration
 from steadlib.errors import FormatError
@@ -47,8 +49,7 @@ class DrainStep(StrEnum):
 KEYS: Final = ("wait_s", "timeout_s")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Drain:
+class Drain(Struct, frozen=True, kw_only=True):
     """The progress of one drain.
 
     The first step in `remaining_steps` is in progress. Times are on the caller's clock.
@@ -130,8 +131,7 @@ def plan_drain(
     )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DrainSettings:
+class DrainSettings(Struct, frozen=True, kw_only=True):
     """A package's drain settings. If `wait_s` is None, the ring's propagation delay is used."""
 
     wait_s: float | None = None

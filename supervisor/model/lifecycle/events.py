@@ -7,9 +7,10 @@ lists the serving members of each group, and a bind is a service's dependency on
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.limits import (
     DRAIN_TIMEOUT_S,
@@ -88,8 +89,7 @@ class ServiceHealth(StrEnum):
     UNHEALTHY = "unhealthy"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServicePlan:
+class ServicePlan(Struct, frozen=True, kw_only=True):
     """The package properties that the state machine uses. Durations are in seconds."""
 
     # Whether the package has each of these hooks.
@@ -123,8 +123,7 @@ class ServicePlan:
     run_timeout_s: float | None = None  # The time limit for a job.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceEvent:
+class ServiceEvent(Struct, frozen=True, kw_only=True):
     """An event and its data. `reason` is a human-readable reason."""
 
     event: Event
@@ -152,8 +151,7 @@ class ServiceEvent:
     old_instance_serves: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class QueuedEvent:
+class QueuedEvent(Struct, frozen=True):
     """An entry in a service's event queue.
 
     `step_number` is the number of the step that produced the event, or None if it has another
@@ -169,20 +167,17 @@ class QueuedEvent:
 # Effects, which are instructions to the driver.
 
 
-@dataclass(frozen=True, slots=True)
-class Prepare:
+class Prepare(Struct, frozen=True):
     """Look up the package, binds and configuration, then emit PREPARED or BLOCKED."""
 
 
-@dataclass(frozen=True, slots=True)
-class RunHook:
+class RunHook(Struct, frozen=True):
     """Run a hook. The init, pre-stop, drained and post-stop hooks emit an event."""
 
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class StopInit:
+class StopInit(Struct, frozen=True):
     """Send SIGTERM to the init hook, or SIGKILL if `kill` is set.
 
     The hook's exit emits the usual event.
@@ -191,43 +186,35 @@ class StopInit:
     kill: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Cancel:
+class Cancel(Struct, frozen=True):
     """Cancel the preparation or kill the running hook, without emitting an event."""
 
 
-@dataclass(frozen=True, slots=True)
-class Register:
+class Register(Struct, frozen=True):
     """Register the service with the load balancer, with retries. No event is emitted."""
 
 
-@dataclass(frozen=True, slots=True)
-class Deregister:
+class Deregister(Struct, frozen=True):
     """Remove the service from the load balancer, then emit DEREGISTERED."""
 
 
-@dataclass(frozen=True, slots=True)
-class StartProcess:
+class StartProcess(Struct, frozen=True):
     """Ask the holder to start the process, then emit STARTED or START_REFUSED."""
 
 
-@dataclass(frozen=True, slots=True)
-class SignalProcess:
+class SignalProcess(Struct, frozen=True):
     """Send the shutdown signal to the process group."""
 
 
-@dataclass(frozen=True, slots=True)
-class KillProcess:
+class KillProcess(Struct, frozen=True):
     """Send SIGKILL to the process group."""
 
 
-@dataclass(frozen=True, slots=True)
-class WatchReady:
+class WatchReady(Struct, frozen=True):
     """Run the readiness probe until it succeeds, then emit READY_OK."""
 
 
-@dataclass(frozen=True, slots=True)
-class WatchHealth:
+class WatchHealth(Struct, frozen=True):
     """Run the health check periodically and emit HEALTH for each result.
 
     `at_once` requests an immediate check because the latest result is stale.
@@ -236,18 +223,15 @@ class WatchHealth:
     at_once: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class StopWatching:
+class StopWatching(Struct, frozen=True):
     """Stop the probes, and stop retrying the post-run hook and load balancer calls."""
 
 
-@dataclass(frozen=True, slots=True)
-class KeepAsOldInstance:
+class KeepAsOldInstance(Struct, frozen=True):
     """Keep the process serving as the old instance while the new one starts."""
 
 
-@dataclass(frozen=True, slots=True)
-class Failed:
+class Failed(Struct, frozen=True):
     """Report that the service failed to start, exited unexpectedly or is unhealthy.
 
     `during_startup` is true if the service failed before it was ready.
@@ -258,8 +242,7 @@ class Failed:
     out_of_memory: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class RequestRestart:
+class RequestRestart(Struct, frozen=True):
     """Request the restart of a service that keeps failing its health check.
 
     The driver emits UNRESPONSIVE once the group can spare the member.
@@ -268,21 +251,18 @@ class RequestRestart:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class BecameReady:
+class BecameReady(Struct, frozen=True):
     """Record that the process has become ready, for use after a supervisor restart."""
 
 
-@dataclass(frozen=True, slots=True)
-class TrialPassed:
+class TrialPassed(Struct, frozen=True):
     """Mark the release as good.
 
     The service has been ready for the whole trial period, and healthy if it has a health check.
     """
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceReport:
+class ServiceReport(Struct, frozen=True):
     """Write the new state and the reason for it to the journal."""
 
     state: ServiceState
@@ -311,8 +291,7 @@ Effect = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Decision:
+class Decision(Struct, frozen=True):
     """One line of `stead why` output, with the time, the new state and the reason."""
 
     at: float

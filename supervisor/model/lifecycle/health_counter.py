@@ -11,7 +11,7 @@ I/O.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from supervisor.model.lifecycle.events import Check, ServiceHealth
 
@@ -19,8 +19,7 @@ from supervisor.model.lifecycle.events import Check, ServiceHealth
 PASSING_RESULTS = frozenset({Check.OK, Check.WARNING})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HealthCounters:
+class HealthCounters(Struct, frozen=True, kw_only=True):
     """The health check counters of one process.
 
     A passed check resets `consecutive_failures` and a failed one resets `consecutive_passes`, so

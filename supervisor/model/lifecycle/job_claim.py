@@ -15,8 +15,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import InputError
 from steadlib.limits import RING_NOTE_MAX
@@ -29,8 +30,7 @@ from supervisor.model.spec.spec import ServiceGroup
 PREFIX: Final = "ring/job/"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobClaim:
+class JobClaim(Struct, frozen=True, kw_only=True):
     """A host's claim on a run.
 
     `due_at` is the Unix time for which the run was scheduled, or 0 if there is no claim.

@@ -21,12 +21,16 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, fields
 from enum import StrEnum
 from typing import Any, Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from hart.toml import dumps, loads
 from steadlib.errors import FormatError, LimitError
@@ -100,8 +104,7 @@ class Run:
         return self.outcome in UNFINISHED
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobHistory:
+class JobHistory(Struct, frozen=True, kw_only=True):
     """The run history of a job.
 
     - `anchor` is the time from which the next due time is calculated.
@@ -147,7 +150,10 @@ class JobHistory:
         """Return the history with `changes` applied to the given run."""
         return replace(
             self,
-            runs=tuple(replace(run, **changes) if run.id == run_id else run for run in self.runs),
+            runs=tuple(
+                dataclasses.replace(run, **changes) if run.id == run_id else run
+                for run in self.runs
+            ),
         )
 
     def render(self) -> str:
@@ -252,8 +258,7 @@ class JobAction(StrEnum):
     RESET_SCHEDULE = "anchor"  # Restart the schedule from the current time.
 
 
-@dataclass(frozen=True, slots=True)
-class JobVerdict:
+class JobVerdict(Struct, frozen=True):
     """A scheduling decision for a job.
 
     `at` is the time of the next check for WAIT, the new anchor for RESET_SCHEDULE, and otherwise
@@ -266,8 +271,7 @@ class JobVerdict:
     is_delayed: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobLeadership:
+class JobLeadership(Struct, frozen=True, kw_only=True):
     """The leadership state of a job in the leader topology.
 
     `is_leader` is true if this host is the leader. `claimed_due_at` is the latest due time that

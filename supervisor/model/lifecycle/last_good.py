@@ -16,8 +16,11 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+import dataclasses
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import InputError
@@ -35,8 +38,7 @@ PRESERVED_FIELDS: Final = NO_RESTART_FIELDS | {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalRollback:
+class LocalRollback(Struct, frozen=True, kw_only=True):
     """The rollback after a failed trial. `release` is None if only the settings failed."""
 
     release: Ident | None
@@ -45,8 +47,7 @@ class LocalRollback:
     hook: str = ""  # The hook that failed, if any.
 
 
-@dataclass(frozen=True, slots=True)
-class GoodState:
+class GoodState(Struct, frozen=True):
     """A release and the text of the spec file that it ran with.
 
     `spec` is empty if the state was saved by an older version of Stead.
@@ -77,8 +78,7 @@ class GoodState:
             return None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GoodStates:
+class GoodStates(Struct, frozen=True, kw_only=True):
     last_serving: GoodState | None = None
     last_stable: GoodState | None = None
 
@@ -125,7 +125,7 @@ def with_settings(spec: ServiceSpec, good: ServiceSpec) -> ServiceSpec:
         for name in ServiceSpec.__dataclass_fields__
         if name not in PRESERVED_FIELDS
     }
-    return replace(spec, **changed)
+    return dataclasses.replace(spec, **changed)
 
 
 def restore_spec(spec: ServiceSpec, good: GoodState) -> ServiceSpec:
@@ -136,9 +136,11 @@ def restore_spec(spec: ServiceSpec, good: GoodState) -> ServiceSpec:
     good_spec = good.read()
     if good_spec is None:
         return (
-            spec if good.release.satisfies(spec.ident) else replace(spec, ident=good.release.family)
+            spec
+            if good.release.satisfies(spec.ident)
+            else dataclasses.replace(spec, ident=good.release.family)
         )
-    return replace(
+    return dataclasses.replace(
         with_settings(spec, good_spec),
         ident=spec.ident if good.release.satisfies(spec.ident) else good_spec.ident,
     )

@@ -19,9 +19,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
 from types import MappingProxyType
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from hart import bundle
 from steadlib.errors import ConflictError, ServiceError
@@ -40,8 +41,7 @@ class NotYetError(ServiceError):
     """A dependency is not ready yet. This is not a failure of the waiting service."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DependencyState:
+class DependencyState(Struct, frozen=True, kw_only=True):
     """The state of a service as seen by the services that depend on it.
 
     `should_run` is true if the desired state is up. `serving` is true if the service is ready and

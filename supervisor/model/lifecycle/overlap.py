@@ -29,9 +29,10 @@ This module performs no I/O. supervisor/service/zero_downtime/overlap.py carries
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.limits import KILL_RETRY_S
 
@@ -70,8 +71,7 @@ FALLBACK_STATES: Final = frozenset({OldInstanceState.SERVING, OldInstanceState.S
 ROLLBACK_STATES: Final = FALLBACK_STATES | {OldInstanceState.FINISHING}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NewInstance:
+class NewInstance(Struct, frozen=True, kw_only=True):
     """The state of the new instance.
 
     `can_serve` means that it is able to serve requests, and `should_run` that the service should
@@ -90,8 +90,7 @@ class NewInstance:
     is_held: bool = False
 
 
-@dataclass(slots=True)
-class OldInstance:
+class OldInstance(Struct):
     """The state machine of the old instance.
 
     `drain_timeout_s` limits the wait for its last requests, and `stop_timeout_s` is the time

@@ -14,10 +14,11 @@ This module performs no I/O. port_owner_lookup.py reads the kernel's tables.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import StrEnum
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.linux.listeners import Listener
 
@@ -36,8 +37,7 @@ class Owner(StrEnum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ListeningProcess:
+class ListeningProcess(Struct, frozen=True, kw_only=True):
     """A process that owns a listening socket.
 
     `start_ticks` is its start time in clock ticks, as in /proc/PID/stat. `is_other_service` is true

@@ -18,8 +18,10 @@ This module performs no I/O. service/run/probe.py runs the probes.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.runtime.probes import (
     HEALTH_DEFAULTS,
@@ -48,8 +50,7 @@ HEALTH_INTERVAL_S: Final = 30.0  # Habitat's default interval between checks.
 HEALTH_RETRY_S: Final = 5.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceProbe:
+class ServiceProbe(Struct, frozen=True, kw_only=True):
     """One probe of a service.
 
     If `kind` is None, `target` is the name of a hook. Otherwise it is the value from service.toml,
@@ -65,8 +66,7 @@ class ServiceProbe:
     splay_s: float = 0.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Probes:
+class Probes(Struct, frozen=True, kw_only=True):
     """The readiness probe and the health check of a package."""
 
     ready: ServiceProbe | None

@@ -14,9 +14,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 from hart.image.settings import RUN_IMAGE_HOOK
 from hart.runtime.processes import INSTANCES_MAX, PROCESS_NAME, get_hook_name
@@ -33,8 +34,7 @@ STOPPING_STATES: Final = frozenset({ServiceState.DRAINING, ServiceState.STOPPING
 NEXT_RELEASE_STATES: Final = frozenset({ServiceState.INITIALIZING, ServiceState.SPAWNING})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProcessSettings:
+class ProcessSettings(Struct, frozen=True, kw_only=True):
     """A process as declared by its package. A process with a `schedule` is a job."""
 
     instances: int

@@ -12,9 +12,10 @@ This module performs no I/O. The caller supplies the time.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 # The minimum and maximum polling interval while a registration is changing. Polling slows down to
 # the rate of the load balancer's health checks.
@@ -36,8 +37,7 @@ class TargetState(StrEnum):
     UNAVAILABLE = "unavailable"  # The load balancer cannot determine the state.
 
 
-@dataclass(frozen=True, slots=True)
-class TargetReading:
+class TargetReading(Struct, frozen=True):
     """A target's state, with the load balancer's human-readable reason."""
 
     state: TargetState
@@ -55,8 +55,7 @@ class RegistrationStep(StrEnum):
     GIVE_UP = "give up"
 
 
-@dataclass(frozen=True, slots=True)
-class LoadBalancerResult:
+class LoadBalancerResult(Struct, frozen=True):
     """The result of a call to a load balancer.
 
     If `responded` is false, the load balancer did not respond and the target's state is unknown.

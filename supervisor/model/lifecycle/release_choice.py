@@ -23,6 +23,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from msgspec import Struct
+
 from hart.ident import Ident
 from hart.version import ident_key
 from steadlib.backoff import compute_backoff_s
@@ -46,8 +48,7 @@ class ReleaseChoice:
     quarantine_reason: str = field(default="", compare=False)  # Why `quarantined` failed.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChannelHead:
+class ChannelHead(Struct, frozen=True, kw_only=True):
     """The newest release in a channel, as reported by the depot at Unix time `seen_at`."""
 
     release: Ident
@@ -55,8 +56,7 @@ class ChannelHead:
     seen_at: float
 
 
-@dataclass(frozen=True, slots=True)
-class ReleaseVerdict:
+class ReleaseVerdict(Struct, frozen=True):
     """An update decision. If `target` is None, the service keeps its current release."""
 
     target: Ident | None

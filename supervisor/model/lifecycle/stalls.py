@@ -9,8 +9,9 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.limits import STALL_GRACE_S, STALL_POLL_S
 
@@ -27,8 +28,7 @@ def measure_stall(gap_s: float, expected_s: float = STALL_POLL_S) -> float:
     return late_s if late_s >= STALL_MIN_S else 0.0
 
 
-@dataclass(slots=True)
-class StallAllowance:
+class StallAllowance(Struct):
     """The extra time that one deadline gets after stalls."""
 
     graces_left: int = STALL_GRACES_MAX

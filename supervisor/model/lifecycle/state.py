@@ -43,10 +43,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from random import Random
 from types import MappingProxyType
 from typing import Final, NamedTuple, assert_never
+
+from msgspec.structs import replace
 
 from steadlib.cli.duration import describe_duration
 from steadlib.limits import CRASH_LOOP_FAILURES, KILL_RETRY_S

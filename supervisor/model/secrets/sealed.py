@@ -30,11 +30,12 @@ This module performs no I/O other than generating random numbers.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
 from hashlib import blake2b
 from hmac import compare_digest
 from typing import Any, Final
 
+from msgspec import Struct
+from msgspec.structs import replace
 from nacl.bindings import crypto_secretbox, crypto_secretbox_open
 from nacl.exceptions import CryptoError
 from nacl.utils import random
@@ -62,8 +63,7 @@ SPARE_BYTES: Final = 2048
 PREFIX_BYTES: Final = 6  # This tells readers apart, and leaves room for over 1,024 of them.
 
 
-@dataclass(frozen=True, slots=True)
-class SealedSecret:
+class SealedSecret(Struct, frozen=True):
     """An encrypted secret. The module docstring describes the fields."""
 
     box: bytes

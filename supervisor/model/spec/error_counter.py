@@ -8,8 +8,9 @@ from __future__ import annotations
 import math
 import re
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import FormatError
 
@@ -22,8 +23,7 @@ COUNTER_PATTERN: Final = re.compile(
 LABEL_PATTERN: Final = re.compile(r'(\w+)[ \t]*=[ \t]*("(?:[^"\\]|\\.)*")')
 
 
-@dataclass(frozen=True, slots=True)
-class ErrorCounter:
+class ErrorCounter(Struct, frozen=True):
     """A counter that the service exposes on a local port, optionally restricted to one label."""
 
     name: str

@@ -17,6 +17,8 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final
 
+from msgspec import Struct
+
 from steadlib.clouds.registry import Feature, find_cloud, list_prefixes, load_cloud
 from steadlib.errors import FormatError
 from steadlib.limits import DRAIN_MAX_S
@@ -30,8 +32,7 @@ NUMERIC_OPTION_LIMITS: Final[Mapping[str, float]] = {
 DNS_RECORD_TYPES: Final = ("A", "AAAA")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BalancerKind:
+class BalancerKind(Struct, frozen=True, kw_only=True):
     """A kind of load balancer, with its options, an example and its default drain time.
 
     `option_keys` holds the valid option keys, and `name_pattern` matches the valid load balancer

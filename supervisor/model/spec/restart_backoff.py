@@ -11,8 +11,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.backoff import compute_backoff_s
 from steadlib.cli.duration import describe_duration
@@ -24,8 +25,7 @@ BACKOFF_MIN_S: Final = 1.0  # The first restart happens within a second.
 BACKOFF_MAX_S: Final = 60.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestartBackoff:
+class RestartBackoff(Struct, frozen=True, kw_only=True):
     """The initial delay, maximum delay and uptime that resets the backoff, in seconds."""
 
     min_s: float = BACKOFF_MIN_S
@@ -52,8 +52,7 @@ def get_restart_delay(policy: RestartBackoff, failures: int, random_fraction: fl
     return compute_backoff_s(failures, policy.min_s, policy.max_s, random_fraction)
 
 
-@dataclass(frozen=True, slots=True)
-class Failure:
+class Failure(Struct, frozen=True):
     """One of several consecutive failures. `at` is in seconds on the state machine's clock."""
 
     at: float

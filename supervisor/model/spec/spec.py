@@ -16,6 +16,8 @@ from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Final
 
+from msgspec import Struct
+
 from hart.ident import NAME, Ident
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.hook_timeouts import parse_timeouts
@@ -101,8 +103,7 @@ class Bind:
         return f"{self.name}:{self.group}"
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class ServiceGroup:
+class ServiceGroup(Struct, frozen=True, order=True):
     """The name of a service group, written `service.group`."""
 
     service: str
@@ -408,8 +409,7 @@ STOPPED_REASON: Final = "stopped by stead svc stop"
 UNLOADED_REASON: Final = "unloaded: the spec file was removed"
 
 
-@dataclass(frozen=True, slots=True)
-class ReconcileStep:
+class ReconcileStep(Struct, frozen=True):
     action: ReconcileAction
     reason: str
 

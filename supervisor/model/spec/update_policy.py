@@ -12,6 +12,8 @@ from dataclasses import dataclass, fields
 from enum import StrEnum
 from typing import Any, Final
 
+from msgspec import Struct
+
 from steadlib.cli.duration import format_duration
 from steadlib.errors import FormatError, InputError
 from steadlib.limits import ROLLOUT_ALARM_TEXT_MAX, ROLLOUT_ALARMS_MAX, ROLLOUT_LEGACY_MEMBERS_MAX
@@ -34,8 +36,7 @@ ROLLOUT_WINDOWS_MAX: Final = 16  # The maximum number of update windows in a pol
 ABSENT_PATTERN: Final = re.compile(r"skip-after (?P<delay>\S+)(?: up to (?P<share>\S+))?")
 
 
-@dataclass(frozen=True, slots=True)
-class Amount:
+class Amount(Struct, frozen=True):
     """A number of members, or a percentage."""
 
     number: int
@@ -70,8 +71,7 @@ class Amount:
 ONE_MEMBER: Final = Amount(1)
 
 
-@dataclass(frozen=True, slots=True)
-class AbsentPolicy:
+class AbsentPolicy(Struct, frozen=True):
     """The policy for unreachable members.
 
     A rollout skips a member that has been unreachable for `after_s`, or never if that is None.

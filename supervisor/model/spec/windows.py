@@ -19,8 +19,9 @@ from __future__ import annotations
 import datetime as dt
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import FormatError
 from steadlib.schedules.time_zone import find_time_zone
@@ -40,8 +41,7 @@ REGIONAL_ZONES: Final = {"EST": "America/New_York", "MST": "America/Denver"}
 LOOKAHEAD_DAYS: Final = 16
 
 
-@dataclass(frozen=True, slots=True)
-class Window:
+class Window(Struct, frozen=True):
     """A weekly update window.
 
     `days` holds weekday numbers, where Monday is 0. `since` and `until` are minutes after midnight.

@@ -13,11 +13,13 @@ See lifecycle/release_choice.py for the choice of release, and record.py for the
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import SteadError
@@ -165,7 +167,7 @@ class RecordStore:
         """
         old_instance, new_instance = self.current.run, self.current.beside
         if new_instance is not None:
-            self.current = replace(self.current, beside=None)
+            self.current = dataclasses.replace(self.current, beside=None)
             # The new instance has its own start ID only once it is running.
             is_new_instance = (
                 start_id == new_instance.start_id and start_id != old_instance.start_id
@@ -175,7 +177,7 @@ class RecordStore:
     def resume_run(self, run: RunRecord) -> None:
         """Record `run` as the service's process again."""
         self._serving_run = None
-        self._write(replace(self.current, run=run), durable=True)
+        self._write(dataclasses.replace(self.current, run=run), durable=True)
 
     def flush(self) -> None:
         """Write any changes deferred by `save_later`."""
@@ -190,7 +192,7 @@ class RecordStore:
         try:
             on_disk = record
             if self._serving_run is not None:
-                on_disk = replace(record, run=self._serving_run, beside=record.run)
+                on_disk = dataclasses.replace(record, run=self._serving_run, beside=record.run)
             write_record(self._directory, self._name, on_disk, durable=durable)
         except (SteadError, OSError) as error:
             message = f"cannot write the service record: {error}"
@@ -242,7 +244,7 @@ class RecordStore:
         elif before is None or (before.release, before.channel) != (release, channel):
             self.save(available=ChannelHead(release=release, channel=channel, seen_at=at))
         else:
-            self.current = replace(self.current, available=replace(before, seen_at=at))
+            self.current = dataclasses.replace(self.current, available=replace(before, seen_at=at))
         if self.current.choice is not None:
             previous = before.release if before else None
             choice = release_choice.expire_quarantine(self.current.choice, previous, release)
@@ -252,4 +254,8 @@ class RecordStore:
     def quarantine(self, target: Ident, reason: str) -> None:
         """Exclude a release from updates until the channel has a different one."""
         assert self.current.choice is not None
-        self.save(choice=replace(self.current.choice, quarantined=target, quarantine_reason=reason))
+        self.save(
+            choice=dataclasses.replace(
+                self.current.choice, quarantined=target, quarantine_reason=reason
+            )
+        )

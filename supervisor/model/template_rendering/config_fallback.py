@@ -14,8 +14,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Generic, TypeVar
+
+from msgspec import Struct
 
 from steadlib.errors import InputError
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
@@ -23,8 +24,7 @@ from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class AcceptedConfig(Generic[T]):
+class AcceptedConfig(Struct, Generic[T], frozen=True):
     """The document that `apply_newest_valid` accepted, and the result of its `attempt` callback.
 
     `rejection_reason` explains why the newest document was rejected, and is otherwise empty.

@@ -9,15 +9,14 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from supervisor.model.groups.census import ConfigReport, UpdateOutcome
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceState
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigState:
+class ConfigState(Struct, frozen=True, kw_only=True):
     """The result of the latest attempt to render a service's configuration.
 
     `document` is the document that was last rendered, and `newest_version` was the newest version

@@ -9,15 +9,18 @@ running release, the next start, an update and a dry run of a new configuration.
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import os
 import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, Protocol, TypedDict
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from hart.config.declared_types import convert_to_declared_types
 from hart.config.layers import Schema, host_layers, layered
@@ -111,8 +114,7 @@ class RenderHost(Protocol):
     def group_configs(self) -> GroupConfigs: ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PreparedRelease:
+class PreparedRelease(Struct, frozen=True, kw_only=True):
     """A release that is ready to be configured and run.
 
     `process` is the name of an additional process, or empty for the main process.
@@ -152,7 +154,9 @@ class PreparedRelease:
         if self.image_view is not None:
             new_privileges = self.containment.new_privileges
             hook_view = replace(self.image_view.hook_view, new_privileges=new_privileges)
-            return replace(self.image_view, hook_view=hook_view, joined_instances=(self.log_name,))
+            return dataclasses.replace(
+                self.image_view, hook_view=hook_view, joined_instances=(self.log_name,)
+            )
         if self.private_view is None:
             return self.data_mount
         return replace(self.private_view, new_privileges=self.containment.new_privileges)
@@ -203,8 +207,7 @@ class PreparedRelease:
         return addresses
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Rendering:
+class Rendering(Struct, frozen=True, kw_only=True):
     """The configuration of a prepared release and the files rendered from it.
 
     `origins` maps each dotted key to the layer that set it. `cfg` contains references to secrets,
@@ -366,7 +369,7 @@ def build_image_view(
     """Return the view of a package with an image, whose hooks always have a private view."""
     if (image := read_image_settings(package.metadata)) is None:
         return None
-    hook_view = build_private_view(root, replace(spec, isolate=True), package, account)
+    hook_view = build_private_view(root, dataclasses.replace(spec, isolate=True), package, account)
     if hook_view is None:
         raise ServiceError(
             str(package.ident),

@@ -11,8 +11,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any, Protocol
+
+from msgspec import Struct
 
 from hart.config.schema_messages import name
 from hart.config.secret_reference import Path, SecretValue
@@ -40,8 +41,7 @@ class ConfiguredService(Protocol):
     def known_secret_texts(self) -> Collection[str]: ...
 
 
-@dataclass(frozen=True, slots=True)
-class CandidateConfiguration:
+class CandidateConfiguration(Struct, frozen=True):
     """A configuration that is not yet in effect for any service."""
 
     prepared: PackageWithSchema

@@ -11,9 +11,10 @@ import errno
 import hashlib
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from hart.editor_files import is_editor_file
 from hart.runtime.legacy_hooks import LEGACY_HOOKS
@@ -33,8 +34,7 @@ TEMPLATE_FILE_MAX: Final = 1 * MIB  # The maximum size of one template.
 LEADER_TERM: Final = "LEADER_TERM"  # The environment variable that holds the leader's lease token.
 
 
-@dataclass(frozen=True, slots=True)
-class Templates:
+class Templates(Struct, frozen=True):
     """A package's compiled templates and its non-template `run` file.
 
     The templates are keyed by their target path in the service directory.

@@ -13,8 +13,11 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import dataclasses
+from dataclasses import dataclass
 from typing import Final, NamedTuple
+
+from msgspec import Struct, field
 
 from supervisor.model.traffic import evidence
 from supervisor.model.traffic.evidence import CLEAR_EVIDENCE, SUSPICIOUS_EVIDENCE, ErrorCounts
@@ -48,8 +51,7 @@ CONTROL_NAME: Final = "on the other instances"
 BASELINE_NAME: Final = "before the update"
 
 
-@dataclass(frozen=True, slots=True)
-class TrafficVerdict:
+class TrafficVerdict(Struct, frozen=True):
     """The state of a comparison. `failure` describes why the candidate is worse, if it is."""
 
     is_final: bool = False
@@ -75,10 +77,12 @@ class SplitComparison:
     started_at: float
     min_duration_s: float
     patience_s: float
-    judge: UpdateJudge = field(default_factory=UpdateJudge)
+    judge: UpdateJudge = dataclasses.field(default_factory=UpdateJudge)
     checks_latency: bool = False
     round: int = 0
-    _rounds: list[SplitResponses] = field(default_factory=list)  # Those that have ended.
+    _rounds: list[SplitResponses] = dataclasses.field(
+        default_factory=list
+    )  # Those that have ended.
     _round_began_s: float = 0.0  # This is relative to `started_at`.
 
     @property
@@ -126,8 +130,7 @@ class SplitComparison:
         return elapsed_s - self._round_began_s >= step.time_fraction * duration_s
 
 
-@dataclass(slots=True, kw_only=True)
-class BaselineComparison:
+class BaselineComparison(Struct, kw_only=True):
     """A comparison with the responses before the update, which lasts at least `duration_s`.
 
     It is extended while the judge needs more evidence, or most requests are still waiting for their

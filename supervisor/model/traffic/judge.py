@@ -13,8 +13,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from supervisor.model.traffic import evidence
 from supervisor.model.traffic.evidence import BROKEN_RATE, SUSPICIOUS_EVIDENCE
@@ -44,8 +46,7 @@ NORMAL_RATE_RANGE: Final = (0.001, 0.85)  # The lower bound keeps one error from
 ASSUMED_REQUESTS: Final = 100
 
 
-@dataclass(slots=True)
-class Suspicion:
+class Suspicion(Struct):
     """Errors that await confirmation. The counters are those at its start and after the pause."""
 
     since: float

@@ -15,17 +15,17 @@ Older proxies write only `requests` and `errors`. This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from itertools import accumulate
 from operator import add
 from typing import Final
+
+from msgspec import Struct
 
 BUCKETS: Final = 16
 ZEROS: Final = (0,) * BUCKETS
 
 
-@dataclass(frozen=True, slots=True)
-class Responses:
+class Responses(Struct, frozen=True):
     """The responses of a service in some period. See the module's docstring for the fields."""
 
     client_requests: tuple[int, ...] = ZEROS
@@ -79,8 +79,7 @@ class Responses:
 NO_RESPONSES: Final = Responses()
 
 
-@dataclass(frozen=True, slots=True)
-class SplitResponses:
+class SplitResponses(Struct, frozen=True):
     """The responses of both sides of a split."""
 
     candidate: Responses = NO_RESPONSES
@@ -100,8 +99,7 @@ class SplitResponses:
 NO_SPLIT_RESPONSES: Final = SplitResponses()
 
 
-@dataclass(frozen=True, slots=True)
-class GroupCounters:
+class GroupCounters(Struct, frozen=True):
     """One proxy instance's counters for a service group."""
 
     total: Responses

@@ -6,8 +6,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from supervisor.model.traffic.responses import NO_RESPONSES, Responses, parse_responses
 from supervisor.model.verdict import Level
@@ -15,8 +16,7 @@ from supervisor.model.verdict import Level
 SIDES: Final = ("baseline", "control", "candidate")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Tally:
+class Tally(Struct, frozen=True, kw_only=True):
     """The responses before a rollout, and those of its old and new instances since it began.
 
     `level` is the host's verdict on the tallies of all hosts. `is_final` means that the host has

@@ -6,9 +6,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib import legacy_text
 from supervisor.base.finding import FindingLevel, HostFinding
@@ -23,8 +24,7 @@ FREEZE_IMPACT: Final = "a leaking service can freeze the host"
 UNEXECUTABLE_LABELS: Final = frozenset({"default_t", "admin_home_t", "user_home_t"})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Requirements:
+class Requirements(Struct, frozen=True, kw_only=True):
     """What is requested of a host.
 
     `services` holds the status of the services in question. The commands are suggested as fixes,

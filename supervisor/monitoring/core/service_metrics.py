@@ -7,16 +7,16 @@ CloudWatch user guide.
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 NAMESPACE: Final = "Stead"
 # These dimensions allow alarms on a whole group or on a single host.
 DIMENSIONS: Final = (("ring", "group"), ("ring", "group", "host"))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceReading:
+class ServiceReading(Struct, frozen=True, kw_only=True):
     """A snapshot of one service's state.
 
     `restarts` is the number of restarts caused by failures since the service was loaded.

@@ -19,12 +19,12 @@ import stat
 import zoneinfo
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace
 from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Final
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from hart.keys.cache import KeyCache, KeyKind
 from hart.root import DEFAULT_ROOT, Root

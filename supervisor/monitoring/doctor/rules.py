@@ -11,9 +11,10 @@ break. `warn` means that it works, but with restrictions or only for now.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
+
+from msgspec import Struct
 
 from depot.routes import DEFAULT_URL
 from steadlib.cli.duration import describe_duration
@@ -47,8 +48,7 @@ MIN_PROCESSES: Final = 1024  # A user with a lower process limit cannot run many
 UNLIMITED_PROCESSES: Final = 1 << 40  # A process limit of at least this size counts as no limit.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Disk:
+class Disk(Struct, frozen=True, kw_only=True):
     """The bytes and inodes that are available to unprivileged users on a file system.
 
     `free_inodes` is None if the file system does not count them.
@@ -60,8 +60,7 @@ class Disk:
     read_only: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Port:
+class Port(Struct, frozen=True, kw_only=True):
     """A port and the process that listens on it.
 
     `owner` is "" if the port is free, and "?" if the process is not visible to this user.
@@ -73,16 +72,14 @@ class Port:
     is_stead_process: bool  # Whether the process is part of Stead.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KeyFile:
+class KeyFile(Struct, frozen=True, kw_only=True):
     path: str
     secret: bool
     mode: int
     problem: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
+class Facts(Struct, frozen=True, kw_only=True):
     """The results of the probes. A field is None if its value could not be determined."""
 
     now: float

@@ -16,9 +16,10 @@ This module performs no I/O. drift_repair.py compares and repairs the files.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 from hart.file_list import CHANGED_SUFFIX, EXTRA_FILE_MESSAGE, NO_LIST_MESSAGE, Problem
 from steadlib.errors import EXIT_DIFFERS
@@ -42,8 +43,7 @@ class RepairOutcome(StrEnum):
     NOTED = "noted"  # For information only. There is nothing to restore.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DriftFinding:
+class DriftFinding(Struct, frozen=True, kw_only=True):
     """A difference found by a drift check.
 
     `subject` is a service name or a package ident, and `path` is relative to its directory.
@@ -73,8 +73,7 @@ class DriftFinding:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class DriftVerdict:
+class DriftVerdict(Struct, frozen=True):
     """A package's problems, grouped by the action to take.
 
     Those in `needs_reinstall` are fixed by reinstalling the package. Those in `self_written`

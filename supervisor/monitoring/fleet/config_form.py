@@ -15,10 +15,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import date, time
 from enum import StrEnum
 from typing import Any, Final
+
+from msgspec import Struct
 
 from hart.config.declared_types import get_allowed_types
 from hart.config.layers import dotted, key_path, merge
@@ -56,8 +57,7 @@ class FieldKind(StrEnum):
     TOML = "toml"  # A number, list or table as inline TOML.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigEdit:
+class ConfigEdit(Struct, frozen=True, kw_only=True):
     """The input for `config apply`: the values to merge and the dotted keys to unset."""
 
     values: Mapping[str, Any]

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from hart.ident import Ident
 from steadlib.errors import InputError
@@ -26,8 +27,7 @@ UNFINISHED_ROLLOUTS: Final = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class PendingRelease:
+class PendingRelease(Struct, frozen=True):
     """A release in a channel that is waiting for an operator's approval.
 
     `member_id` identifies the host that follows the channel.
@@ -38,8 +38,7 @@ class PendingRelease:
     member_id: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GroupLine:
+class GroupLine(Struct, frozen=True, kw_only=True):
     """A service group's row in the overview.
 
     `status` is the summary shown by `deploy status`. `members` contains all known members.
@@ -125,8 +124,7 @@ def build_member_row(member: GroupMember) -> MemberProgress:
     )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChangeLine:
+class ChangeLine(Struct, frozen=True, kw_only=True):
     """A row in the list of recent changes.
 
     `description` names the release or configuration version, `by` is its author, and `at` is a Unix

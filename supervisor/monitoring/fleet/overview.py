@@ -11,9 +11,10 @@ about itself, such as its name, zone and version. `StatusLevel` is ordered from 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from operator import attrgetter
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
@@ -28,8 +29,7 @@ from supervisor.model.verdict import (
 from supervisor.monitoring.fleet.service_level import LEVELS, StatusLevel
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceLine:
+class ServiceLine(Struct, frozen=True, kw_only=True):
     """The row for one service on one host."""
 
     member: GroupMember
@@ -71,8 +71,7 @@ class HostSummary(NamedTuple):
         return self.sys.zone if self.sys is not None else ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostLine:
+class HostLine(Struct, frozen=True, kw_only=True):
     """A host's row on a web page.
 
     `since` is the time at which its membership state last changed. `reason` explains any state
@@ -92,8 +91,7 @@ class HostLine:
     services: Sequence[ServiceLine]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostFilter:
+class HostFilter(Struct, frozen=True, kw_only=True):
     """The user's filter for the list of hosts.
 
     The words in `text` are searched for in names, addresses, services and releases.
@@ -223,8 +221,7 @@ def build_host_line(host: HostSummary, row: MemberRow, build: str) -> HostLine:
     )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Totals:
+class Totals(Struct, frozen=True, kw_only=True):
     """The counts shown at the top of the overview."""
 
     hosts: int

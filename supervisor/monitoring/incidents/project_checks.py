@@ -14,9 +14,10 @@ import asyncio
 import json
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import FormatError

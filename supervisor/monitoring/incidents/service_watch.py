@@ -8,8 +8,9 @@ errors that began with an update.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct, field
 
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.target import RolloutTarget
@@ -29,8 +30,7 @@ ERRORS_EXPIRE_S: Final = 900.0
 REPORT_AFTER_S: Final = 30.0
 
 
-@dataclass(slots=True, kw_only=True)
-class Observation:
+class Observation(Struct, kw_only=True):
     """What is known about a service since it began to serve in its current `state`.
 
     `since` and `last_error_at` are Unix times. `total` is the value of the response counters at the

@@ -8,8 +8,9 @@ docs/reference/monitoring.md together with the command that ends it.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from supervisor.base import clock
 from supervisor.model.groups.census import ServiceFailure
@@ -30,8 +31,7 @@ if TYPE_CHECKING:
     from supervisor.service.instance import Service
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Wait:
+class Wait(Struct, frozen=True, kw_only=True):
     """Something that this host is waiting for. `group` and `topic` identify it."""
 
     group: str

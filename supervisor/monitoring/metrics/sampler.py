@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from steadlib.errors import SteadError, with_next
 from supervisor.base import clock
@@ -31,8 +32,7 @@ if TYPE_CHECKING:
     from supervisor.service.instance import Service
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CounterSources:
+class CounterSources(Struct, frozen=True, kw_only=True):
     """The information that the worker thread needs to read a service's counters.
 
     `pids` maps start IDs to main PIDs. `requests_dir` is the directory with a reverse proxy's

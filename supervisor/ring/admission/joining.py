@@ -14,9 +14,9 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
 from random import Random
 
+from msgspec import Struct
 from nacl.public import PrivateKey
 
 from hart.keys.cache import RingKey, parse_key
@@ -41,8 +41,7 @@ from supervisor.ring.frames import receive, send
 Prove = Callable[[bytes], Awaitable[dict[str, object]]]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Applicant:
+class Applicant(Struct, frozen=True, kw_only=True):
     """A host that is requesting a ring key."""
 
     ring: str

@@ -6,8 +6,9 @@ import secrets
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import DeniedError, ErrorCode
 from steadlib.messages import to_plain
@@ -29,8 +30,7 @@ KEY_ADVICE: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Signer:
+class Signer(Struct, frozen=True):
     """An operator's grant and its private key. `release` is the one that the request names."""
 
     operator: Operator

@@ -15,8 +15,9 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 from steadlib.errors import ConflictError, LimitError, SteadError
 from supervisor.base.journal.writer import Journal
@@ -34,8 +35,7 @@ FAILED = "failed"
 INTERRUPTED: Final = "interrupted"  # The supervisor exited while the command was running.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Call:
+class Call(Struct, frozen=True, kw_only=True):
     """The identifying details of a remote command.
 
     `description` describes the command and its author for the journal. `request_digest` is a digest

@@ -19,12 +19,13 @@ import secrets
 import ssl
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
 from http.client import HTTPException, HTTPResponse
 from pathlib import Path
 from socket import gaierror
 from typing import Any, Final
 from urllib.parse import urlsplit
+
+from msgspec import Struct
 
 from steadlib.errors import DeniedError, ErrorCode, SteadError, UnavailableError, UsageError
 from steadlib.http.certificate import build_certificate_error
@@ -54,8 +55,7 @@ ATTEMPTS: Final = 3
 RETRY_DELAY_S: Final = 1.0  # The delay between attempts.
 
 
-@dataclass(frozen=True, slots=True)
-class GatewayAddress:
+class GatewayAddress(Struct, frozen=True):
     """The address of a supervisor's HTTP gateway."""
 
     host: str

@@ -16,9 +16,10 @@ Other hosts read the results from the service's published state (see groups/file
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from steadlib.errors import ConflictError, SteadError
 from supervisor.base import clock
@@ -35,8 +36,7 @@ if TYPE_CHECKING:
 GROUP_FILE_TRIAL_S: Final = 600.0
 
 
-@dataclass(frozen=True, slots=True)
-class FileOnTrial:
+class FileOnTrial(Struct, frozen=True):
     """A file that the `file-updated` hook has not accepted yet.
 
     `rollback_target` is the revision to roll back to, or None if the file is new. `is_late` is true

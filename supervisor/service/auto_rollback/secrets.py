@@ -17,11 +17,12 @@ groups/secret_reports.py defines stamps and locations.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from functools import partial
 from hashlib import blake2b
 from heapq import nlargest
 from typing import Final
+
+from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, InputError, SteadError
 from steadlib.limits import FACT_REASON_MAX

@@ -18,7 +18,9 @@ lifecycle/last_good.py decides which state counts as good.
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.version import ident_key
@@ -112,7 +114,7 @@ class StateTrial(ServicePart):
             records.set_update_message(
                 f"{verb} from {choice.fallback_release} to {choice.release}, which is serving"
             )
-            records.save(choice=replace(choice, fallback_release=None))
+            records.save(choice=dataclasses.replace(choice, fallback_release=None))
 
     def on_failure(self, reason: str, *, started: bool = True) -> bool:
         """Handle a failure and return whether the service rolls back to an earlier state.

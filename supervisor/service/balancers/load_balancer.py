@@ -21,9 +21,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Mapping
-from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
+
+from msgspec.structs import replace
 
 from steadlib.errors import ConfigError, FormatError, SteadError, with_next
 from steadlib.limits import BALANCER_TIMEOUT_S

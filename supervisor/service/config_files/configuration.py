@@ -10,8 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.runtime import service_dir
 from steadlib.errors import InputError, NotFoundError, SteadError, StorageError
@@ -52,8 +54,7 @@ class LocalFallback(NamedTuple):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class WatchedState:
+class WatchedState(Struct, frozen=True):
     """A snapshot of the ring state that a service depends on.
 
     Two snapshots are equal if nothing relevant to the service has changed.

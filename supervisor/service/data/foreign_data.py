@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
@@ -24,8 +25,7 @@ from supervisor.model.template_rendering.release import build_data_mount
 READ_ONLY_PATHS = ("config", "config_install", "hooks", "run")
 
 
-@dataclass(frozen=True, slots=True)
-class ForeignData:
+class ForeignData(Struct, frozen=True):
     """A symlink at `path` in a package that points into the data of the service `owner`."""
 
     owner: str

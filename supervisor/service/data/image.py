@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import os
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from hart.ident import Ident
 from hart.image.owners import RANGE_COUNT, Owner
@@ -27,8 +28,7 @@ from steadlib.linux.service_user import create_service_user, resolve_service_acc
 from supervisor.base.text import summarize_names
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ImageStart:
+class ImageStart(Struct, frozen=True, kw_only=True):
     """What must happen before an image starts. `rescued` is data that gets unplanned volumes."""
 
     setup: VolumeSetup | None

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 from depot.messages import PipelineRelease
 from hart.ident import Ident
@@ -26,8 +27,7 @@ FetchPipeline = Callable[[str | None, Ident], Awaitable[list[PipelineRelease]]]
 StartTask = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CachedResponse:
+class CachedResponse(Struct, frozen=True, kw_only=True):
     """A cached depot response.
 
     `rows` is None if no request has ever succeeded. `error` is the error of the last request, and

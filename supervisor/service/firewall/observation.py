@@ -7,10 +7,11 @@ import os
 import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree

@@ -12,9 +12,10 @@ the time from which the next due time is computed.
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from hart.runtime.processes import get_process_name
 from steadlib.errors import ConflictError, InputError, SteadError, StorageError

@@ -22,10 +22,11 @@ import time
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from hart.root import Root
 from hart.runtime.processes import SECOND_RUN_LOG
@@ -52,16 +53,14 @@ GZIP_WBITS = 16 + zlib.MAX_WBITS  # Include the gzip header and checksum.
 PROCESS_LOGS: Final = frozenset({"run.log", f"{SECOND_RUN_LOG}.log"})
 
 
-@dataclass(frozen=True, slots=True)
-class File:
+class File(Struct, frozen=True):
     """A file in a log directory. `mtime` is its modification time as a Unix time."""
 
     name: str
     mtime: float
 
 
-@dataclass(frozen=True, slots=True)
-class CompressionPlan:
+class CompressionPlan(Struct, frozen=True):
     """The files to compress and to remove in one directory.
 
     `to_remove` lists partial output files and originals that already have a compressed version.

@@ -11,9 +11,10 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from hart.runtime.processes import SECOND_RUN_LOG, get_log_name
 from steadlib.errors import SteadError
@@ -26,8 +27,7 @@ if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceLog:
+class ServiceLog(Struct, frozen=True):
     """The log of one process of a service.
 
     `process` is empty for the main process. `is_second_instance` marks the alternate log, which is
@@ -62,8 +62,7 @@ def list_service_logs(host: HostPort) -> Iterator[ServiceLog]:
         )
 
 
-@dataclass(slots=True)
-class Tail:
+class Tail(Struct):
     """The read state of one log, including the lines that have not been accepted yet."""
 
     follower: LogFollower

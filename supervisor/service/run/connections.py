@@ -18,8 +18,9 @@ import socket
 import struct
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.linux import procfs
 from supervisor.holder import sock_diag
@@ -32,8 +33,7 @@ TCP_INFO_TIMES: Final = struct.Struct("=44xI4xI")
 TCP_INFO_SEGMENTS: Final = struct.Struct("=152xII")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Connection:
+class Connection(Struct, frozen=True, kw_only=True):
     """The state of a TCP socket.
 
     `unread` and `unsent` count bytes or, for a listening socket, connections. `received_ms` and

@@ -19,9 +19,10 @@ import signal
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct
 
 from steadlib.limits import COPY_CHUNK_SIZE, HOOK_LOG_KEEP, KIB, MIB
 from steadlib.linux.account import Account
@@ -52,8 +53,7 @@ HOOK_LINGER_S: Final = 0.5
 FREQUENT_HOOKS = frozenset({"probe", "ready", "health-check", "drained"})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HookOutcome:
+class HookOutcome(Struct, frozen=True, kw_only=True):
     """The result of a hook.
 
     `code` is None if the hook timed out, was killed by a signal or could not be started.

@@ -15,10 +15,11 @@ import os
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import cache
 from itertools import chain
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.linux import procfs
 from steadlib.linux.listeners import Listener, read_listeners
@@ -42,8 +43,7 @@ SEARCH_S: Final = 5.0  # The timeout of a search, after which the owner is consi
 COOLDOWN_FACTOR: Final = 20.0
 
 
-@dataclass(frozen=True, slots=True)
-class FoundOwner:
+class FoundOwner(Struct, frozen=True):
     """The result of a search for the owner of a port.
 
     If another process owns the port, `reason` describes it for the user. If the service owns it,

@@ -17,9 +17,10 @@ import errno
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, assert_never
+
+from msgspec import Struct
 
 from hart.runtime.probes import Address, ProbeKind, parse_http_address, parse_tcp_address
 from steadlib.http.loopback import is_loopback
@@ -43,8 +44,7 @@ LOCATION_MAX_LENGTH = 200
 DNS_TIMEOUT_FRACTION: Final = 0.5
 
 
-@dataclass(frozen=True, slots=True)
-class ProbeResult:
+class ProbeResult(Struct, frozen=True):
     """The result of a probe.
 
     `server` is the local address that responded. It is None if there was no response or the address

@@ -7,8 +7,9 @@ running process. The desired and the current state of the service are in instanc
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import replace
 from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from supervisor.base import clock
 from supervisor.holder.protocol import HeldProcess

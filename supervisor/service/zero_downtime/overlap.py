@@ -21,9 +21,10 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Final, assert_never
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.version import ident_key

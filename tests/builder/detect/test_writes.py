@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from builder.detect.writes import DataPath, find_written_paths, merge_observed_paths
 from tests.builder.detect.sample_applications import application

@@ -7,11 +7,11 @@ import os
 import re
 import shutil
 import time
-from dataclasses import replace
 from functools import cache
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from hart.keys.cache import generate_ring_key
 from hart.root import Root

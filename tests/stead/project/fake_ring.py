@@ -5,11 +5,11 @@ from __future__ import annotations
 import tomllib
 from collections import defaultdict
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory

@@ -6,10 +6,10 @@ from __future__ import annotations
 
 import ssl
 import subprocess
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from steadlib.errors import FormatError, NotFoundError, SteadError, StorageError
 from steadlib.server.tls import ReloadingTls, TlsFiles

@@ -5,12 +5,13 @@ disk.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.root import Root
@@ -136,7 +137,7 @@ def test_a_rollout_begins_while_the_one_before_is_stored_but_replaces_none_that_
     made.deploy("api", 2)
     with meanwhile(made.host, ROLLOUT):
         made.deploy("api", 3)
-    other = replace(
+    other = dataclasses.replace(
         made.host.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP)), id="0123456789abcdef"
     )
     with (
@@ -263,7 +264,9 @@ def test_a_rollback_undoes_a_rollout_whose_end_is_stored_meanwhile(made) -> None
     made.deploy("api", 2)
     done = made.host.inside.rollouts.get_rollout(ServiceGroup.parse(GROUP))
     made.deploy("api", 3, wait_s=0)
-    ended = replace(made.host.inside.rollouts.get_rollout(done.group), result=done.result)
+    ended = dataclasses.replace(
+        made.host.inside.rollouts.get_rollout(done.group), result=done.result
+    )
     with meanwhile(made.host, ROLLOUT, lambda _: ended.body()):
         made.host.ask("deploy rollback", group="api", wait_s=0)
     assert made.host.inside.rollouts.get_rollout(done.group).mode is Mode.UNDO

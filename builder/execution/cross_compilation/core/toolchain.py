@@ -8,8 +8,9 @@ needs a cross compiler on the host. The Python and Node.js package managers sele
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from hart.target import Target
 
@@ -18,8 +19,7 @@ SHELL_FUNCTIONS_FILE_NAME: Final = "cross.sh"
 GLIBC_MINOR_VERSIONS: Final = range(17, 35)  # Wheels for these run on every supported host.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ArchitectureNames:
+class ArchitectureNames(Struct, frozen=True, kw_only=True):
     """The names that different tools use for one CPU architecture.
 
     `gnu` is the GNU triplet, which prefixes compiler names and is passed to `configure --host`.

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 from urllib.parse import parse_qs, unquote
+
+from msgspec import Struct
 
 # A function that takes an ecosystem and a version, and returns a comparable object.
 VersionParser: TypeAlias = Callable[[str, str], Any]
@@ -59,8 +60,7 @@ SOURCE_RPM: Final = re.compile(r"(.+)-[^-]+-[^-]+\.src\.rpm")
 RANGE_TYPES: Final = ("SEMVER", "ECOSYSTEM")
 
 
-@dataclass(frozen=True, slots=True)
-class ComponentQuery:
+class ComponentQuery(Struct, frozen=True):
     """A component, identified in the way that advisory lists identify it.
 
     `distribution_release` is the release of the Linux distribution, or empty if it is unknown.
@@ -138,8 +138,7 @@ def build_distribution_query(
     )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Match:
+class Match(Struct, frozen=True, kw_only=True):
     """An advisory that affects a component. `fixed_version` is empty if there is no fix."""
 
     advisory: Mapping[str, Any]

@@ -8,17 +8,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
 from typing import Final
 from urllib.parse import quote
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 SEPARATORS: Final = re.compile(r"[-_.]+")
 # The purl types whose names must be lowercase.
 LOWERCASE_TYPES: Final = frozenset({"pypi", "composer", "deb", "github"})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Component:
+class Component(Struct, frozen=True, kw_only=True):
     """A piece of software that is listed in an SBOM.
 
     `purl` may be empty for a file of unknown origin. `hashes` maps CycloneDX algorithm names to

@@ -19,10 +19,11 @@ import re
 import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import replace
 from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from builder.outputs.attestations.core.component import Component, make_component
 from builder.outputs.attestations.core.contents import parse_licenses

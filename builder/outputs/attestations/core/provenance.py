@@ -8,8 +8,9 @@ produces the same bytes.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from builder.execution.sandbox.isolation import Isolation
 from builder.outputs.attestations.core.sbom import format_timestamp
@@ -22,8 +23,7 @@ BUILD_TYPE: Final = "urn:stead:build:1"
 BUILDER: Final = "urn:stead:builder"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Resource:
+class Resource(Struct, frozen=True, kw_only=True):
     """An input of the build. `digests` maps in-toto algorithm names to hexadecimal digests."""
 
     name: str
@@ -42,8 +42,7 @@ class Resource:
         return {name: value for name, value in fields.items() if value}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuildFacts:
+class BuildFacts(Struct, frozen=True, kw_only=True):
     """The details of a build that its provenance records.
 
     `inputs` lists the build's inputs. `tools` maps the names of the host's tools to their versions.

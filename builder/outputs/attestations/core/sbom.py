@@ -11,8 +11,9 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 from builder.outputs.attestations.core.component import Component, package_url
 from hart.evidence.envelope import compact
@@ -32,8 +33,7 @@ COMMON_SPDX_IDS: Final = frozenset({
 OPERATORS: Final = frozenset({"AND", "OR", "WITH"})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PackageInfo:
+class PackageInfo(Struct, frozen=True, kw_only=True):
     """The SBOM metadata of the built package or of one of its runtime dependencies."""
 
     ident: Ident

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from msgspec import Struct
 from packaging.markers import InvalidMarker, Marker, UndefinedComparison, UndefinedEnvironmentName
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.utils import canonicalize_name
@@ -54,8 +55,7 @@ class LockedPackage:
         return " ".join([specifier, *hash_options])
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PackageSelector:
+class PackageSelector(Struct, frozen=True, kw_only=True):
     """The criteria that select packages from a lock file.
 
     `environment` holds the interpreter's marker variables (PEP 508). In a uv workspace, `member` is

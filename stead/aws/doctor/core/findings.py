@@ -8,8 +8,9 @@ belongs to.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from stead.aws.doctor.core.permission_probes import Access
 from stead.aws.doctor.core.ring_rules import RingHost
@@ -25,16 +26,14 @@ ENDPOINT_NAMES: Final = {"cloudwatch": "monitoring", "elbv2": "elasticloadbalanc
 MAX_HOSTS_SHOWN: Final = 3  # The maximum number of hosts named in a finding.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Problem:
+class Problem(Struct, frozen=True, kw_only=True):
     """A failure: `description` describes it, and `fix` tells the operator what to do."""
 
     description: str
     fix: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PermissionFact:
+class PermissionFact(Struct, frozen=True, kw_only=True):
     """The result of testing one IAM permission that a feature needs."""
 
     feature: str
@@ -44,8 +43,7 @@ class PermissionFact:
     option: str = ""  # Set if only this command-line option needs the permission.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AwsFacts:
+class AwsFacts(Struct, frozen=True, kw_only=True):
     """The facts gathered about this instance. None or an empty value means unknown."""
 
     region: str = ""

@@ -8,9 +8,10 @@ permission.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
+
+from msgspec import Struct
 
 from steadlib.clouds.aws.errors import ACCESS_DENIED_CODES
 from steadlib.errors import DeniedError, SteadError, UnavailableError
@@ -25,8 +26,7 @@ class Access(StrEnum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProbeResources:
+class ProbeResources(Struct, frozen=True, kw_only=True):
     """The resource names that the calls need. A name is empty if there is no such resource."""
 
     ring: str = ""  # The name of the Stead cluster.
@@ -34,8 +34,7 @@ class ProbeResources:
     target_group: str = ""  # The ARN of the ring's target group.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HarmlessCall:
+class HarmlessCall(Struct, frozen=True, kw_only=True):
     service: str
     operation: str
     parameters: Mapping[str, object]

@@ -6,17 +6,17 @@ A ring is a cluster of Stead hosts, which communicate over one TCP and UDP port.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 from typing import Any, Final
+
+from msgspec import Struct
 
 from supervisor.gossip.discovery.source import DEFAULT_PORT as RING_PORT
 
 PROTOCOLS: Final = ("tcp", "udp")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RingHost:
+class RingHost(Struct, frozen=True, kw_only=True):
     """An EC2 instance that has the ring's tag."""
 
     instance_id: str

@@ -11,8 +11,9 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 IDENTIFIER: Final = re.compile(r"[A-Za-z_][\w-]*", re.ASCII)
 # The heredoc delimiter. It never occurs as a line of a cloud-init configuration.
@@ -23,20 +24,17 @@ class Block(dict[str, Any]):
     """The body of an HCL block, which holds arguments and nested blocks."""
 
 
-@dataclass(frozen=True, slots=True)
-class Expression:
+class Expression(Struct, frozen=True):
     text: str
 
 
-@dataclass(frozen=True, slots=True)
-class Text:
+class Text(Struct, frozen=True):
     """A string with interpolated expressions."""
 
     parts: tuple[str | Expression, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Call:
+class Call(Struct, frozen=True):
     function: str
     argument: Any
 

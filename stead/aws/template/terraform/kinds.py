@@ -11,8 +11,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from stead.aws.template.terraform.hcl import Block, Call, Expression
 
@@ -88,8 +89,7 @@ def omit_keys(properties: Properties, *names: str) -> dict[str, Any]:
     return {key: value for key, value in properties.items() if key not in names}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ResourceMapping:
+class ResourceMapping(Struct, frozen=True, kw_only=True):
     """The Terraform equivalent of a CloudFormation resource type.
 
     `ref_attribute` is the attribute that {"Ref": NAME} resolves to. `attributes` maps the

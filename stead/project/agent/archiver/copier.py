@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from http import HTTPStatus
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+from msgspec import Struct
 
 from stead.project.agent.archiver import copy_server
 from stead.project.agent.archiver.copy_server import Summary
@@ -45,8 +46,7 @@ FULL_DISK_PAUSE: Final = 10  # After a copy has filled the disk, wait this many 
 CHECKED_DATA: Final = "256M"  # Each check reads a random sample of this size.
 
 
-@dataclass(frozen=True, slots=True)
-class Source:
+class Source(Struct, frozen=True):
     """The copy server on the data host."""
 
     ip: str

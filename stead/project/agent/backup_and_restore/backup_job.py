@@ -18,10 +18,10 @@ import shutil
 import socket
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import asdict
 
 from hart.image.namespaces import become_image_root
@@ -90,8 +90,7 @@ FORMAT_WITH_DUMPS: Final = 2
 FORMAT_WITHOUT_DUMP: Final = 3
 
 
-@dataclass(frozen=True, slots=True)
-class Report:
+class Report(Struct, frozen=True):
     """The warnings and errors collected during a backup.
 
     Any entry in `errors` makes the job fail, but only after all other data has been saved.

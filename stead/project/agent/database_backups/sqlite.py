@@ -9,9 +9,10 @@ import shutil
 import sys
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct, field
 
 from stead.project.agent.database_backups import sqlite_copy
 from stead.project.agent.programs import ProgramRunner
@@ -26,8 +27,7 @@ SAMPLE_SIZE: Final = 128 * 1024  # Two of the largest pages. Unlike text, they c
 UPLOAD_DIRECTORY: Final = re.compile(r"(?:^|/)(?:uploads?|media|attachments|imports?)/")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CopyResults:
+class CopyResults(Struct, frozen=True, kw_only=True):
     """The result of copying the SQLite databases in a directory.
 
     `digests` holds the SHA-256 of each copy. The other fields explain why files could not be

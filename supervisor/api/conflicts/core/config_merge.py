@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 from hart.config.secret_reference import is_reference
 from steadlib.errors import InputError
@@ -21,8 +22,7 @@ Changes = dict[KeyPath, Any]
 REMOVED: Final = None  # The value of a removed key in `Changes`. TOML has no null.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Fork:
+class Fork(Struct, frozen=True, kw_only=True):
     """The changes on both sides since their common ancestor.
 
     `versions` holds the version numbers that either side has used since then.

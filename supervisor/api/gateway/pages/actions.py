@@ -9,8 +9,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from steadlib.errors import UsageError
 from steadlib.messages import from_plain
@@ -32,8 +33,7 @@ from supervisor.model.messages.restore import StartRestore
 from supervisor.model.messages.service import RestartService, RunOnce, StartService, StopService
 
 
-@dataclass(frozen=True, slots=True)
-class PageAction:
+class PageAction(Struct, frozen=True):
     """The command that a button runs.
 
     `fields` lists the form fields that are copied into the request. `success_message` is the

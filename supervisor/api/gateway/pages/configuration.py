@@ -15,12 +15,12 @@ import json
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Final
 from urllib.parse import quote, urlencode
 
 from aiohttp import web
+from msgspec import Struct
 
 from hart.toml import dumps, loads
 from steadlib.errors import ConflictError, SteadError, UnavailableError, UsageError
@@ -50,8 +50,7 @@ REQUEST_TIMEOUT_S: Final = 10.0
 WHOLE_CONFIG_KEY: Final = ""  # A pseudo-key that stands for the entire configuration as TOML.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Draft:
+class Draft(Struct, frozen=True, kw_only=True):
     """The user's edits, consisting of new text by key and the keys to reset to defaults."""
 
     entered_texts: Mapping[str, str]  # The text that the user entered, by key.

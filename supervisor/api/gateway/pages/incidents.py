@@ -7,9 +7,11 @@ An incident is an ongoing problem, such as an unhealthy service. The rows are bu
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import quote
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from supervisor.gossip.membership.members import RingMember
 from supervisor.model.groups.census import Census, ServiceFailure
@@ -30,8 +32,7 @@ LABELS: Final = {  # Ordered from most to least severe.
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class IncidentLine:
+class IncidentLine(Struct, frozen=True, kw_only=True):
     """A row that summarizes the incidents of one group.
 
     `group` is empty for host-level problems. `hosts` lists every host that has a symptom. `failure`

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib import legacy_text
 from steadlib.errors import DeniedError, ErrorCode, NotFoundError, SteadError
@@ -46,8 +47,7 @@ OLD_VERSION_MESSAGE: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostMetrics:
+class HostMetrics(Struct, frozen=True, kw_only=True):
     """The metrics from one host. If they are missing, `error` gives the reason."""
 
     series: Series
@@ -55,8 +55,7 @@ class HostMetrics:
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Panel:
+class Panel(Struct, frozen=True, kw_only=True):
     """The graphs for one subject. `errors` describes the hosts that sent no metrics."""
 
     caption: str
@@ -64,8 +63,7 @@ class Panel:
     errors: Sequence[str]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MetricsSection:
+class MetricsSection(Struct, frozen=True, kw_only=True):
     """The metrics section of a page.
 
     `as_table` means that the user asked for a table of all values. `query_params` holds the page's

@@ -26,11 +26,11 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, quote, urlencode
 
 from aiohttp import web
+from msgspec import Struct
 
 from steadlib.cli.text_layout import SafeOutputDecoder
 from steadlib.errors import DeniedError, LimitError, NotFoundError, SteadError
@@ -285,8 +285,7 @@ def list_recent_changes(host: Host) -> list[ChangeLine]:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class GroupList:
+class GroupList(Struct, frozen=True):
     """The rows for all groups, with the groups that have problems first."""
 
     groups: Sequence[GroupLine]

@@ -16,9 +16,10 @@ time. The ring is the cluster of supervisors, and a document is a record that al
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct, field
 
 from steadlib.errors import FormatError, InputError
 from steadlib.fields import Fields
@@ -46,8 +47,7 @@ class StepState(StrEnum):
 FINISHED_STATES: Final = frozenset({StepState.DONE, StepState.FAILED})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestoreStep:
+class RestoreStep(Struct, frozen=True, kw_only=True):
     """The part of a restore that changes one group.
 
     The configuration version in `target` refers to the group's history. `rollout_id` is the ID of
@@ -66,8 +66,7 @@ class RestoreStep:
     reason: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Restore:
+class Restore(Struct, frozen=True, kw_only=True):
     """A restore of service groups to a point in time.
 
     Attributes:

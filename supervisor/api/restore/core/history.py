@@ -28,14 +28,18 @@ stored in the ring (the cluster of supervisors) under `ring/history/<service.gro
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
 import math
 import zlib
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum
 from itertools import accumulate, pairwise
 from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import FormatError, InputError
@@ -69,8 +73,7 @@ KEY_PREFIX: Final = "ring/history/"
 Period = tuple[float, float]  # The start and end as Unix timestamps.
 
 
-@dataclass(frozen=True, slots=True)
-class PastRollout:
+class PastRollout(Struct, frozen=True):
     """A rollout in a group's history.
 
     `first_revision` and `last_revision` are its revision range. `ended_at` is 0 if it is still open
@@ -85,8 +88,7 @@ class PastRollout:
     desired: RolloutTarget
 
 
-@dataclass(frozen=True, slots=True)
-class PastConfig:
+class PastConfig(Struct, frozen=True):
     """A configuration version in a group's history. `text` is None if it is unreadable."""
 
     version: int
@@ -96,8 +98,7 @@ class PastConfig:
     reverted_version: int  # The failed version that this one rolls back, or NO_REVISION.
 
 
-@dataclass(frozen=True, slots=True)
-class Sighting:
+class Sighting(Struct, frozen=True):
     """An observation that all members ran `release` from the time `at`.
 
     `release` is None if the members ran different releases.
@@ -116,8 +117,7 @@ class UnknownReason(Enum):
     MIXED = "mixed"  # The members ran different releases.
 
 
-@dataclass(frozen=True, slots=True)
-class UnknownState:
+class UnknownState(Struct, frozen=True):
     """A period during which a group's state is unknown.
 
     `starts_at` and `ends_at` are Unix timestamps, or 0 if that side is unbounded.
@@ -218,7 +218,7 @@ class GroupHistory:
                 return UnknownState(UnknownReason.CHANGING, applied_at, entry.at)
         if (text := self.get_config_text(version, state.config_hash)) is None:
             return UnknownState(UnknownReason.NOT_KEPT)
-        return replace(state, config_hash=hash_text(text)) if version else state
+        return dataclasses.replace(state, config_hash=hash_text(text)) if version else state
 
     def _get_rollout_period(self, index: int) -> UnknownState:
         """Return the period of a rollout, including those it superseded or was superseded by."""
@@ -292,7 +292,9 @@ class GroupHistory:
             *(config.at for config in immediate_configs[:1]),
             *(sighting.at for sighting in self.sightings[:1]),
         ]
-        return replace(self, starts_at=max((at for at in oldest if at <= now_s), default=now_s))
+        return dataclasses.replace(
+            self, starts_at=max((at for at in oldest if at <= now_s), default=now_s)
+        )
 
     def with_entries(
         self, revisions: Iterable[Rollout], documents: Sequence[ConfigDocument]
@@ -322,7 +324,7 @@ class GroupHistory:
             len(documents) >= RING_CONFIG_KEPT
             and documents[-1].version > self.newest_config_version + 1
         )
-        return replace(
+        return dataclasses.replace(
             self,
             newest_config_version=max([self.newest_config_version, *configs]),
             rollouts=tuple(in_order),
@@ -387,7 +389,9 @@ class GroupHistory:
         running_since = min(now_s, max(start_times))
         if previous is not None and running_since <= previous.at:
             running_since = now_s
-        return replace(self, sightings=(*self.sightings, Sighting(running_since, release)))
+        return dataclasses.replace(
+            self, sightings=(*self.sightings, Sighting(running_since, release))
+        )
 
     def is_settled(self, members: Sequence[GroupMember], now_s: float) -> bool:
         """Return whether the group needs no further sighting until a member or a rollout changes.
@@ -422,7 +426,7 @@ class GroupHistory:
         needed = {entry.version for entry in immediate_configs[first_config:]}
         needed |= {entry.desired.config or NO_REVISION for entry in rollouts}
         configs = tuple(entry for entry in self.configs if entry.version in needed)
-        return replace(
+        return dataclasses.replace(
             self, starts_at=cutoff, rollouts=rollouts, configs=configs, sightings=sightings
         )
 

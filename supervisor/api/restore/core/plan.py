@@ -14,10 +14,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from hashlib import blake2b
 from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.toml import loads
@@ -44,8 +46,7 @@ class Verdict(StrEnum):
     BLOCKED = "blocked"  # The group prevents the whole restore.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CurrentGroup:
+class CurrentGroup(Struct, frozen=True, kw_only=True):
     """The current state of a group as this host sees it.
 
     - `latest_rollout` is the group's latest rollout, which is *open* until it has a result.
@@ -91,8 +92,7 @@ class CurrentGroup:
         return RolloutTarget(release, self.history.version_at(math.inf, desired.config))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GroupPlan:
+class GroupPlan(Struct, frozen=True, kw_only=True):
     """The planned restore of one group.
 
     `current` is the group's current state, and `past_state` is its state at the target time, or

@@ -16,7 +16,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from steadlib.clouds.aws.client import Aws, CallTarget
 from steadlib.errors import NotFoundError
@@ -35,8 +36,7 @@ from supervisor.model.lifecycle.registration import TargetReading, TargetState
 from supervisor.model.spec.load_balancer import LoadBalancer
 
 
-@dataclass(slots=True)
-class _CachedGroup:
+class _CachedGroup(Struct):
     """A cached target group, with this host's targets and their last reported health."""
 
     group: TargetGroup

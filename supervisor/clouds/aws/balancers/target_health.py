@@ -6,9 +6,10 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from ipaddress import IPv6Address
 from typing import Any, Final
+
+from msgspec import Struct
 
 from steadlib.errors import UsageError
 from supervisor.model.lifecycle.registration import TargetReading, TargetState
@@ -42,8 +43,7 @@ REASONS: Final[Mapping[str, str]] = {
 }
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Target:
+class Target(Struct, frozen=True, order=True):
     """A member of a target group, identified by an instance ID or IP address and a port."""
 
     id: str
@@ -67,8 +67,7 @@ class Target:
         return fields
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TargetGroup:
+class TargetGroup(Struct, frozen=True, kw_only=True):
     """A target group. `by_instance` is true if its targets are instance IDs, not IP addresses."""
 
     arn: str

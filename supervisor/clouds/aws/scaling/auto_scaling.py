@@ -20,10 +20,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.clouds.aws.client import Aws
 from steadlib.errors import InputError, SteadError, with_next
@@ -83,8 +85,7 @@ LAUNCH_MESSAGES: Final = {
 NOT_ACTIVE: Final = "ValidationError"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LifecycleHook:
+class LifecycleHook(Struct, frozen=True, kw_only=True):
     name: str
     heartbeat_timeout_s: float
     # The time after which AWS stops waiting, regardless of heartbeats.

@@ -19,10 +19,12 @@ in 3 hours and 5 failed validations per domain in an hour.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from hashlib import blake2b
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.backoff import compute_backoff_s
 
@@ -82,8 +84,7 @@ CROSS_DOMAIN_DELAYS: Final = {
 CROSS_DOMAIN_DELAY_MAX_S: Final = max(max(pause) for pause in CROSS_DOMAIN_DELAYS.values())
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Problem:
+class Problem(Struct, frozen=True, kw_only=True):
     """The cause of a failed request and the command that fixes it.
 
     `retry_after_s` is the delay that the CA requested.
@@ -95,8 +96,7 @@ class Problem:
     retry_after_s: float = 0.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CertificateRequest:
+class CertificateRequest(Struct, frozen=True, kw_only=True):
     """The latest certificate request for a domain, shared by all hosts.
 
     - `member_id` is the ID of the member that is ordering or that ordered last, and `hostname` is
@@ -128,8 +128,7 @@ class CertificateRequest:
     ca_directory: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DomainState:
+class DomainState(Struct, frozen=True, kw_only=True):
     """One host's view of a domain.
 
     `age_s` is the time since the request last changed. `begins` and `ends` give the certificate's

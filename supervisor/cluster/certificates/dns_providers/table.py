@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.clouds.registry import Feature, list_prefixes
 from steadlib.errors import FormatError, UsageError
@@ -26,8 +27,7 @@ TSIG_KEY_PATTERN: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProviderKind:
+class ProviderKind(Struct, frozen=True, kw_only=True):
     """An entry in the provider registry.
 
     `syntax` is the command-line syntax, and `module_name` is the module that implements the client.

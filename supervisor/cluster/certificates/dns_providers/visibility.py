@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
 import dns.asyncquery
@@ -24,6 +23,7 @@ import dns.flags
 import dns.message
 import dns.name
 import dns.rdatatype
+from msgspec import Struct
 
 from steadlib.errors import UnavailableError
 from steadlib.http.resolver import lookup
@@ -36,8 +36,7 @@ PROPAGATION_TIMEOUT_S: Final = 120.0
 POLL_S: Final = 1.0
 
 
-@dataclass(frozen=True, slots=True)
-class DnsServer:
+class DnsServer(Struct, frozen=True):
     host: str
     port: int
 

@@ -17,15 +17,15 @@ that is pinned to this host does not move.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from supervisor.cluster.lease.core.lease import Electorate, LeaseOrders, Snapshot
 from supervisor.gossip.messages import MemberId
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceHealth, ServiceState
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LeaderCandidate:
+class LeaderCandidate(Struct, frozen=True, kw_only=True):
     """The state of a service that decides whether its host may lead."""
 
     state: ServiceState

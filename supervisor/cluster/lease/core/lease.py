@@ -40,10 +40,12 @@ process believes it holds the lease, so any resource that the leader writes to m
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from random import Random
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.limits import LEASE_S
 from supervisor.gossip.messages import MemberId
@@ -79,8 +81,7 @@ class Phase(StrEnum):
     RELEASE = "release"  # The lease with this token has been released.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Snapshot:
+class Snapshot(Struct, frozen=True, kw_only=True):
     """The published state of an elector.
 
     `accepted` is 0 if the elector has accepted no lease. `suits` is the result of the service's
@@ -100,8 +101,7 @@ class Snapshot:
     suits: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Electorate:
+class Electorate(Struct, frozen=True):
     """The declared voting members, whether alive or not, and the lease duration."""
 
     revision: int
@@ -132,8 +132,7 @@ def next_lease_s(previous: Electorate | None, preset_s: float) -> float:
     return preset_s if previous is None else previous.lease_s
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseOrders:
+class LeaseOrders(Struct, frozen=True, kw_only=True):
     """Operator instructions for a lease.
 
     `pinned` is the only member that may lead. `preferred_successor` gets a head start in the next

@@ -12,10 +12,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import InputError
 from steadlib.limits import (
@@ -40,8 +41,7 @@ class AlarmState(StrEnum):
     MISSING = "missing"
 
 
-@dataclass(frozen=True, slots=True)
-class Alarm:
+class Alarm(Struct, frozen=True):
     """The state of one alarm.
 
     `since` is the Unix time of the last state change by CloudWatch's clock, or 0 if unknown.
@@ -64,8 +64,7 @@ class Alarm:
         return text
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RolloutAlarmReading:
+class RolloutAlarmReading(Struct, frozen=True, kw_only=True):
     """A rollout's alarms as one member read them at the time `read_at`.
 
     The reading is published under `member/<id>/alarms/<service.group>`. `read_error` is the error

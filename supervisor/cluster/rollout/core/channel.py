@@ -6,7 +6,8 @@ A channel's head is the release that it currently offers. channel_poller.py does
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from hart.ident import Ident
 from hart.version import ident_key
@@ -50,8 +51,7 @@ def describe_channel_conflict(members: Sequence[GroupMember]) -> str:
     return f"the group's members follow different channels: {examples}"
 
 
-@dataclass(frozen=True, slots=True)
-class ChannelVerdict:
+class ChannelVerdict(Struct, frozen=True):
     """The decision about a channel's head.
 
     `target` is None if there is nothing to roll out. If `is_held_back` is true, `reason` tells the

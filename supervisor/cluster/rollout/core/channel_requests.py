@@ -10,8 +10,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.backoff import compute_backoff_s
 from steadlib.limits import CHANNEL_RETRY_S, UPDATE_PERIOD_MIN_S
@@ -25,8 +26,7 @@ INTERRUPTED_POLL_MIN_S: Final = 5.0
 POLL_INTERVAL_FRACTION: Final = 1 / 6
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChannelRequest:
+class ChannelRequest(Struct, frozen=True, kw_only=True):
     """The next request to the depot. The first request asks for the current state."""
 
     delay_s: float = 0.0  # The delay before sending.
@@ -36,8 +36,7 @@ class ChannelRequest:
     immediate_responses: int = 0  # The number of consecutive immediate responses without a change.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RequestResult:
+class RequestResult(Struct, frozen=True, kw_only=True):
     """The outcome of a request.
 
     `retry_after_s` is the delay asked for by a depot or proxy that rejected the request.

@@ -72,10 +72,12 @@ options or cannot read the document.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from itertools import islice
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.limits import ROLLOUT_MEMBERS_SHOWN, ROLLOUT_MIN_PASSED_CHECKS
@@ -162,8 +164,7 @@ BLAMING_ACTIONS: Final = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class RolloutDecision:
+class RolloutDecision(Struct, frozen=True):
     """An action, its reason and its arguments.
 
     `member` is the member to skip or to move, and `also_skipped` lists further members to skip
@@ -182,8 +183,7 @@ class RolloutDecision:
     out_of_rotation: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberInputs:
+class MemberInputs(Struct, frozen=True, kw_only=True):
     """The local member's own state, as input to `decide`. Times are in seconds.
 
     - `running_state` is the state that the service runs or is being switched to.

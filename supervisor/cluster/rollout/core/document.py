@@ -28,6 +28,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Final
 
+from msgspec import Struct
+
 from hart.ident import Ident
 from steadlib import legacy_text
 from steadlib.errors import FormatError, InputError
@@ -97,8 +99,7 @@ class Result(StrEnum):
     SUPERSEDED = "superseded"
 
 
-@dataclass(frozen=True, slots=True)
-class RosterEntry:
+class RosterEntry(Struct, frozen=True):
     """A member that takes part in a rollout. `name` is for display only.
 
     `membership_epoch` is the generation (a counter that increases when a supervisor restarts) since
@@ -112,8 +113,7 @@ class RosterEntry:
     membership_epoch: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class RolloutOutcome:
+class RolloutOutcome(Struct, frozen=True):
     """The result of a rollout for one member."""
 
     id: MemberId
@@ -122,8 +122,7 @@ class RolloutOutcome:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class QuarantinedRelease:
+class QuarantinedRelease(Struct, frozen=True):
     """A release that is not rolled out automatically again. `quarantined_at` is a Unix time."""
 
     release: Ident

@@ -13,7 +13,8 @@ the state, another member serves the desired state, or an operator starts a roll
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from hart.version import ident_key
 from supervisor.cluster.rollout.core.document import Rollout
@@ -22,8 +23,7 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberId
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoredState:
+class StoredState(Struct, frozen=True, kw_only=True):
     """What a member's disk held about one group's rollouts when its supervisor started."""
 
     member: MemberId

@@ -23,8 +23,10 @@ configuration change alone is proposed again on top of the last good state.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from hashlib import blake2b
+
+from msgspec import Struct
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError, LimitError, NotFoundError
@@ -47,8 +49,7 @@ from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.spec.update_policy import Policy
 
 
-@dataclass(frozen=True, slots=True)
-class PendingRequest:
+class PendingRequest(Struct, frozen=True):
     """A request that may have to be repeated if a concurrent write replaces it.
 
     The revision `written` was written over `previous`. `resubmit` repeats the request on top of the
@@ -103,8 +104,7 @@ def has_only_inherited_failures(rollout: Rollout, view: View) -> bool:
     return rollout.result is Result.ROLLED_BACK
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RolloutCandidate:
+class RolloutCandidate(Struct, frozen=True, kw_only=True):
     """One member of the group as the proposer sees it."""
 
     id: MemberId

@@ -23,10 +23,12 @@ from __future__ import annotations
 import heapq
 import re
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from hashlib import blake2b
 from random import Random
 from typing import Final
+
+from msgspec import Struct, field
 
 from steadlib.errors import FormatError, LimitError
 from supervisor.cluster.rollout.core.closing import build_revision
@@ -63,8 +65,7 @@ INJECTION_PATTERN: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberProfile:
+class MemberProfile(Struct, frozen=True, kw_only=True):
     """The current state of a member, as input to the simulation.
 
     `start_s` is how long its service took to begin serving at its last start. `drain_s` is how
@@ -79,8 +80,7 @@ class MemberProfile:
     drain_s: float = 1.0
 
 
-@dataclass(frozen=True, slots=True)
-class Injection:
+class Injection(Struct, frozen=True):
     """A fault to inject.
 
     `kind` is `fails`, `silent`, `dies` or `slow`. For `fails`, `failure_mode` is the way in which
@@ -128,8 +128,7 @@ def _parse_seconds(text: str, option_value: str) -> float:
     return seconds
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SimulationResult:
+class SimulationResult(Struct, frozen=True, kw_only=True):
     """The result of one simulation run.
 
     `result` is empty if the rollout stalled or was still open after SIMULATION_MAX_S.
@@ -145,8 +144,7 @@ class SimulationResult:
     lines: tuple[str, ...] = ()
 
 
-@dataclass(slots=True)
-class _SimulatedMember:
+class _SimulatedMember(Struct):
     profile: MemberProfile
     running_state: RolloutTarget
     local_state: LocalState = field(default_factory=LocalState)

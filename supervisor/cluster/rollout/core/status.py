@@ -10,10 +10,9 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from typing import Final
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from steadlib.cli.duration import describe_duration
 from supervisor.base.control.progress import RolloutEvent, TrafficSummary
@@ -71,8 +70,7 @@ RUNNING_STATE_LABELS: Final = {
 ROLLOUT_STATES: Final = tuple(RolloutState)
 
 
-@dataclass(frozen=True, slots=True)
-class RolloutSituation:
+class RolloutSituation(Struct, frozen=True):
     """A rollout's state, the reason for it, and the host that it waits for, if any."""
 
     state: RolloutState

@@ -23,9 +23,10 @@ acting on it. Readers may therefore see a stale report, but never one that is ah
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from hart.ident import Ident
 from steadlib import legacy_text
@@ -100,8 +101,7 @@ class RunningState(StrEnum):
     OTHER = "other"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberReport:
+class MemberReport(Struct, frozen=True, kw_only=True):
     """A member's report on its progress in a rollout.
 
     - `revision_id` identifies the revision that the member has acknowledged.
@@ -235,8 +235,7 @@ def _parse_failed_release(value: object) -> tuple[str, str] | None:
             return None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalState:
+class LocalState(Struct, frozen=True, kw_only=True):
     """A member's persistent rollout state.
 
     It holds the report and everything needed to finish a step without the document that started it.

@@ -16,7 +16,8 @@ rollout's shared document is a new revision, which every member acknowledges in 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.decide import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Rollout

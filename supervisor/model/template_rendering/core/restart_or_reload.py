@@ -21,8 +21,9 @@ hook, a marked key causes a restart like any other.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
 from enum import StrEnum
+
+from msgspec import Struct
 
 from hart.image.settings import RUN_IMAGE_HOOK
 from hart.runtime.processes import PROCESS_HOOK_PREFIX
@@ -41,8 +42,7 @@ class FileAction(StrEnum):
     RESTART = "restart"
 
 
-@dataclass(frozen=True, slots=True)
-class FileVerdict:
+class FileVerdict(Struct, frozen=True):
     """The action that changed files require, and the reason for it."""
 
     action: FileAction

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum, auto
 from typing import Any
+
+from msgspec import Struct
 
 from supervisor.model.groups.census import Census
 from supervisor.model.template_rendering.core.restart_or_reload import FileAction
@@ -18,8 +20,7 @@ class Timing(Enum):
     IN_TURN = auto()  # See groups/turns.py.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Change:
+class Change(Struct, frozen=True, kw_only=True):
     """A change to a service's rendered files, and the situation of that service."""
 
     action: FileAction

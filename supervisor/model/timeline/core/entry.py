@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, TypedDict
 
+from msgspec import Struct
+
 from steadlib import legacy_text
 from steadlib.fields import shallow_dict
 from supervisor.base.text import coerce_timestamp
@@ -94,8 +96,7 @@ def parse(line: bytes) -> Entry | None:
     return Entry(at=at, is_new_instance=is_new_instance, **texts)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EntryFilter:
+class EntryFilter(Struct, frozen=True, kw_only=True):
     """Criteria for selecting timeline entries.
 
     Empty `groups` or `hosts` match everything. `related_names` holds related names: the hosts of

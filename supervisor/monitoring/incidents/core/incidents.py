@@ -14,10 +14,12 @@ A `Symptom` is a problem observed in one check. An `Incident` follows that sympt
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 from urllib.parse import quote
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.limits import BACKOFF_COOLDOWN_S
 from supervisor.base.text import summarize_names
@@ -77,8 +79,7 @@ RESOLVE_AFTER_S: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Symptom:
+class Symptom(Struct, frozen=True, kw_only=True):
     """A currently observed symptom of a failure.
 
     Attributes:
@@ -138,8 +139,7 @@ def build_incident_key(kind: IncidentKind, group: str, host: str = "") -> str:
     return f"{kind}: {group}@{host}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Incident:
+class Incident(Struct, frozen=True, kw_only=True):
     """A failure that is tracked from its first symptom until it is resolved.
 
     `first_seen_at` and `last_seen_at` are Unix times. `is_reported` is true once the incident has

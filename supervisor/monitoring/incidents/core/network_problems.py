@@ -6,8 +6,9 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.exposure import Rejection
@@ -24,8 +25,7 @@ REJECTED_CLIENT_TOPIC: Final = "rejected clients"  # The name of the service fol
 REJECTED_METADATA_TOPIC: Final = "rejected metadata requests"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NetworkCheck:
+class NetworkCheck(Struct, frozen=True, kw_only=True):
     """One host's view of the network of the project whose application is `service`."""
 
     service: str

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from typing import Final
 
-from msgspec import structs
+from msgspec import Struct, field, structs
+from msgspec.structs import replace
 
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects import checks
@@ -52,8 +52,7 @@ TRANSIENT_KINDS: Final = (CheckKind.PORT, CheckKind.ARCHIVE, CheckKind.OTHER)
 COMMAND: Final = re.compile(r"stead [^;,]*")  # A next step that consists of one command.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProjectView:
+class ProjectView(Struct, frozen=True, kw_only=True):
     """A project as one host sees it. The last three fields identify hosts by their member IDs."""
 
     service: str

@@ -7,10 +7,11 @@ highest value. A time step without a value is drawn as a gap.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import groupby
 from typing import Final
+
+from msgspec import Struct
 
 from supervisor.monitoring.metrics.core.series import METRICS, Series, Values, summarize_series
 from supervisor.monitoring.metrics.core.spans import HOUR, Span
@@ -21,8 +22,7 @@ HEADROOM: Final = 1.1
 PROBLEM_METRICS: Final = frozenset({"failing", "unreachable", "errors", "restarts"})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Graph:
+class Graph(Struct, frozen=True, kw_only=True):
     """The data that a template needs to draw one metric.
 
     Attributes:

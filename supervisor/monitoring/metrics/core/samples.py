@@ -10,13 +10,13 @@ A `Cell` maps metric names to their values for one subject: the host, the ring o
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from supervisor.monitoring.metrics.core.rows import HOST, RING, Cell
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Usage:
+class Usage(Struct, frozen=True, kw_only=True):
     """The combined resource usage of all processes of one service instance.
 
     `started_at` is the start time, on the same clock as `Reading.at`. `cpu_s` is the CPU time in
@@ -28,8 +28,7 @@ class Usage:
     memory: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceCounters:
+class ServiceCounters(Struct, frozen=True, kw_only=True):
     """The counters of one service.
 
     `instances` is keyed by start ID, which identifies one start of a process. `requests` contains
@@ -42,8 +41,7 @@ class ServiceCounters:
     requests: Mapping[str, Mapping[str, Cell]] | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Reading:
+class Reading(Struct, frozen=True, kw_only=True):
     """A snapshot of all counters on a host.
 
     `host` contains the CPU time since boot (`processor_s`) and the `memory` and `disk` in use,

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec import Struct
 
 from steadlib.sizes import format_size
 from supervisor.monitoring.metrics.core.rows import VALUE_MAX, Cell
@@ -30,8 +31,7 @@ def _format_duration(value: float) -> str:
     return f"{_format_number(value)} s" if value >= 1 else f"{_format_number(value * 1000)} ms"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MetricDefinition:
+class MetricDefinition(Struct, frozen=True, kw_only=True):
     """The definition of a displayed metric.
 
     Attributes:
@@ -150,8 +150,7 @@ def _sum_by_step(lists: Sequence[Values]) -> Values:
     return [math.fsum(values) if values else None for values in values_by_step]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Summary:
+class Summary(Struct, frozen=True, kw_only=True):
     """A formatted summary of a time series.
 
     `current` is the latest value, or the total for an event count. `highest_step` is the index of

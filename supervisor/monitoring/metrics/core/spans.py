@@ -7,8 +7,9 @@ for another.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 SAMPLE_S: Final = 60
 # Sampling happens this long after the full minute, so that an early timer does not fire twice.
@@ -16,8 +17,7 @@ SAMPLE_OFFSET_S: Final = 0.5
 SAMPLE_READY_S: Final = 3.0  # A sample can be read this long after the full minute.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Span:
+class Span(Struct, frozen=True, kw_only=True):
     """A retention period. `first_slot` is the index of its first slot in the metrics file."""
 
     name: str

@@ -20,8 +20,10 @@ represented by an `Event`.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from supervisor.monitoring.incidents.core.incidents import (
     Incident,
@@ -48,8 +50,7 @@ CONSEQUENCES: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Alert:
+class Alert(Struct, frozen=True, kw_only=True):
     """The notification state of a group of related incidents.
 
     `announced` contains, by key, the incidents that have been announced but not yet reported as

@@ -20,10 +20,12 @@ network partition.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from hashlib import blake2b
 from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.errors import InputError
 from steadlib.limits import NOTIFY_DEDUP_WINDOW_S, NOTIFY_KEPT_S, RING_FACT_MAX
@@ -56,8 +58,7 @@ class SenderStatus(StrEnum):
     UNABLE = "unable"  # This host cannot send, but another host may succeed.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SenderReport:
+class SenderReport(Struct, frozen=True, kw_only=True):
     """The state of a potential sender, published as `member/<id>/notifications/<destination>`.
 
     `monitoring_since` is a Unix time. `status` is the outcome of the host's last attempt to send.
@@ -126,8 +127,7 @@ def collect_sender_reports(
     return reports
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EventAssignment:
+class EventAssignment(Struct, frozen=True, kw_only=True):
     """A host's pending events, split by the action to take.
 
     The host sends those in `send` now, retains those in `keep` until another host has sent them,

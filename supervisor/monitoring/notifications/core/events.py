@@ -9,12 +9,14 @@ The start and the resolution of an incident are also events. See incidents.py an
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from enum import StrEnum
 from hashlib import blake2b
 from typing import Final
 from urllib.parse import quote
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from supervisor.monitoring.notifications.core.expiry import iter_expiring
 
@@ -58,8 +60,7 @@ ONCE_PER_ROLLOUT: Final = frozenset(
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RolloutSnapshot:
+class RolloutSnapshot(Struct, frozen=True, kw_only=True):
     """A summary of a rollout's current status.
 
     Attributes:
@@ -78,8 +79,7 @@ class RolloutSnapshot:
     is_rollback: bool = False  # Whether this rollout reverts a completed one.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RingState:
+class RingState(Struct, frozen=True, kw_only=True):
     """A snapshot of the ring state from which events are derived.
 
     `rollouts` and `config_rollbacks` are keyed by service group. `config_rollbacks` contains the
@@ -95,8 +95,7 @@ class RingState:
     at: float = 0.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Event:
+class Event(Struct, frozen=True, kw_only=True):
     """An event to notify operators about.
 
     `subject` identifies what the event concerns and is the same on all hosts. `at` is a Unix

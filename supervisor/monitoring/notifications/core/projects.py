@@ -6,7 +6,8 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from supervisor.model.projects.checks import adapt_command
 from supervisor.model.projects.record import Record

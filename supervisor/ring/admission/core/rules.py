@@ -24,11 +24,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
 from enum import StrEnum
 from fnmatch import fnmatchcase
 from glob import escape
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from hart.config.toml_lines import find_key_lines, find_line
 from hart.toml import loads
@@ -56,8 +57,7 @@ class ProofKind(StrEnum):
     DOCUMENT = "aws-instance"  # The EC2 instance identity document, signed by AWS.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostIdentity:
+class HostIdentity(Struct, frozen=True, kw_only=True):
     """The identity of a host according to AWS.
 
     An empty attribute has not been proved. `tags` is None until the tags have been fetched.
@@ -81,8 +81,7 @@ class HostIdentity:
         return f"{host} of account {self.account}{role_suffix}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostRule:
+class HostRule(Struct, frozen=True, kw_only=True):
     """One `[[host]]` rule. An empty field matches any value."""
 
     line: int
@@ -97,8 +96,7 @@ class HostRule:
         return bool(self.group or self.tags)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JoinRules:
+class JoinRules(Struct, frozen=True, kw_only=True):
     """A parsed rules file. `certificates` is indexed by region."""
 
     hosts: Sequence[HostRule] = ()

@@ -18,11 +18,15 @@ token's limit.
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, DeniedError, FormatError, LimitError, NotFoundError
 from steadlib.limits import RING_CONFIG_MAX
@@ -91,8 +95,7 @@ def _encode_binding_for_signing(binding: bytes) -> bytes:
     return b"stead join token" + binding
 
 
-@dataclass(frozen=True, slots=True)
-class TokenEntry:
+class TokenEntry(Struct, frozen=True):
     """The expiry time, use limit and past uses of a join token.
 
     `expires_at` is a Unix time, and `admitted_hosts` holds the IDs of the hosts' keys. If
@@ -215,7 +218,7 @@ def add_token(
             f"the limit of {JOIN_TOKENS_MAX} has been reached",
             next="stead ring token revoke ID",
         )
-    return replace(document, tokens={**unexpired, token_id: new_entry})
+    return dataclasses.replace(document, tokens={**unexpired, token_id: new_entry})
 
 
 def record_use(
@@ -235,7 +238,7 @@ def record_use(
         return document
     if reason := entry.explain_unusable(now_s):
         raise DeniedError(f"join token {abbreviate_id(token_id)}", reason)
-    return replace(
+    return dataclasses.replace(
         document,
         tokens={
             **document.tokens,
@@ -265,13 +268,13 @@ def record_single_use(
 def keep_tokens(document: JoinDocument, stored: JoinDocument) -> JoinDocument:
     """Return the document with the expired and revoked tokens that are still stored."""
     kept = {key: entry for key, entry in stored.tokens.items() if not entry.is_identity_document}
-    return replace(document, tokens={**kept, **document.tokens})
+    return dataclasses.replace(document, tokens={**kept, **document.tokens})
 
 
 def revoke(document: JoinDocument, token_ids: Iterable[bytes]) -> JoinDocument:
     """Remove the given tokens, but keep the entries for used identity documents."""
     revoked = frozenset(token_ids)
-    return replace(
+    return dataclasses.replace(
         document,
         tokens={
             token_id: entry
@@ -283,7 +286,7 @@ def revoke(document: JoinDocument, token_ids: Iterable[bytes]) -> JoinDocument:
 
 def revoke_all(document: JoinDocument, seed: bytes) -> JoinDocument:
     """Remove all tokens and replace the key that authenticates the ring to new hosts."""
-    return replace(revoke(document, document.tokens), seed=seed)
+    return dataclasses.replace(revoke(document, document.tokens), seed=seed)
 
 
 def find_token_id(document: JoinDocument, text: str) -> bytes:

@@ -8,8 +8,9 @@ valid after a row is withdrawn. Instead, each operator list carries the permits 
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.keys.identity import PUBLIC_KEY_SIZE
@@ -23,8 +24,7 @@ GRANTED: Final = b"+"
 DENIED: Final = b"!"  # It loses a tie, so that no row can stop a group's updates for good.
 
 
-@dataclass(frozen=True, slots=True)
-class Authority:
+class Authority(Struct, frozen=True):
     """What operators have granted to the hosts of one group."""
 
     group: str

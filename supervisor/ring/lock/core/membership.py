@@ -5,11 +5,13 @@ A host that needs a permit publishes it as the fact `permit/<service.group>`.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
 from functools import lru_cache
 from typing import Final
+
+from msgspec.structs import replace
 
 from hart.toml import loads
 from steadlib.errors import InputError
@@ -71,7 +73,9 @@ class Membership:
         if member.web is None or not (unapproved := self.list_unapproved_domains(member)):
             return member
         domains = tuple(domain for domain in member.web.domains if domain not in unapproved)
-        return replace(member, web=replace(member.web, domains=domains) if domains else None)
+        return dataclasses.replace(
+            member, web=replace(member.web, domains=domains) if domains else None
+        )
 
     def list_unapproved_domains(self, member: GroupMember) -> list[str]:
         """Return the domains that a member claims beyond its group's configuration.

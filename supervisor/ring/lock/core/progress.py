@@ -13,10 +13,11 @@ import math
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import Enum, auto
 from hashlib import blake2b
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import InputError
 from steadlib.wire import encode
@@ -42,8 +43,7 @@ class Writer(Enum):
     ANY_MEMBER = auto()
 
 
-@dataclass(frozen=True, slots=True)
-class ProgressRule:
+class ProgressRule(Struct, frozen=True):
     """The progress of one type of document.
 
     If `is_rollback` is true, the only progress is one step back, and revisions have no gaps.

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final, assert_never
+
+from msgspec import Struct
 
 from supervisor.gossip.concurrency import conflicts
 from supervisor.gossip.concurrency.reconciler import DERIVED_AUTHOR
@@ -55,8 +56,7 @@ def _is_own_departure(record: Record, records: Records) -> bool:
     return departure is not None and not has_left(stored, departure.generation + 1)
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Trust:
+class Trust(Struct, frozen=True, eq=False):
     """The operator list in effect, the digests that it carries, and the latest list known."""
 
     ring: bytes

@@ -17,8 +17,9 @@ that is gossiped to all members):
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import FormatError, InputError
 from steadlib.limits import RING_FACT_MAX
@@ -29,8 +30,7 @@ from supervisor.model.spec.load_balancer import LoadBalancer
 FACT: Final = "targets"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostTargets:
+class HostTargets(Struct, frozen=True, kw_only=True):
     """A host's cloud instance and its registered (load balancer, target) pairs.
 
     `instance` is empty if the host is not a cloud instance.

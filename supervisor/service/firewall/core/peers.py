@@ -7,8 +7,10 @@ rule. A host stops being a peer when it departs or the ring forgets it.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, replace
 from ipaddress import IPv6Address, ip_address
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember
@@ -16,8 +18,7 @@ from supervisor.model.groups.exposure import Exposure
 from supervisor.model.private_network import PrivateNetwork
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Peer:
+class Peer(Struct, frozen=True, kw_only=True):
     """A service on another host. `exposure` is None unless it has closed ports."""
 
     member_id: str

@@ -12,9 +12,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from supervisor.model.groups.exposure import TCP, UDP, Port
 from supervisor.model.spec.publication import Publication
@@ -24,8 +25,7 @@ SSH_PORT: Final = Port(TCP, 22)
 OTHER_PROGRAM: Final = ""  # The owner of a socket that belongs to no isolated service.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalService:
+class LocalService(Struct, frozen=True, kw_only=True):
     """What the firewall knows about a service on this host, whether or not it is isolated.
 
     `uids` are the users of its processes, of which there are two while its user changes. `own_uid`

@@ -16,11 +16,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from hashlib import blake2b
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_address
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from supervisor.model.groups.exposure import Exposure, Port
 from supervisor.model.spec.publication import ALL_PORTS, ANY_SOURCE, Publication
@@ -42,8 +43,7 @@ UserGrants = dict[int, set[int]]
 NetworkGrants = dict[int, set[str]]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Inputs:
+class Inputs(Struct, frozen=True, kw_only=True):
     """Everything from which the rules are derived.
 
     `ports` holds the ports of each isolated service. `trusted_uids` may use every closed port.

@@ -1,8 +1,7 @@
 """The updates of a database keep its source, its series and its collation library."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from builder.runtimes.included import provide
 from builder.runtimes.included.outdated import BundledRelease, find_update

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import tomllib
-from dataclasses import replace
 from textwrap import dedent
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from builder.source.lock_files.python_formats import poetry, pylock, requirements, uv
 from builder.source.lock_files.python_formats.package import LockedPackage, PackageSelector

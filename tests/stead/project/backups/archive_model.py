@@ -6,7 +6,6 @@ knows when each epoch began, and which period of which epoch each chain really h
 
 from __future__ import annotations
 
-import dataclasses
 import random
 from dataclasses import dataclass
 
@@ -118,7 +117,7 @@ class ArchiveWorld(World):
     ) -> list[Source]:
         empty = {host.name: Repository(host.name) for host in self.list_connected(record, target)}
         return [
-            dataclasses.replace(source, log=self.list_entries(source.name))
+            replace(source, log=self.list_entries(source.name))
             for source in super().read_sources(empty | repositories, record, target)
         ]
 

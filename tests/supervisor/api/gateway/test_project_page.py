@@ -1,12 +1,13 @@
 """The dashboard's page for an application that `stead up` has deployed."""
 
 import asyncio
+import dataclasses
 import json
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 from msgspec import structs
+from msgspec.structs import replace
 
 from stead.project.dashboard_tunnel import sign_in
 from steadlib.messages import to_plain
@@ -53,7 +54,7 @@ def write_project(root, service, releases):
 @pytest.mark.asyncio
 async def test_the_page_shows_the_commit_the_log_and_the_backups(tmp_path):
     async with served(tmp_path) as (host, gateway):
-        host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
+        host.sys = dataclasses.replace(host.sys, member_id=host.ring.key.id.hex())
         write_project(host.root.path, "app", [RELEASE])
         token = operator(host)
         assert 'href="/projects/app"' in await page(gateway, token, "/")
@@ -129,7 +130,7 @@ def test_only_rollouts_within_a_graph_are_marked():
 @pytest.mark.asyncio
 async def test_the_page_shows_data_that_has_no_copy(tmp_path):
     async with served(tmp_path) as (host, gateway):
-        host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
+        host.sys = dataclasses.replace(host.sys, member_id=host.ring.key.id.hex())
         write_project(host.root.path, "app", [RELEASE])
         hosts = {"1": {"login": "me@web1", "member": host.sys.member_id}}
         record = {"hosts": hosts, "backup_host": "1", "backup_at": "@hourly"}

@@ -6,11 +6,11 @@ import asyncio
 import json
 import socket
 import ssl
-from dataclasses import replace
 from pathlib import Path
 
 import aiohttp
 import pytest
+from msgspec.structs import replace
 
 from steadlib.errors import UnavailableError, UsageError
 from steadlib.server.tls import TlsFiles

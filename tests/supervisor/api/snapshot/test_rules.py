@@ -1,8 +1,9 @@
 """When a snapshot is restored, and what that does to an open rollout."""
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import DeniedError, UnavailableError
@@ -94,6 +95,6 @@ def test_an_unfinished_rollback_quarantines_its_release():
 
 
 def test_an_unfinished_rollout_waits_for_the_next_members():
-    vacated = vacate_if_orphaned(replace(ROLLBACK, mode=Mode.FORWARD), {b"b"}, 0)
+    vacated = vacate_if_orphaned(dataclasses.replace(ROLLBACK, mode=Mode.FORWARD), {b"b"}, 0)
     assert (vacated.open, vacated.roster, vacated.target) == (True, (), BAD)
     assert vacate_if_orphaned(vacated, {b"b"}, 0) is None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.decide import MemberInputs
 from supervisor.cluster.rollout.core.steps import LocalState

@@ -4,12 +4,13 @@ refused.
 
 from __future__ import annotations
 
+import dataclasses
 import zlib
-from dataclasses import replace
 from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import InputError, LimitError
@@ -51,7 +52,7 @@ def of(count: int) -> Rollout:
         f"ip-10-0-{chance.randrange(256)}-{chance.randrange(256)}.eu-central-1.compute.internal"
         for _ in range(count)
     )
-    return replace(
+    return dataclasses.replace(
         CHANGE,
         roster=tuple(
             RosterEntry(chance.randbytes(16), name, chance.choice([0, 0, 7])) for name in names
@@ -60,7 +61,7 @@ def of(count: int) -> Rollout:
 
 
 def read_back(change: Rollout) -> Rollout:
-    return replace(
+    return dataclasses.replace(
         document.read(record(change.body()), change.group), revision_id=change.revision_id
     )
 
@@ -155,7 +156,7 @@ def test_the_largest_rollout_can_be_ended_whatever_its_members_are_called() -> N
         )
     }
     policy = Policy(alarms=tuple(noise(255) for _ in range(10)))
-    made = replace(
+    made = dataclasses.replace(
         CHANGE, roster=roster, outcomes=tuple(outcomes), quarantine=bad, policy=policy, **texts
     )
     assert len(made.body()) <= RING_CONFIG_MAX
@@ -204,7 +205,7 @@ def test_a_large_group_is_not_rehearsed() -> None:
     """That would occupy its supervisor for hours. The hint names the target: without one the head
     of the channel is rolled out.
     """
-    change = replace(of(257), target=replace(NEW, config=7))
+    change = dataclasses.replace(of(257), target=dataclasses.replace(NEW, config=7))
     with pytest.raises(LimitError, match="a simulation supports at most 256") as caught:
         simulate_rollout(
             change,

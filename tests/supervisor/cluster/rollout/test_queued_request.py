@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from steadlib.errors import ConflictError
 from supervisor.cluster.rollout.core.closing import predict_rollback_result
@@ -89,25 +90,29 @@ def test_after_the_way_back_the_failed_release_is_in_quarantine() -> None:
 
 def test_no_command_cancels_a_way_back() -> None:
     """It may become an abort, or lose a member."""
-    back = replace(CHANGE, mode=Mode.BACK)
+    back = dataclasses.replace(CHANGE, mode=Mode.BACK)
     refuse_to_cancel(CHANGE, back)
     refuse_to_cancel(back, back.with_member_skipped(IDS[1], "it is lost", absent=True))
-    for made in (replace(back, mode=Mode.FORWARD), replace(back, attempt=2)):
+    for made in (
+        dataclasses.replace(back, mode=Mode.FORWARD),
+        dataclasses.replace(back, attempt=2),
+    ):
         with pytest.raises(ConflictError, match="a rollback cannot be cancelled"):
             refuse_to_cancel(back, made)
 
 
 def test_a_proposal_is_repeated_if_only_what_it_replaced_has_failed() -> None:
     """Its own failure is one."""
-    replacing = replace(CHANGE, replaced_ids=("before",))
+    replacing = dataclasses.replace(CHANGE, replaced_ids=("before",))
     inherited = replace(FAILED, is_failure_inherited=True)
     assert has_only_inherited_failures(replacing, view(inherited, PREPARED, PREPARED))
     assert has_only_inherited_failures(
-        replace(replacing, result=Result.ROLLED_BACK), view(inherited, PREPARED, PREPARED)
+        dataclasses.replace(replacing, result=Result.ROLLED_BACK),
+        view(inherited, PREPARED, PREPARED),
     )
     assert not has_only_inherited_failures(replacing, view(inherited, FAILED, PREPARED))
     assert not has_only_inherited_failures(replacing, view(PREPARED, PREPARED, PREPARED))
     assert not has_only_inherited_failures(
-        replace(replacing, mode=Mode.BACK), view(inherited, PREPARED, PREPARED)
+        dataclasses.replace(replacing, mode=Mode.BACK), view(inherited, PREPARED, PREPARED)
     )
     assert not has_only_inherited_failures(CHANGE, view(inherited, PREPARED, PREPARED))

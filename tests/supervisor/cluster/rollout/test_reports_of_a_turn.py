@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from hart.root import Root
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport, RolloutStep

@@ -5,10 +5,12 @@ their order.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import Callable, Coroutine
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
+
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError
@@ -63,7 +65,9 @@ def in_a_group_that_goes_back(
             made = await home.proposer.propose(
                 GROUP, RolloutTarget(SECOND), by="ann", why="an update"
             )
-            await home.proposer.write_command(made, lambda over: replace(over, mode=Mode.BACK))
+            await home.proposer.write_command(
+                made, lambda over: dataclasses.replace(over, mode=Mode.BACK)
+            )
             assert home.rollouts.get_if_rolling_back(GROUP) is not None
             home.proposer.pending_requests.clear()
             await test(home)

@@ -5,12 +5,12 @@ of ours and nothing more.
 from __future__ import annotations
 
 import contextlib
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as some
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import InputError

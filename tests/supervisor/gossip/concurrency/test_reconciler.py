@@ -1,11 +1,11 @@
 """The merge laws, and particular histories that the random ones do not reach."""
 
-from dataclasses import replace
 from functools import reduce
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from steadlib.limits import RING_CONFIG_MAX
 from steadlib.wire import decode_map

@@ -1,8 +1,7 @@
 """How long a suspect is given."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.membership.suspicion import MAX_EXTENSION_FACTOR, Suspicion

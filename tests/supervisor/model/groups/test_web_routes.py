@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
 from itertools import chain
 from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import (
@@ -30,7 +31,7 @@ SHOP = WebTable(("shop.example.org",), port=8080)
 
 
 def at(ip: str, found: GroupMember) -> GroupMember:
-    return replace(found, sys=replace(found.sys, ip=ip))
+    return dataclasses.replace(found, sys=dataclasses.replace(found.sys, ip=ip))
 
 
 def served(*members: GroupMember) -> list[tuple[str, str, list[str]]]:
@@ -50,7 +51,7 @@ def test_the_member_of_this_host_comes_first() -> None:
 def test_an_unhealthy_member_gets_requests_only_if_no_other_one_serves() -> None:
     here, there = member(ME, web=SHOP, serving=False), at("fd00::2", member(PEER, web=SHOP))
     assert served(here, there) == [("shop.example.org", "/", ["[fd00::2]:8080"])]
-    assert served(here, replace(there, serving=False)) == [
+    assert served(here, dataclasses.replace(there, serving=False)) == [
         ("shop.example.org", "/", ["127.0.0.1:8080", "[fd00::2]:8080"])
     ]
 
@@ -62,13 +63,13 @@ def test_members_of_lost_hosts_are_kept_only_while_there_are_no_others() -> None
         ("shop.example.org", "/", ["127.0.0.1:8080"])
     ]
     assert served(lost) == [("shop.example.org", "/", ["10.0.0.3:8080"])]
-    assert served(replace(lost, host_health=MemberHealth.DEPARTED)) == []
+    assert served(dataclasses.replace(lost, host_health=MemberHealth.DEPARTED)) == []
 
 
 def test_a_lost_host_keeps_no_domain_from_another_group() -> None:
     """The domain has moved from `api` to `web` while that host was down."""
     lost = at("10.0.0.3", member(THIRD, "api", web=SHOP, host_health=MemberHealth.DEAD))
-    for former in (lost, replace(lost, host_health=MemberHealth.DEPARTED)):
+    for former in (lost, dataclasses.replace(lost, host_health=MemberHealth.DEPARTED)):
         assert served(former, member(ME, web=SHOP)) == [
             ("shop.example.org", "/", ["127.0.0.1:8080"])
         ]
@@ -79,19 +80,22 @@ def test_the_routes_of_a_group_are_made_again_only_when_a_destination_changes() 
     census = build_census([here, there, member(PEER, "db")])
     (before,) = web_routes(census, HERE)
     census = update_census(
-        census, index_members([replace(there, health="warning"), member(PEER, "db", serving=False)])
+        census,
+        index_members(
+            [dataclasses.replace(there, health="warning"), member(PEER, "db", serving=False)]
+        ),
     )
     assert web_routes(census, HERE)[0].addresses is before.addresses
     others = [
-        replace(there, serving=False),
+        dataclasses.replace(there, serving=False),
         at("10.0.0.9", there),
-        replace(there, host_health=MemberHealth.DEAD),
-        replace(there, web=None),
+        dataclasses.replace(there, host_health=MemberHealth.DEAD),
+        dataclasses.replace(there, web=None),
     ]
     for other in (
         *others,
-        replace(there, web=replace(SHOP, port=1)),
-        replace(there, web=replace(SHOP, paths=("/", "/api"))),
+        dataclasses.replace(there, web=replace(SHOP, port=1)),
+        dataclasses.replace(there, web=replace(SHOP, paths=("/", "/api"))),
     ):
         assert (
             web_routes(update_census(census, index_members([other])), HERE)
@@ -201,8 +205,10 @@ def test_certificates_are_for_all_domains_with_a_name() -> None:
 
 
 def test_requests_wait_instead_of_going_to_a_member_that_is_being_stopped() -> None:
-    stopping = replace(member(ME, web=SHOP, serving=False), state="stopping")
+    stopping = dataclasses.replace(member(ME, web=SHOP, serving=False), state="stopping")
     assert served(stopping) == [("shop.example.org", "/", [])]
-    assert served(replace(stopping, state="draining")) == [("shop.example.org", "/", [])]
-    draining = replace(stopping, state="draining", drain_s=10.0)
+    assert served(dataclasses.replace(stopping, state="draining")) == [
+        ("shop.example.org", "/", [])
+    ]
+    draining = dataclasses.replace(stopping, state="draining", drain_s=10.0)
     assert served(draining) == [("shop.example.org", "/", ["127.0.0.1:8080"])]

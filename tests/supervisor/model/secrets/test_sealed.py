@@ -4,9 +4,8 @@ others read it.
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from steadlib.errors import (
     DeniedError,

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from steadlib.errors import NotFoundError, UsageError
 from supervisor.model.groups.census import ServiceFailure
@@ -115,7 +116,7 @@ def test_further_hosts_are_told_together_after_the_interval_and_what_lasts_is_re
                 lambda _: [sick()],
                 until=15_000,
                 step=100,
-                rules=lambda _: replace(DEFAULT_RULES, repeat_interval_s=0),
+                rules=lambda _: dataclasses.replace(DEFAULT_RULES, repeat_interval_s=0),
             )
         )
         == 1
@@ -132,7 +133,7 @@ def test_the_rules_say_what_belongs_together(group_by, count):
             sent(
                 lambda _: signs,
                 until=200,
-                rules=lambda _: replace(DEFAULT_RULES, group_by=group_by),
+                rules=lambda _: dataclasses.replace(DEFAULT_RULES, group_by=group_by),
             )
         )
         == count
@@ -144,7 +145,9 @@ def test_another_grouping_resolves_nothing():
         lambda _: [sick()],
         until=300,
         rules=lambda now: (
-            replace(DEFAULT_RULES, group_by=GroupBy.HOST) if now > 200 else DEFAULT_RULES
+            dataclasses.replace(DEFAULT_RULES, group_by=GroupBy.HOST)
+            if now > 200
+            else DEFAULT_RULES
         ),
     )
     assert "resolved" not in dict(times(events))
@@ -156,7 +159,12 @@ def test_what_another_incident_explains_is_not_told_also_not_after_their_end():
         "group down",
         "resolved",
     ]
-    assert len(sent(lambda _: signs, rules=lambda _: replace(DEFAULT_RULES, inhibit=False))) == 2
+    assert (
+        len(
+            sent(lambda _: signs, rules=lambda _: dataclasses.replace(DEFAULT_RULES, inhibit=False))
+        )
+        == 2
+    )
 
 
 def test_a_lost_host_names_the_groups_that_are_down_without_it():
@@ -214,7 +222,7 @@ def test_a_group_that_starts_on_its_returned_host_is_not_down_anew():
 
 
 def test_what_outlasts_its_silence_is_told_then_and_nothing_of_the_rest():
-    rules = replace(
+    rules = dataclasses.replace(
         DEFAULT_RULES, silences=(Silence(id="1", matchers=["group=web", "host=h?"], until=500),)
     )
     assert times(sent(lambda _: [sick()], rules=lambda _: rules)) == [("unhealthy", 500)]
@@ -247,7 +255,7 @@ def test_a_host_that_begins_to_watch_repeats_nothing_and_tells_the_end():
     ],
 )
 def test_matchers(matcher, fits):
-    rules = replace(
+    rules = dataclasses.replace(
         DEFAULT_RULES, silences=(Silence(id="1", matchers=[normalize_matcher(matcher)], until=9),)
     )
     assert (
@@ -301,7 +309,7 @@ def test_each_side_of_a_split_ring_ends_what_it_has_sent():
 
 
 def test_rules_are_read_as_written_and_damaged_ones_silence_nothing():
-    rules = replace(
+    rules = dataclasses.replace(
         DEFAULT_RULES,
         group_by=GroupBy.HOST,
         inhibit=False,
@@ -400,7 +408,7 @@ def test_what_a_host_noticed_while_its_clock_was_ahead_is_not_sent_later():
 
 def test_a_silenced_shortage_stands_for_nothing():
     """Otherwise no message at all would be sent."""
-    rules = replace(
+    rules = dataclasses.replace(
         DEFAULT_RULES, silences=(Silence(id="1", matchers=["event=disk full"], until=5000),)
     )
     assert times(

@@ -6,11 +6,11 @@ import json
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from steadlib.errors import FormatError, UnavailableError
 from supervisor.monitoring.notifications.core.chat import detect_format

@@ -7,10 +7,10 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import replace
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from supervisor.gossip.messages import MemberId
 from supervisor.monitoring.notifications.core.event_sender import (

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from supervisor.gossip.messages import MemberHealth
@@ -45,8 +46,10 @@ def census(*members: Mapping[str, Any]) -> Census:
         sys=Sys(version="", member_id="", ip="10.0.0.1", hostname=""),
     )
     return build_census(
-        replace(
-            member, **fields, sys=replace(member.sys, member_id=f"{number}", hostname=f"h{number}")
+        dataclasses.replace(
+            member,
+            **fields,
+            sys=dataclasses.replace(member.sys, member_id=f"{number}", hostname=f"h{number}"),
         )
         for number, fields in enumerate(members, start=1)
     )

@@ -6,12 +6,12 @@ import json
 import os
 import pwd
 import socket
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.keys.cache import KeyCache, generate_signing_pair

@@ -7,11 +7,11 @@ import hmac
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from steadlib.recovery import Recovery, classify_error
 from supervisor.monitoring.incidents.core.incidents import IncidentKind

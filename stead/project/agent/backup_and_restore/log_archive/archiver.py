@@ -10,11 +10,11 @@ import secrets
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.project.agent.backup_and_restore.log_archive import retention, server, transfers
@@ -37,8 +37,7 @@ RETENTION_INTERVAL_S: Final = 3600.0
 BASE_RETRY_MAX_S: Final = 900.0
 
 
-@dataclass(slots=True)
-class Duty:
+class Duty(Struct):
     """A recurring task, which backs off exponentially while it fails."""
 
     retry_s: float

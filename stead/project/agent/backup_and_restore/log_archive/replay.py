@@ -8,10 +8,11 @@ import re
 import signal
 import subprocess
 import tempfile
-from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct, field
 
 from stead.project.agent.backup_and_restore.log_archive.repository import BASE_FILE, LogRepository
 from stead.project.agent.backup_and_restore.restic import list_label_options
@@ -52,8 +53,7 @@ LIST_UNLOGGED: Final = (
 )
 
 
-@dataclass(slots=True)
-class Replayed:
+class Replayed(Struct):
     """The moment to which the data has returned, what is missing, and any warnings."""
 
     at: float

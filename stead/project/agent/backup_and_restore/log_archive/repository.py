@@ -12,12 +12,13 @@ import shutil
 import tempfile
 from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from typing import IO, Final
 
 import msgspec
+from msgspec import Struct
 
 from stead.project.agent.backup_and_restore.backups import open_repository
 from stead.project.agent.backup_and_restore.restic import (
@@ -39,8 +40,7 @@ PRUNE_TIMEOUT_S: Final = 3600.0
 SHORT_ID_LENGTH: Final = 8
 
 
-@dataclass(frozen=True, slots=True)
-class LogRepository:
+class LogRepository(Struct, frozen=True):
     restic: Repository
 
     @property

@@ -18,9 +18,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import UsageError
 from supervisor.gossip.discovery.source import DEFAULT_PORT, truncate
@@ -48,8 +49,7 @@ class AddressKind(StrEnum):
     IPV6 = "ipv6"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Selector:
+class Selector(Struct, frozen=True, kw_only=True):
     """A parsed selector, which matches the instances that have all of its `tags`.
 
     If `own_group` is true, the instances must also be in this instance's Auto Scaling group. An

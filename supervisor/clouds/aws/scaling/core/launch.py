@@ -16,11 +16,10 @@ The group waits until the host completes its launch lifecycle hook. The decision
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 
 from steadlib.errors import ServiceError
 from supervisor.model.lifecycle.events import ServiceHealth
@@ -46,14 +45,12 @@ class LaunchAction(StrEnum):
     ABANDON = "ABANDON"
 
 
-@dataclass(frozen=True, slots=True)
-class LaunchDecision:
+class LaunchDecision(Struct, frozen=True):
     action: LaunchAction
     reason: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LaunchingHost:
+class LaunchingHost(Struct, frozen=True, kw_only=True):
     """The state of a host that its Auto Scaling group is waiting for.
 
     All times are in seconds.

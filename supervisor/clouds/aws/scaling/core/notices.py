@@ -16,9 +16,10 @@ instance counts as a new host.
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
+
+from msgspec import Struct
 
 from steadlib.errors import FormatError
 
@@ -38,8 +39,7 @@ ROOT_VOLUME_REPLACED: Final = "RootVolumeReplaced"
 TERMINATED_STATES: Final = frozenset({"Terminated", "Warmed:Terminated", ROOT_VOLUME_REPLACED})
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PendingShutdown:
+class PendingShutdown(Struct, frozen=True, kw_only=True):
     """A pending shutdown of this host by AWS.
 
     `stop_timeout_s` is the time available for stopping the services. `is_permanent` is true if the

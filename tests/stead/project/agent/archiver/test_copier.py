@@ -1,12 +1,13 @@
 """The copy host pulls backups from the copy server, with the real restic."""
 
+import dataclasses
 import shutil
 from contextlib import closing, nullcontext
-from dataclasses import replace
 from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from stead.project.agent import programs
 from stead.project.agent.archiver.copier import Copier, Source
@@ -82,7 +83,7 @@ def test_copies_keep_their_ids_and_outlive_their_source(server, source, tmp_path
     original.create()
     original.save("shop", [data], writer="a@1", generation=7, exclude=(), guard=DiskGuard())
     (backup,) = original.list_snapshots()
-    target = replace(original, address=str(tmp_path / "copy"))
+    target = dataclasses.replace(original, address=str(tmp_path / "copy"))
     copier = Copier(target, nullcontext)
 
     with monkeypatch.context() as patch:  # The disk has reached its reserve.
@@ -117,5 +118,5 @@ def test_copies_keep_their_ids_and_outlive_their_source(server, source, tmp_path
     copier.poll(source, 8)
     assert (copier.state.generation, copier.state.saved) == (8, 0)
     assert [(copy.id, copy.is_complete) for copy in target.list_snapshots()] == [(backup.id, False)]
-    restored = replace(target).download(backup.id, data, tmp_path / "out", DiskGuard())
+    restored = dataclasses.replace(target).download(backup.id, data, tmp_path / "out", DiskGuard())
     assert (restored / "order").read_text() == "4711"

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
+
+from msgspec.structs import replace
 
 from supervisor.api.restore.core.document import (
     Restore,
@@ -74,13 +76,16 @@ def test_a_proposal_that_lost_to_the_end_of_the_rollout_before_is_repeated() -> 
     revisions = [
         rollout(1)[0],
         rollout(2)[0],
-        replace(rollout(1)[1], revision_id=RevisionId(3, b"greater")),
+        dataclasses.replace(rollout(1)[1], revision_id=RevisionId(3, b"greater")),
     ]
     assert derive_step_state(STEP, revisions)[0] is StepState.WAITING
     assert find_intervening_rollout(STEP, revisions) is None
 
 
 def test_only_a_person_or_a_channel_changes_a_group_meanwhile() -> None:
-    other = replace(rollout(3)[0], author="bob@h1")
+    other = dataclasses.replace(rollout(3)[0], author="bob@h1")
     assert find_intervening_rollout(STEP, [*rollout(1), other]) is other
-    assert find_intervening_rollout(STEP, [*rollout(1), replace(other, author="stead")]) is None
+    assert (
+        find_intervening_rollout(STEP, [*rollout(1), dataclasses.replace(other, author="stead")])
+        is None
+    )

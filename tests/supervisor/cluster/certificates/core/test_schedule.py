@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from supervisor.cluster.certificates.core import schedule
 from supervisor.cluster.certificates.core.schedule import (

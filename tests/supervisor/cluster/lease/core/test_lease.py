@@ -4,10 +4,10 @@ the test says so.
 
 from __future__ import annotations
 
-from dataclasses import replace
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from steadlib.limits import LEASE_S
 from supervisor.cluster.lease.core.leader_view import find_lease_holder

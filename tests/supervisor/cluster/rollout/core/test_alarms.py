@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.alarms import (
     Alarm,
@@ -77,7 +78,7 @@ def test_a_reading_is_read_as_it_was_written() -> None:
 
 
 def seen(*reports: MemberReport, state: AlarmState = AlarmState.ALARM) -> View:
-    return replace(view(*reports), alarm_reading=reading(state))
+    return dataclasses.replace(view(*reports), alarm_reading=reading(state))
 
 
 def test_the_first_member_writes_the_alarm_and_then_all_go_back() -> None:
@@ -127,8 +128,10 @@ def test_an_alarm_ends_a_turn_at_once() -> None:
     finish.
     """
     switching = me(RolloutStep.SWITCHING, number=1)
-    alarmed = replace(CHANGE, alarm_reason="alarm errors is in ALARM")
-    budget = replace(alarmed, policy=replace(CHANGE.policy, failure_budget=1))
+    alarmed = dataclasses.replace(CHANGE, alarm_reason="alarm errors is in ALARM")
+    budget = dataclasses.replace(
+        alarmed, policy=dataclasses.replace(CHANGE.policy, failure_budget=1)
+    )
     reports = view(DONE, report(RolloutStep.SWITCHING), PREPARED)
     assert decided(switching, reports, alarmed).action is RolloutAction.REVERT
     assert decided(switching, reports, budget).action is RolloutAction.WAIT
@@ -138,7 +141,7 @@ def test_a_member_that_ignores_alarms_pauses_the_rollout() -> None:
     """All versions know a pause. Whoever notices it writes it: the first member may be that one. An
     urgent rollout waits for no alarm.
     """
-    seen = replace(
+    seen = dataclasses.replace(
         view(PREPARED, PREPARED, PREPARED),
         version_conflict_reason="h3 runs Stead 0.1.0, which ignores --alarm",
     )
@@ -158,13 +161,17 @@ def test_a_member_that_ignores_alarms_pauses_the_rollout() -> None:
 
 def test_budget_and_auto_rollback_apply_to_alarms_too() -> None:
     """All alarms of a rollout are one failure."""
-    alarmed = replace(CHANGE, alarm_reason="alarm errors is in ALARM")
+    alarmed = dataclasses.replace(CHANGE, alarm_reason="alarm errors is in ALARM")
     reports = view(DONE, PREPARED, PREPARED)
-    budget = replace(alarmed, policy=replace(CHANGE.policy, failure_budget=1))
+    budget = dataclasses.replace(
+        alarmed, policy=dataclasses.replace(CHANGE.policy, failure_budget=1)
+    )
     assert (
         decided(me(RolloutStep.PREPARED, number=1), reports, budget).action is RolloutAction.BEGIN
     )
-    never = replace(alarmed, policy=replace(CHANGE.policy, auto_rollback=False))
+    never = dataclasses.replace(
+        alarmed, policy=dataclasses.replace(CHANGE.policy, auto_rollback=False)
+    )
     halted: RolloutDecision = decided(me(RolloutStep.PREPARED, number=1), reports, never)
     assert halted.action is RolloutAction.WAIT
     assert (

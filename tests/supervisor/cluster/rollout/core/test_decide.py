@@ -4,9 +4,10 @@ simulator's (tests/sim).
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.closing import predict_rollback_result
 from supervisor.cluster.rollout.core.decide import RolloutAction, decide
@@ -82,17 +83,17 @@ def test_a_turn_waits_for_those_before_it() -> None:
     second = me(RolloutStep.PREPARED, number=1)
     assert decided(second).action is RolloutAction.WAIT
     assert decided(second, view(DONE, PREPARED, PREPARED)).action is RolloutAction.BEGIN
-    two = replace(CHANGE.policy, max_unavailable=Amount(2))
+    two = dataclasses.replace(CHANGE.policy, max_unavailable=Amount(2))
     assert decided(second, policy=two).action is RolloutAction.BEGIN
     assert decided(me(RolloutStep.PREPARED, number=2), policy=two).action is RolloutAction.WAIT
-    assert decided(second, policy=replace(two, canary=1)).action is RolloutAction.WAIT
+    assert decided(second, policy=dataclasses.replace(two, canary=1)).action is RolloutAction.WAIT
 
 
 def test_the_first_member_runs_the_hooks_of_a_new_release_alone() -> None:
     """However many may be away. The others do not wait for its health-check period, unless it is a
     canary.
     """
-    two = replace(CHANGE.policy, max_unavailable=Amount(2))
+    two = dataclasses.replace(CHANGE.policy, max_unavailable=Amount(2))
     first, second = (
         replace(me(RolloutStep.PREPARED, number=number), has_migration_hooks=True)
         for number in (0, 1)
@@ -113,7 +114,9 @@ def test_the_first_member_runs_the_hooks_of_a_new_release_alone() -> None:
             is RolloutAction.BEGIN
         )
     assert (
-        decided(second, view(started, PREPARED, PREPARED), policy=replace(two, canary=1)).action
+        decided(
+            second, view(started, PREPARED, PREPARED), policy=dataclasses.replace(two, canary=1)
+        ).action
         is RolloutAction.WAIT
     )
     assert decided(second, view(started, PREPARED, PREPARED)).action is RolloutAction.WAIT
@@ -124,7 +127,7 @@ def test_the_next_member_runs_the_hooks_alone_if_the_first_has_not_run_them(
     step: RolloutStep,
 ) -> None:
     """The first was unloaded or skipped, or has failed within the budget."""
-    all_at_once = replace(CHANGE.policy, max_unavailable=Amount(3), failure_budget=1)
+    all_at_once = dataclasses.replace(CHANGE.policy, max_unavailable=Amount(3), failure_budget=1)
     second, third = (
         replace(me(RolloutStep.PREPARED, number=number), has_migration_hooks=True)
         for number in (1, 2)
@@ -230,7 +233,7 @@ def test_who_was_out_of_the_ring_stands_out_of_what_was_proposed_before() -> Non
 
 def test_a_turn_from_before_a_departure_is_not_gone_on_with() -> None:
     """Whatever the change is now."""
-    for change in (None, CHANGE, replace(CHANGE, result=Result.DONE)):
+    for change in (None, CHANGE, dataclasses.replace(CHANGE, result=Result.DONE)):
         assert decided(me(RolloutStep.SWITCHING, membership_epoch=7), change=change).action in (
             RolloutAction.WITHDRAW,
             RolloutAction.WITHDRAW_AFTER_ABSENCE,
@@ -239,7 +242,7 @@ def test_a_turn_from_before_a_departure_is_not_gone_on_with() -> None:
 
 def test_an_old_departure_says_nothing_of_a_new_seat() -> None:
     """Who has not heard yet that it is back waits for it."""
-    gone = replace(
+    gone = dataclasses.replace(
         view(PREPARED, PREPARED, None, health={2: MemberHealth.DEPARTED}), generation={IDS[2]: 6}
     )
     assert decided(me(RolloutStep.PREPARED), gone).action is RolloutAction.BEGIN
@@ -383,14 +386,14 @@ def test_who_is_done_is_watched() -> None:
 def test_a_budget_of_one_bears_one_failure() -> None:
     """And without auto-rollback too many stop it, and turn nothing back."""
     failed = report(RolloutStep.FAILED, failed=True)
-    budget = replace(CHANGE.policy, failure_budget=1)
+    budget = dataclasses.replace(CHANGE.policy, failure_budget=1)
     assert (
         decided(
             me(RolloutStep.PREPARED, number=1), view(failed, PREPARED, PREPARED), policy=budget
         ).action
         is RolloutAction.BEGIN
     )
-    never = replace(CHANGE.policy, auto_rollback=False)
+    never = dataclasses.replace(CHANGE.policy, auto_rollback=False)
     waits = decided(
         me(RolloutStep.PREPARED, number=1), view(failed, PREPARED, PREPARED), policy=never
     )
@@ -414,7 +417,7 @@ def test_the_first_that_is_there_writes_how_it_ended() -> None:
         ).action
         is RolloutAction.CLOSE
     )
-    risky = replace(done, at_risk=frozenset({IDS[0]}))
+    risky = dataclasses.replace(done, at_risk=frozenset({IDS[0]}))
     assert decided(me(RolloutStep.DONE), risky).action is RolloutAction.WAIT
     assert decided(me(RolloutStep.DONE, number=1), risky).action is RolloutAction.CLOSE
     stopped = report(RolloutStep.NOT_STARTED)
@@ -445,7 +448,7 @@ def test_a_silent_member_is_skipped_only_where_the_policy_says_so_and_never_half
     """After long enough."""
     silent = view(PREPARED, PREPARED, None, health={2: MemberHealth.DEAD})
     assert decided(me(RolloutStep.PREPARED), silent).action is RolloutAction.WAIT
-    policy = replace(CHANGE.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True)))
+    policy = dataclasses.replace(CHANGE.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True)))
     decision = decided(me(RolloutStep.PREPARED), silent, policy=policy)
     assert (decision.action, decision.member) == (RolloutAction.SKIP, IDS[2])
     assert (
@@ -458,7 +461,7 @@ def test_a_silent_member_is_skipped_only_where_the_policy_says_so_and_never_half
 
 def test_who_dies_after_its_turn_is_skipped_too_since_it_counts_as_away() -> None:
     """Else the others wait for capacity that does not come back."""
-    policy = replace(CHANGE.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True)))
+    policy = dataclasses.replace(CHANGE.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True)))
     dead = view(DONE, PREPARED, PREPARED, health={0: MemberHealth.DEAD})
     decision = decided(me(RolloutStep.PREPARED, number=1), dead, policy=policy)
     assert (decision.action, decision.member) == (RolloutAction.SKIP, IDS[0])
@@ -486,7 +489,7 @@ def test_two_halves_never_skip_each_other_whoever_has_departed() -> None:
         health=health,
         unreachable_s=dict.fromkeys(ids[2:4], 99.0),
     )
-    policy = replace(CHANGE.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True)))
+    policy = dataclasses.replace(CHANGE.policy, absent=AbsentPolicy(60.0, Amount(50, percent=True)))
     roster = tuple(RosterEntry(each, each.hex()[:2]) for each in ids)
     assert (
         decided(me(RolloutStep.PREPARED), half, policy=policy, roster=roster).action
@@ -501,16 +504,22 @@ def test_the_way_back_goes_on_without_the_dead_after_two_deadlines() -> None:
     turned = view(DONE, DONE, report(RolloutStep.NOT_STARTED), health={1: MemberHealth.DEAD})
     assert CHANGE.policy.deadline_s == 20.0
     assert (
-        decided(me(RolloutStep.DONE), replace(turned, unreachable_s={IDS[1]: 39.0})).action
+        decided(
+            me(RolloutStep.DONE), dataclasses.replace(turned, unreachable_s={IDS[1]: 39.0})
+        ).action
         is RolloutAction.WAIT
     )
     assert (
-        decided(me(RolloutStep.DONE), replace(turned, unreachable_s={IDS[1]: 40.0})).action
+        decided(
+            me(RolloutStep.DONE), dataclasses.replace(turned, unreachable_s={IDS[1]: 40.0})
+        ).action
         is RolloutAction.SKIP
     )
     forward = view(DONE, PREPARED, PREPARED, health={1: MemberHealth.DEAD})
     assert (
-        decided(me(RolloutStep.DONE), replace(forward, unreachable_s={IDS[1]: 1e6})).action
+        decided(
+            me(RolloutStep.DONE), dataclasses.replace(forward, unreachable_s={IDS[1]: 1e6})
+        ).action
         is RolloutAction.WAIT
     )
 
@@ -518,7 +527,7 @@ def test_the_way_back_goes_on_without_the_dead_after_two_deadlines() -> None:
 def test_of_two_the_one_that_is_sick_goes_back_although_the_other_is_dead() -> None:
     """Nobody may skip half of a group; but who serves nobody takes nothing away."""
     two = {"roster": CHANGE.roster[:2], "mode": Mode.BACK}
-    dead = replace(
+    dead = dataclasses.replace(
         view(
             report(RolloutStep.FAILED_AFTERWARDS, failed=True, serving=False),
             PREPARED,
@@ -579,7 +588,7 @@ def test_a_member_that_fails_before_its_turn_returns_to_the_base_and_waits_for_n
 def test_within_the_budget_a_sick_member_goes_back_alone() -> None:
     """The others continue, and it serves again."""
     sick = me(RolloutStep.FAILED_AFTERWARDS, failed=True, serving=False)
-    policy = replace(CHANGE.policy, failure_budget=1)
+    policy = dataclasses.replace(CHANGE.policy, failure_budget=1)
     assert (
         decided(sick, view(sick.local_state.report, PREPARED, PREPARED), policy=policy).action
         is RolloutAction.FAIL
@@ -589,10 +598,10 @@ def test_within_the_budget_a_sick_member_goes_back_alone() -> None:
 @pytest.mark.parametrize(
     ("failed", "target", "counts", "bad"),
     [
-        (NEW, replace(NEW, config=7), True, True),
-        (NEW, replace(OLD, config=7), False, True),
-        (replace(OLD, config=5), replace(OLD, config=7), True, False),
-        (replace(OLD, config=5), NEW, False, False),
+        (NEW, dataclasses.replace(NEW, config=7), True, True),
+        (NEW, dataclasses.replace(OLD, config=7), False, True),
+        (dataclasses.replace(OLD, config=5), dataclasses.replace(OLD, config=7), True, False),
+        (dataclasses.replace(OLD, config=5), NEW, False, False),
     ],
     ids=[
         "the same release",
@@ -611,7 +620,7 @@ def test_a_failure_counts_for_the_change_that_replaced_the_failed_one(
     before = replace(
         me(RolloutStep.FAILED), local_state=LocalState(report=said, target=failed, base=OLD)
     )
-    newer = replace(CHANGE, target=target, replaced_ids=("before",))
+    newer = dataclasses.replace(CHANGE, target=target, replaced_ids=("before",))
     found = acknowledge_revision(before.local_state, newer, before).report
     assert (found.failed, found.is_failure_inherited, found.earlier_failure) == (
         counts,
@@ -620,7 +629,7 @@ def test_a_failure_counts_for_the_change_that_replaced_the_failed_one(
     )
     assert MemberReport.parse(found.body(), "report") == found
     other = acknowledge_revision(
-        before.local_state, replace(newer, replaced_ids=("other",)), before
+        before.local_state, dataclasses.replace(newer, replaced_ids=("other",)), before
     ).report
     assert (other.failed, other.earlier_failure) == (False, None)
 
@@ -772,7 +781,9 @@ def test_every_step_in_every_mode_has_an_answer() -> None:
             for mode in Mode:
                 for one in steps:
                     who = me(step, number=1, at=at)
-                    assert decide(replace(CHANGE, mode=mode), who, view(one, None, one)).reason
+                    assert decide(
+                        dataclasses.replace(CHANGE, mode=mode), who, view(one, None, one)
+                    ).reason
     assert decide(None, me(RolloutStep.PREPARED), ALL_PREPARED).action is RolloutAction.WAIT
     assert OTHER
 
@@ -834,11 +845,11 @@ def test_a_rollout_goes_back_also_while_its_newest_revision_is_on_its_way() -> N
     failed release.
     """
     before = view(report(RolloutStep.REVERTED), report(RolloutStep.NOT_STARTED))
-    skipped = replace(CHANGE, revision_id=RevisionId(6, b"six"))
+    skipped = dataclasses.replace(CHANGE, revision_id=RevisionId(6, b"six"))
     progress = RolloutProgress(skipped, b"", LocalState(), before)
     assert (progress.is_rolling_back, progress.is_attempt_rolling_back) == (False, True)
     assert not RolloutProgress(
-        replace(skipped, attempt=2), b"", LocalState(), before
+        dataclasses.replace(skipped, attempt=2), b"", LocalState(), before
     ).is_attempt_rolling_back
     # what is asked for in this moment comes after that
     ended = predict_rollback_result(skipped, before, wall_s=1.0)

@@ -1,8 +1,9 @@
 """A member that has never served does not decide a rollout while other members can."""
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.decide import RolloutAction
 from supervisor.cluster.rollout.core.document import Result
@@ -61,7 +62,7 @@ def test_it_withdraws_only_if_another_member_can_verify_the_target(other, servin
 
 
 def test_the_next_member_replaces_it_as_the_canary():
-    policy = replace(CHANGE.policy, canary=1, max_unavailable=Amount.parse("3", "k"))
+    policy = dataclasses.replace(CHANGE.policy, canary=1, max_unavailable=Amount.parse("3", "k"))
     seen = view(WITHDRAWN, PREPARED, PREPARED)
     actions = [
         decided(me(RolloutStep.PREPARED, number=number), seen, policy=policy).action
@@ -82,5 +83,5 @@ def test_the_next_member_replaces_it_as_the_canary():
 def test_the_budget_covers_a_failure_only_if_a_member_succeeds(step, third, action, result):
     member = me(step, failed=True)
     seen = view(member.local_state.report, WITHDRAWN, third)
-    decision = decided(member, seen, policy=replace(CHANGE.policy, failure_budget=1))
+    decision = decided(member, seen, policy=dataclasses.replace(CHANGE.policy, failure_budget=1))
     assert (decision.action, decision.result) == (action, result)

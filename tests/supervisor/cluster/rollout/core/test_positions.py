@@ -4,8 +4,10 @@ have changed.
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
 from random import Random
+
+from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.closing import build_revision
 from supervisor.cluster.rollout.core.decide import MemberInputs, RolloutAction, decide
@@ -54,7 +56,9 @@ def test_a_view_that_follows_another_one_gives_the_decisions_of_a_new_one() -> N
     """Also where members with other reports of their own use it in turn."""
     chance, change = (
         Random(1),
-        replace(of(6), policy=replace(LARGE.policy, max_unavailable=Amount(2))),
+        dataclasses.replace(
+            of(6), policy=dataclasses.replace(LARGE.policy, max_unavailable=Amount(2))
+        ),
     )
     ids = [seat.id for seat in change.roster]
     usual = [RolloutStep.PREPARED, RolloutStep.DONE] * 8 + [*RolloutStep]
@@ -74,7 +78,7 @@ def test_a_view_that_follows_another_one_gives_the_decisions_of_a_new_one() -> N
             member(chance.choice(ids), report(chance.choice(usual))),
         )
         decision = decide(change, me, view)
-        assert decision == decide(change, me, replace(view))
+        assert decision == decide(change, me, dataclasses.replace(view))
         actions.add(decision.action)
     assert actions >= {
         RolloutAction.BEGIN,
@@ -121,7 +125,9 @@ def test_the_status_of_a_thousand_members_reads_each_report_a_few_times() -> Non
 def test_members_that_were_lost_together_are_skipped_in_one_revision() -> None:
     """All members acknowledge each revision."""
     change, lost = (
-        replace(LARGE, policy=replace(LARGE.policy, absent=AbsentPolicy(60.0))),
+        dataclasses.replace(
+            LARGE, policy=dataclasses.replace(LARGE.policy, absent=AbsentPolicy(60.0))
+        ),
         IDS[100:130],
     )
     silence = dict.fromkeys(lost, 61.0) | {lost[-1]: 59.0}

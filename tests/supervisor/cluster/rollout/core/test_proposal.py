@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError, LimitError, NotFoundError
@@ -44,7 +45,7 @@ ONE, TWO, THREE = (Ident("t", "web", "1.0", f"2026010100000{number}") for number
 
 
 SPEC = ServiceSpec(ident=Ident("t", "web"))
-TRACKS = replace(SPEC, condition=Condition.TRACK_CHANNEL)
+TRACKS = dataclasses.replace(SPEC, condition=Condition.TRACK_CHANNEL)
 
 
 def member(
@@ -197,7 +198,9 @@ def test_a_channel_asks_for_what_is_new_and_not_for_what_failed(
     failed = change().with_result(
         Result.ROLLED_BACK, (), bad=QuarantinedRelease(TWO, "it crashed", 1.0)
     )
-    verdict = evaluate_channel_head(failed, ONE, head, replace(SPEC, condition=condition))
+    verdict = evaluate_channel_head(
+        failed, ONE, head, dataclasses.replace(SPEC, condition=condition)
+    )
     assert verdict.is_held_back is (word in ("quarantine", "is not in channel"))
     assert verdict.target == target
     assert word in verdict.reason
@@ -231,15 +234,22 @@ def test_one_asks_the_depot_for_all_and_the_next_one_when_it_gets_no_answer() ->
     assert choose_polling_member([one, two, three], "") == ids[0]
     assert choose_polling_member([one, two, three], ids[2]) == ids[2]
     assert (
-        choose_polling_member([replace(one, depot_unreachable=True), two, three], ids[0]) == ids[1]
+        choose_polling_member(
+            [dataclasses.replace(one, depot_unreachable=True), two, three], ids[0]
+        )
+        == ids[1]
     )
     assert (
         choose_polling_member(
-            [replace(one, depot_unreachable=True), replace(two, depot_unreachable=True)], ""
+            [
+                dataclasses.replace(one, depot_unreachable=True),
+                dataclasses.replace(two, depot_unreachable=True),
+            ],
+            "",
         )
         == ids[0]
     )
-    assert choose_polling_member([replace(one, strategy="none"), two], "") == ids[1]
+    assert choose_polling_member([dataclasses.replace(one, strategy="none"), two], "") == ids[1]
     assert choose_polling_member([], "") == ""
 
 
@@ -251,7 +261,8 @@ def test_a_host_that_may_soon_end_asks_for_all_only_if_no_other_can() -> None:
     assert choose_polling_member([one, two], "", {ids[0]}) == ids[1]
     assert choose_polling_member([one, two], "", ids) == ids[0]
     assert (
-        choose_polling_member([one, replace(two, depot_unreachable=True)], "", {ids[0]}) == ids[0]
+        choose_polling_member([one, dataclasses.replace(two, depot_unreachable=True)], "", {ids[0]})
+        == ids[0]
     )
 
 
@@ -261,7 +272,7 @@ def test_a_group_whose_members_follow_different_channels_follows_none() -> None:
         ring_records.member(key, hostname=name, followed_channel=name)
         for key, name in ((ring_records.ME, "dev"), (ring_records.PEER, "stable"))
     )
-    assert describe_channel_conflict([one, replace(two, followed_channel="dev")]) == ""
+    assert describe_channel_conflict([one, dataclasses.replace(two, followed_channel="dev")]) == ""
     assert "dev dev, stable stable" in describe_channel_conflict([one, two])
 
 
@@ -280,18 +291,20 @@ def test_a_channel_that_goes_back_is_followed_where_that_is_wanted() -> None:
 
 def test_who_does_not_roll_or_is_pinned_does_not_follow_its_group() -> None:
     """And it can say so."""
-    rolling = replace(SPEC, strategy=Strategy.ROLLING)
+    rolling = dataclasses.replace(SPEC, strategy=Strategy.ROLLING)
     assert explain_opt_out(rolling, RolloutTarget(TWO)) == ""
     assert "strategy is none" in explain_opt_out(SPEC, RolloutTarget(TWO))
-    assert str(ONE) in explain_opt_out(replace(rolling, ident=ONE), RolloutTarget(TWO))
-    assert explain_opt_out(replace(rolling, ident=Ident("t", "other")), RolloutTarget(TWO))
+    assert str(ONE) in explain_opt_out(dataclasses.replace(rolling, ident=ONE), RolloutTarget(TWO))
+    assert explain_opt_out(
+        dataclasses.replace(rolling, ident=Ident("t", "other")), RolloutTarget(TWO)
+    )
 
 
 def test_what_wants_an_approval_waits_for_a_person_except_on_its_way_back() -> None:
     """And what a person has to type is said; a channel that goes back in the middle of a change is
     followed at once.
     """
-    careful = replace(TRACKS, policy=Policy(approve=True))
+    careful = dataclasses.replace(TRACKS, policy=Policy(approve=True))
     verdict = evaluate_channel_head(None, ONE, TWO, careful)
     assert (verdict.target, verdict.is_held_back) == (None, True)
     assert "stead rollout start web.default --release t/web/1.0" in verdict.reason
@@ -344,7 +357,7 @@ def test_what_a_person_rolled_back_does_not_come_again_from_the_channel() -> Non
         True,
         True,
     )
-    aborted = replace(change(), mode=Mode.BACK)
+    aborted = dataclasses.replace(change(), mode=Mode.BACK)
     assert (
         build_quarantine_entry(
             aborted,
@@ -400,14 +413,16 @@ def test_configuration_that_joins_a_release_waits_as_that_does() -> None:
         "another release is another wish"
     )
     assert change(
-        replace(change(), urgent=True), RolloutTarget(None, 7), going=RolloutTarget(TWO)
+        dataclasses.replace(change(), urgent=True), RolloutTarget(None, 7), going=RolloutTarget(TWO)
     ).urgent
 
 
 def test_the_last_good_state_is_found_behind_follow_ups() -> None:
     """A change that brought one host along is none that could be undone."""
-    first = replace(change().with_result(Result.DONE, ()), revision_id=RevisionId(3, b""))
-    follow_up = replace(first, revision_id=RevisionId(6, b""), base=first.target)
+    first = dataclasses.replace(
+        change().with_result(Result.DONE, ()), revision_id=RevisionId(3, b"")
+    )
+    follow_up = dataclasses.replace(first, revision_id=RevisionId(6, b""), base=first.target)
     assert find_last_good_state([follow_up, first], follow_up.desired) == RolloutTarget(ONE, 0)
     assert find_last_good_state([follow_up], follow_up.desired) is None
 
@@ -435,9 +450,13 @@ def test_a_service_that_was_never_started_takes_the_last_good_state_also_without
     """There is nothing that it would be taken from."""
     assert explain_opt_out(SPEC, RolloutTarget(TWO), is_first_start=True) == ""
     assert explain_opt_out(
-        replace(SPEC, strategy=Strategy.AT_ONCE), RolloutTarget(TWO), is_first_start=True
+        dataclasses.replace(SPEC, strategy=Strategy.AT_ONCE),
+        RolloutTarget(TWO),
+        is_first_start=True,
     )
-    assert explain_opt_out(replace(SPEC, ident=ONE), RolloutTarget(TWO), is_first_start=True)
+    assert explain_opt_out(
+        dataclasses.replace(SPEC, ident=ONE), RolloutTarget(TWO), is_first_start=True
+    )
 
 
 def test_a_host_takes_only_what_its_operator_said() -> None:

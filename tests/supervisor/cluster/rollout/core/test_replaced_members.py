@@ -1,8 +1,9 @@
 """New members continue or close a rollout whose members are all gone."""
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.channel import evaluate_channel_head
 from supervisor.cluster.rollout.core.closing import build_handover_revision, build_revision
@@ -72,7 +73,9 @@ def test_a_release_that_failed_on_the_replaced_hosts_is_quarantined():
 def test_a_paused_rollout_stays_paused_after_a_handover():
     paused = CHANGE.with_command("paused by ann", mode=Mode.PAUSED)
     revision = hand_over(paused, [NEWCOMER])
-    assert replace(revision, roster=paused.roster) == replace(paused, attempt=2, base_proven=True)
+    assert dataclasses.replace(revision, roster=paused.roster) == dataclasses.replace(
+        paused, attempt=2, base_proven=True
+    )
     assert [entry.id for entry in revision.roster] == [NEWCOMER.id]
 
 
@@ -81,7 +84,10 @@ def test_a_paused_rollout_stays_paused_after_a_handover():
 )
 def test_a_host_in_an_outdated_state_does_not_take_over_a_paused_rollout(state, action):
     me = replace(NEWCOMER_INPUTS, running_state=state)
-    assert decide(replace(CHANGE, mode=Mode.PAUSED), me, view(health=ALL_DEPARTED)).action is action
+    assert (
+        decide(dataclasses.replace(CHANGE, mode=Mode.PAUSED), me, view(health=ALL_DEPARTED)).action
+        is action
+    )
 
 
 def test_a_skipped_host_takes_over_only_if_it_is_reachable():
@@ -111,14 +117,16 @@ def test_members_that_all_withdraw_abort_only_if_no_other_can_take_over(member, 
 
 @pytest.mark.parametrize(("mode", "target"), [(Mode.FORWARD, NEW.release), (Mode.BACK, None)])
 def test_the_channel_repeats_an_aborted_rollout_unless_an_operator_aborted_it(mode, target):
-    aborted = replace(CHANGE, mode=mode, result=Result.ABORTED, channel_head=NEW.release)
+    aborted = dataclasses.replace(
+        CHANGE, mode=mode, result=Result.ABORTED, channel_head=NEW.release
+    )
     spec = ServiceSpec(ident=NEW.release.family)
     assert evaluate_channel_head(aborted, OLD.release, NEW.release, spec).target == target
 
 
 @pytest.mark.parametrize(("replaced_ids", "target"), [(("x",), NEW.release), ((), None)])
 def test_the_channel_repeats_a_release_that_only_inherited_a_failure(replaced_ids, target):
-    rollout = replace(
+    rollout = dataclasses.replace(
         CHANGE, result=Result.ROLLED_BACK, channel_head=NEW.release, replaced_ids=replaced_ids
     )
     spec = ServiceSpec(ident=NEW.release.family)
@@ -133,7 +141,7 @@ def test_the_channel_repeats_a_release_that_only_inherited_a_failure(replaced_id
 @pytest.mark.parametrize("skipped", IDS[:2])
 @pytest.mark.parametrize("me", [NEWCOMER_INPUTS, situations.me(RolloutStep.WITHDRAWN, number=2)])
 def test_a_skip_does_not_hide_a_rollback_from_the_remaining_hosts(skipped, me):
-    rollout = replace(
+    rollout = dataclasses.replace(
         CHANGE.with_member_skipped(skipped, "lost", absent=True), revision_id=RevisionId(6, b"six")
     )
     seen = view(
@@ -168,7 +176,7 @@ def test_the_previous_result_proves_the_base_of_a_rollout_without_members(result
     rollout = propose(
         CHANGE.group,
         situations.OTHER,
-        before=replace(CHANGE, result=result),
+        before=dataclasses.replace(CHANGE, result=result),
         candidates=[],
         policy=CHANGE.policy,
         change_id="y",

@@ -5,10 +5,10 @@ for earlier versions.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from hart.root import Root
 from steadlib.errors import ConflictError

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from supervisor.base.control.progress import RolloutEvent
 from supervisor.cluster.rollout import freeze
@@ -57,7 +58,7 @@ def test_of_a_dead_host_nobody_says_that_it_serves() -> None:
 
 def test_a_way_back_says_why_and_which_host_has_not_answered_yet() -> None:
     """As `deploy rollback` shows it when it returns at once."""
-    back = replace(CHANGE, mode=Mode.UNDO, command_reason="rollback by ann")
+    back = dataclasses.replace(CHANGE, mode=Mode.UNDO, command_reason="rollback by ann")
     stands = assess_rollout(back, view(), 0.0)
     assert (stands.state, stands.reason, stands.blocking_host) == (
         "turning back",
@@ -73,7 +74,7 @@ def test_a_reason_that_several_hosts_have_stands_once() -> None:
         for seat, why in zip(CHANGE.roster, reasons, strict=True)
     )
     stands = assess_rollout(
-        replace(CHANGE, result=Result.ROLLED_BACK, outcomes=outcomes), view(), 0.0
+        dataclasses.replace(CHANGE, result=Result.ROLLED_BACK, outcomes=outcomes), view(), 0.0
     )
     assert stands.reason == "h1, h3: no such table; h2: no space"
 
@@ -149,7 +150,7 @@ def test_event_reports_the_health_check_period_of_new_and_old_members(
 def test_event_advises_skipping_only_a_host_that_stays_unreachable(
     unheard_s: float, can_skip: bool
 ) -> None:
-    observed = replace(
+    observed = dataclasses.replace(
         view(report(RolloutStep.SWITCHING), PREPARED, PREPARED),
         unreachable_s={CHANGE.roster[0].id: unheard_s},
     )
@@ -170,7 +171,7 @@ def test_quarantine_by_a_restore_is_read_from_new_and_old_documents(
     reason: str, by_restore: bool, expected: bool
 ) -> None:
     assert CHANGE.target.release is not None
-    body = replace(
+    body = dataclasses.replace(
         CHANGE, quarantine=(QuarantinedRelease(CHANGE.target.release, reason, 1.0, by_restore),)
     ).body()
     record = sign_record(

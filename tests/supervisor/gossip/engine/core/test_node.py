@@ -1,8 +1,7 @@
 """Whole members among each other: what one believes, says and does, event by event."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, FormatError, LimitError, NotFoundError
 from steadlib.limits import RING_FACTS

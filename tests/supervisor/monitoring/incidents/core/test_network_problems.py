@@ -1,8 +1,9 @@
 """The symptoms of faulty tunnel links and rejected connections."""
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from supervisor.model.groups.exposure import Rejection
 from supervisor.model.private_network import Link, LinkFault
@@ -42,7 +43,7 @@ def test_a_role_ends_the_report_of_metadata_requests() -> None:
         network_problems.REJECTED_METADATA_TOPIC,
         Level.AT_RISK,
     )
-    assert not list(CHECK.check_rejections(replace(SHOP, aws_role="arn"), rejections))
+    assert not list(CHECK.check_rejections(dataclasses.replace(SHOP, aws_role="arn"), rejections))
 
 
 def test_the_remedy_for_a_database_keeps_the_application_admitted() -> None:

@@ -1,10 +1,11 @@
 """A project's outage has one cause and one remedy, in its checks and in its alerts."""
 
-from dataclasses import replace
+import dataclasses
 from random import Random
 
 import pytest
 from msgspec import structs
+from msgspec.structs import replace
 
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.projects.backup_state import BackupState
@@ -183,7 +184,7 @@ def test_a_passing_notice_neither_fails_the_project_nor_hides_an_outage():
 
 def test_a_silenced_cause_does_not_silence_the_outage():
     silence = Silence(id="1", matchers=["event=disk full"], until=2e6)
-    rules = replace(DEFAULT_RULES, silences=(silence,))
+    rules = dataclasses.replace(DEFAULT_RULES, silences=(silence,))
     (alert,) = list_alerts({FULL_DISK: (0, 900), ERRORS: (0, 900)}, rules)
     assert alert.detail["topic"] == "responses"
 

@@ -1,9 +1,9 @@
 """The fact that lists a host's clients of isolated services."""
 
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from steadlib.wire import encode
 from supervisor.gossip.messages import MemberHealth

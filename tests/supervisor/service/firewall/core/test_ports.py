@@ -1,8 +1,7 @@
 """The assignment of the host's ports to isolated services."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from supervisor.model.groups.exposure import TCP, UDP, Port
 from supervisor.service.firewall.core.ports import (

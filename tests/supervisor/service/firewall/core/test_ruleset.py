@@ -1,8 +1,9 @@
 """The rules that follow from services and the census. test_driver.py tests their effect."""
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from supervisor.gossip.messages import MemberHealth
@@ -109,7 +110,7 @@ def test_the_state_of_a_member_does_not_reach_the_rules(change):
     census, index = build_census(members), PeerIndex("own")
     index.refresh(census, needs_clients=True)
     peers = index.peers
-    changes = index_members([replace(members[3], **change)])
+    changes = index_members([dataclasses.replace(members[3], **change)])
     index.refresh(update_census(census, changes), needs_clients=True)
     assert index.peers is peers
 
@@ -168,7 +169,9 @@ def test_a_client_without_a_user_yields_no_empty_set():
 def test_a_lost_host_keeps_its_address_until_a_live_host_has_it(new_address, is_kept):
     lost = member("db", exposure=CLOSED, host_health=MemberHealth.DEAD)
     live = member("cache", new_address, host="new")
-    census = build_census([lost, replace(live, sys=replace(live.sys, gossip_ip=new_address))])
+    census = build_census(
+        [lost, dataclasses.replace(live, sys=dataclasses.replace(live.sys, gossip_ip=new_address))]
+    )
     index = PeerIndex("own")
     index.refresh(census, needs_clients=False)
     (peer,) = drop_reused_addresses(index.peers, {"other"}, census)
