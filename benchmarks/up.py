@@ -1,145 +1,130 @@
-"""Measure `stead up` for a first deployment to fresh hosts and for later code changes.
+"""Measure `stead up` for a first deployment to fresh hosts and for later one-line changes.
 
-    python benchmarks/up.py [APPLICATION …]
+    python benchmarks/up.py [--latency-ms 50] [--against COMMIT] [APPLICATION …]
 
-Requires root and `make release`. The hosts, the DNS server and the certificate authority all run on
-this machine and share its CPUs.
+Requires root. The hosts, the DNS server and the certificate authority all run on this machine and
+share its CPUs. The latency applies to SSH.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import statistics
 import sys
 import tempfile
 import time
+from contextlib import redirect_stdout
 from pathlib import Path
+from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
-from tests import debian
-from tests.paths import PROJECT
+from tests import debian, release_builds
+from tests.released.releases import code_of, python_for
+from tests.stead.project import round_trips
 from tests.stead.project.lab import PACKAGES, impossible, lab
 from tests.stead.project.laptop import Laptop, naming
 
-# Maps each application to the file that contains its response and the options for its first `up`.
+# Each application's file with its response, that response, and the options for its first `up`.
 APPLICATIONS = {
-    "shop": ("shop/urls.py", ["--database=postgresql"]),
-    "notes": ("server.js", []),
-    "quotes": ("main.go", []),
+    "greeter": ("version", "one", []),
+    "shop": ("shop/urls.py", "shop 1", ["--database=postgresql"]),
+    "notes": ("server.js", "notes 1", []),
+    "quotes": ("main.go", "quotes 1", []),
 }
 
 
-def time_command(laptop: Laptop, *args: str) -> tuple[float, float]:
-    """Run a `stead` command and return the seconds spent on the build and on everything else.
-
-    Build output is recognized by its indentation.
-    """
-    build_s, started_at = 0.0, time.monotonic()
-    with laptop.start(*args) as process:
-        assert process.stdout is not None
-        previous_line_at = started_at
-        for line in process.stdout:
-            now = time.monotonic()
-            print(f"{now - started_at:6.1f} {line}", end="", file=sys.stderr)
-            if line.startswith("  ") and not line.startswith(("  web", "  all ")):
-                build_s += now - previous_line_at
-            previous_line_at = now
-    if process.returncode != 0:
-        raise SystemExit(f"stead {args[0]} failed")
-    return build_s, time.monotonic() - started_at - build_s
+class Timing(NamedTuple):
+    build_s: float
+    rollout_s: float
+    rest_s: float
+    round_trips: int
 
 
-def measure(
-    name: str, release: Path, system: Path, directory: Path, host_count: int, change_count: int
-) -> str:
-    """Deploy an application, deploy several changes to it, and return a Markdown table row."""
-    options, domain = APPLICATIONS[name][1], f"{name}.test"
-    (directory / "lab").mkdir(parents=True)
-    with lab(directory / "lab", system) as network:
-        hosts, laptop = (
-            network.boot(host_count),
-            Laptop(network, release, directory / "laptop").create(name),
-        )
-        network.point(domain, *hosts)
-        first_build_s, setup_s = time_command(
-            laptop, "up", *naming(hosts), f"--domain={domain}", *options
-        )
-        assert all(network.get(host, domain).startswith(f"{name} 1") for host in hosts)
-        changes = [
-            deploy_change(laptop, hosts, name, number) for number in range(2, 2 + change_count)
-        ]
-    record(f"{name}: time for the first build", [first_build_s], "s")
-    record(
-        f"{name}: time to set up {host_count} hosts until HTTPS responds",
-        [setup_s],
-        "s",
-        at_most=90,
+def time_up(laptop: Laptop, python: str, *options: str) -> Timing:
+    laptop.env["TRACE"] = str(path := laptop.home / "trace.json")
+    started_at = time.monotonic()
+    with redirect_stdout(sys.stderr):
+        laptop.run("up", *options, program=[python, "-P", round_trips.__file__])
+    total_s, trace = time.monotonic() - started_at, json.loads(path.read_text())
+    print(*(f"{name} {took_s:.2f}" for name, took_s in trace), sep=", ", file=sys.stderr)
+    build_s, rollout_s = (
+        sum(took_s for name, took_s in trace if name == wanted)
+        for wanted in (round_trips.BUILD, round_trips.ROLLOUT)
     )
-    record(f"{name}: time to build a one-line change", (build_s for build_s, _ in changes), "s")
-    record(
-        f"{name}: time to deploy the change, including 10 s of health checks",
-        (deploy_s for _, deploy_s in changes),
-        "s",
-        at_most=20,
-    )
-    median_build_s, median_deploy_s = map(statistics.median, zip(*changes, strict=True))
-    return (
-        f"| {name} | {first_build_s:.0f} s | {setup_s:.0f} s | {median_build_s:.0f} s | "
-        f"{median_deploy_s:.1f} s |"
-    )
+    count = sum(name != round_trips.BUILD for name, _ in trace)
+    return Timing(build_s, rollout_s, total_s - build_s - rollout_s, count)
 
 
-def deploy_change(laptop: Laptop, hosts: list[str], name: str, number: int) -> tuple[float, float]:
-    laptop.commit(APPLICATIONS[name][0], f"{name} {number - 1}", f"{name} {number}")
-    times_s = time_command(laptop, "up")
-    assert all(
-        laptop.lab.get(host, f"{name}.test").startswith(f"{name} {number}") for host in hosts
-    )
-    return times_s
+def measure(name: str, commit: str | None, args: argparse.Namespace) -> list[Timing]:
+    """Deploy an application and its changes, with a release of Stead or with the working tree."""
+    (file, response, options), domain = APPLICATIONS[name], f"{name}.test"
+    system = args.system or debian.minimal_system(*PACKAGES)
+    with tempfile.TemporaryDirectory(prefix="stead-up-") as temporary:
+        directory = Path(temporary)
+        if commit:
+            python = python_for(code_of(commit, directory), directory / "python")
+            release = release_builds.build_released(commit)
+        else:
+            python, release = sys.executable, args.release or release_builds.build_current()
+        (directory / "lab").mkdir()
+        with lab(directory / "lab", system) as network:
+            hosts = network.boot(args.hosts)
+            network.point(domain, *hosts)
+            network.delay_ssh(args.latency_ms)
+            laptop = Laptop(network, release.absolute(), directory / "laptop").create(name)
+            timings = [time_up(laptop, python, *naming(hosts), f"--domain={domain}", *options)]
+            for _ in range(args.changes):
+                laptop.commit(file, response, f"{response}1")
+                response += "1"
+                timings.append(time_up(laptop, python))
+                assert all(network.get(host, domain).startswith(response) for host in hosts)
+    return timings
+
+
+def report(name: str, samples: list[float], unit: str, at_most: float | None = None) -> None:
+    record(name, samples, unit, at_most=at_most)
+    print(f"{name}: {statistics.median(samples):.3g} {unit}", flush=True)
+
+
+def report_application(name: str, args: argparse.Namespace) -> None:
+    first, *changes = measure(name, None, args)
+    build_s, rollout_s, rest_s, counts = map(list, zip(*changes, strict=True))
+    report(f"{name}: time for the first build", [first.build_s], "s")
+    setup_s = first.rollout_s + first.rest_s
+    report(f"{name}: time to set up {args.hosts} hosts until HTTPS responds", [setup_s], "s", 90)
+    report(f"{name}: time to build a one-line change", build_s, "s")
+    report(f"{name}: its rollout, including 10 s of health checks", rollout_s, "s")
+    report(f"{name}: the rest of its deployment at {args.latency_ms} ms of latency", rest_s, "s")
+    report(f"{name}: its sequential round trips", counts, "", 25)
+    if args.against:
+        _, *former = measure(name, args.against, args)
+        former_s = statistics.median(timing.rest_s for timing in former)
+        ratios = [sample / former_s for sample in rest_s]
+        report(f"{name}: that rest, relative to {args.against}", ratios, "×", 0.4)
+        report(f"{name}: round trips of {args.against}", [row.round_trips for row in former], "")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--release", type=Path, default=PROJECT / "dist")
     parser.add_argument(
-        "applications", nargs="*", default=list(APPLICATIONS), help=", ".join(APPLICATIONS)
+        "applications", nargs="*", default=["greeter", "shop"], help=", ".join(APPLICATIONS)
     )
+    parser.add_argument("--release", type=Path, help="the output of `make release`")
+    parser.add_argument("--against", metavar="COMMIT", help="also measure this release")
+    parser.add_argument("--latency-ms", type=int, default=50)
     parser.add_argument("--hosts", type=int, default=3)
     parser.add_argument("--changes", type=int, default=3)
-    parser.add_argument(
-        "--system",
-        type=Path,
-        help="the root directory of an existing minimal Debian system",
-    )
-    args = parse_arguments(parser, hosts=1, changes=1, applications=["quotes"])
-    if skip_reason := impossible() or (
-        ""
-        if (args.release / "SHA256SUMS").exists()
-        else f"no release was found in {args.release}; run `make release` first"
-    ):
+    parser.add_argument("--system", type=Path, help="the root of a minimal Debian system")
+    args = parse_arguments(parser, hosts=1, changes=1, applications=["greeter"])
+    if skip_reason := impossible():
         print(skip_reason, file=sys.stderr)
         sys.exit(0 if args.quick else 1)
-    with tempfile.TemporaryDirectory(prefix="stead-up-") as name:
-        system = args.system or debian.minimal_system(*PACKAGES)
-        print(
-            "| | First build | Setup and start | Build of a change | Deployment of the change, "
-            "including 10 s of health checks |\n" + "|---" * 5 + "|"
-        )
-        for application in args.applications:
-            print(
-                measure(
-                    application,
-                    args.release.absolute(),
-                    system,
-                    Path(name, application),
-                    args.hosts,
-                    args.changes,
-                ),
-                flush=True,
-            )
+    for name in args.applications:
+        report_application(name, args)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ This module performs no I/O.
 from __future__ import annotations
 
 from datetime import datetime
-from email.utils import parsedate_to_datetime
 from typing import Final
 
 # The client retries after this many seconds even if the server asks for more.
@@ -43,6 +42,8 @@ def parse_retry_after(
 
 
 def _parse_date(text: str) -> datetime | None:
+    from email.utils import parsedate_to_datetime  # This import is slow.
+
     try:
         date = parsedate_to_datetime(text)
     except (ValueError, TypeError, OverflowError, IndexError):

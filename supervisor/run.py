@@ -14,6 +14,9 @@ import gc
 import sys
 from contextlib import suppress
 
+if __name__ == "__main__":
+    gc.disable()  # Collections would take a tenth of the time of the following imports.
+
 from steadlib.errors import SteadError
 from supervisor.base import exit_watchdog
 from supervisor.daemon import EndError, supervise
@@ -26,6 +29,7 @@ def main() -> int:
     # Imported modules are never freed, so exclude them from full garbage collections, which block
     # the event loop.
     gc.freeze()
+    gc.enable()
     try:
         with exit_watchdog.record_exit_reason(settings.holder_socket.parent):
             asyncio.run(supervise(settings))

@@ -3,9 +3,7 @@
 steadlib/errors.py defines the errors and their exit codes.
 """
 
-import atexit
 import errno
-import gc
 import io
 import os
 import sys
@@ -20,6 +18,7 @@ from stead.cli.project_commands import parse_project_command
 from stead.cli.tree import HELP_OPTIONS, OutputClosedError, command_tree
 from stead.cli.usage_errors import show_usage_error
 from steadlib.cli.console import show_bug, show_error, write_stderr_line
+from steadlib.collector import collect_less_often
 from steadlib.errors import EXIT_BUG, SteadError, UsageError
 from steadlib.files import translate_os_errors
 
@@ -42,8 +41,7 @@ FILE_SYSTEM_ERRNOS: Final = (
 def main(argv: list[str] | None = None) -> NoReturn:
     """Run the command line and exit. `argv` does not include the program's name."""
     escape_unprintable_output()
-    # Collecting all modules as garbage at exit would take a sixth of a short command's time.
-    atexit.register(gc.freeze)
+    collect_less_often()
     try:
         exit_code = run(sys.argv[1:] if argv is None else argv)
     except SteadError as error:

@@ -7,24 +7,33 @@ which is a cluster of supervisors, the daemons that run the services.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from copy import deepcopy
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from stead.project.agent_protocol.operations import Forward, Lock, ReadRecord, SaveRecord
-from stead.project.agent_protocol.protocol import PROJECTS_DIR
+from stead.project.agent_protocol.operations import (
+    Forward,
+    Lock,
+    ReadRecord,
+    ReadSnapshot,
+    SaveRecord,
+)
+from stead.project.agent_protocol.protocol import PROJECTS_DIR, Operation
 from stead.project.commit import get_deployer_name
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
 from stead.project.desired_state import choose_isolation
 from stead.project.history import is_fork
 from stead.project.preflight import PROGRAM
 from stead.project.signing import sign_for_agent
-from stead.project.ssh_transport.connection import Agent
+from stead.project.snapshot import Snapshots
+from stead.project.ssh_transport.connection import Agent, Sink
 from stead.project.ssh_transport.ssh import Ssh, is_interactive
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
@@ -42,6 +51,7 @@ from supervisor.model.spec.spec import ServiceSpec
 
 T = TypeVar("T")
 R = TypeVar("R")
+Query = Operation[Any] | Request[Any]
 
 
 def map_concurrently(items: Iterable[T], work: Callable[[T], R]) -> list[R]:
@@ -69,6 +79,11 @@ def is_set_up(ssh: Ssh) -> bool:
     return True
 
 
+def wrap_request(request: Request[Any], starts_s: float = 0) -> Forward:
+    fields = to_plain(request)
+    return Forward(fields.pop("command"), fields, starts_s)
+
+
 class Host(Agent):
     """A connection to the agent on one of the project's hosts.
 
@@ -78,8 +93,9 @@ class Host(Agent):
 
     overdue_runs: frozenset[str] = frozenset()  # The job runs for which this command has waited.
 
-    def __init__(self, ssh: Ssh) -> None:
+    def __init__(self, ssh: Ssh, snapshots: Snapshots | None = None) -> None:
         super().__init__(ssh)
+        self.snapshots = snapshots or Snapshots()
         self.ssh = ssh
         self.member_id = ""
         self.ring_address = ""  # The address at which other members of the ring reach this host.
@@ -88,6 +104,32 @@ class Host(Agent):
         self.uses_tunnel = False
         self.services: dict[str, ServiceRow] = {}
 
+    def call(
+        self,
+        operation: Operation[Reply],
+        *,
+        told: ProgressCallback = ignore,
+        sink: Sink = ignore,
+        source: Iterable[bytes] | None = None,
+    ) -> Reply:
+        """Return the reply from the host's snapshot, or else run the operation."""
+        if (reply := self.snapshots.find(self.id, operation, time.monotonic())) is not None:
+            if reply.chunk:
+                sink(reply.chunk)
+            return operation.read_reply(deepcopy(reply))
+        try:
+            return super().call(operation, told=told, sink=sink, source=source)
+        finally:
+            self.snapshots.discard_outdated(self.id, operation)
+
+    def read_snapshot(self, queries: Iterable[Query]) -> None:
+        """Read the replies that the snapshot lacks, in one round trip."""
+        wanted = [wrap_request(item) if isinstance(item, Request) else item for item in queries]
+        now_s = time.monotonic()
+        if missing := [item for item in wanted if not self.snapshots.find(self.id, item, now_s)]:
+            replies = self.call(ReadSnapshot([query.to_call() for query in missing]))
+            self.snapshots.store(self.id, zip(missing, replies, strict=True), time.monotonic())
+
     def send(
         self, request: Request[Reply], *, told: ProgressCallback = ignore, starts_s: float = 0
     ) -> Reply:
@@ -95,10 +137,7 @@ class Host(Agent):
 
         `told` receives progress messages.
         """
-        fields = to_plain(request)
-        return request.read_reply(
-            self.call(Forward(fields.pop("command"), fields, starts_s), told=told)
-        )
+        return request.read_reply(self.call(wrap_request(request, starts_s), told=told))
 
     def list_secrets(self, group: str) -> dict[str, StoredSecret]:
         request = ChangeSecretReaders(group=group, with_restricted=True)
@@ -137,6 +176,8 @@ class Hosts(ExitStack):
         self.unreachable: dict[Login, SteadError] = {}
         self.without_supervisor: set[Login] = set()  # The unreachable hosts that accept a login.
         self.project_record = Record()
+        self._stored_records: dict[Host, Record] = {}
+        self.snapshots = Snapshots()
         self.forked_hosts: list[str] = []
         self.is_locked = False
         self.server_releases: dict[str, str] = {}  # The exact releases to start, by server kind.
@@ -188,10 +229,12 @@ class Hosts(ExitStack):
 
         On a terminal, log in sequentially because ssh and sudo may prompt for input.
         """
+        opened: list[Ssh] = []
+        self.callback(map_concurrently, opened, Ssh.close)
 
         def try_log_in(login: Login) -> Ssh | None:
             ssh = Ssh(login)
-            self.callback(ssh.close)
+            opened.append(ssh)
             try:
                 ssh.become_root()
             except SteadError as error:
@@ -207,10 +250,14 @@ class Hosts(ExitStack):
 
     def start_agents(self, connections: Sequence[Ssh], *, leaving: bool = False) -> None:
         """Start an agent over each connection, then read the project record."""
+        if not connections:
+            return
+        started: list[Host] = []
+        self.callback(map_concurrently, started, Host.close)
 
         def try_start_agent(ssh: Ssh) -> Host | None:
             try:
-                host = Host(ssh)
+                host = Host(ssh, self.snapshots)
                 host.offer_signing(partial(sign_for_agent, self.project.service))
             except SteadError as error:
                 # A plain SteadError means that the login worked, but the agent command failed.
@@ -220,7 +267,7 @@ class Hosts(ExitStack):
                 )
                 self.unreachable[ssh.login] = not_set_up if is_new else error
                 return None
-            self.callback(host.close)
+            started.append(host)
             return host
 
         for host in filter(None, map_concurrently(connections, try_start_agent)):
@@ -261,12 +308,21 @@ class Hosts(ExitStack):
             self.without_supervisor.add(host.ssh.login)
             self.configured.remove(host)
 
+    def read_snapshots(self, list_queries: Callable[[Host], Iterable[Query]]) -> None:
+        """Complete the snapshots of the hosts that belong to the project."""
+        members = [host for host in self.configured if host.id in self.project_record.hosts]
+        map_concurrently(
+            [host for host in members if host.supports_snapshots],
+            lambda host: host.read_snapshot(list_queries(host)),
+        )
+
     def read_record(self) -> None:
         """Read the record from every host, and keep the newest copy."""
         request = ReadRecord(self.project.service)
         records = map_concurrently(
             self.connected, lambda host: Record.from_wire(host.call(request))
         )
+        self._stored_records = dict(zip(self.connected, records, strict=True))
         self.project_record = newest = pick_newest_record(records)
         self.forked_hosts = [
             host.label
@@ -284,8 +340,10 @@ class Hosts(ExitStack):
             f"{self.project.format_command('releases')}, and repeat any missing change"
         )
 
-    def lock(self, command_name: str) -> None:
-        """Lock all hosts, waiting for other commands to finish.
+    def lock(
+        self, command_name: str, list_queries: Callable[[Host], Iterable[Query]] | None = None
+    ) -> None:
+        """Lock all hosts, waiting for other commands to finish, and then read their snapshots.
 
         Every command acquires the locks in the same order to avoid deadlocks.
         """
@@ -299,6 +357,8 @@ class Hosts(ExitStack):
                 host.offer_signing(partial(sign_for_agent, self.project.service, is_restore=True))
             host.call(Lock(lock_description), told=host.say)
         self.is_locked = True
+        if list_queries is not None:
+            self.read_snapshots(list_queries)
         self.read_record()
         if fork := self.describe_fork():
             warn(fork)
@@ -327,15 +387,18 @@ class Hosts(ExitStack):
                 )
 
     def update_record(self, **changes: Any) -> None:
-        """Update the project record and write it to the hosts that belong to the project."""
-        revision = max(self.project_record.revision + 1, int(clock.wall()))
-        self.project_record = replace(self.project_record, revision=revision, **changes)
-        member_ids = self.project_record.hosts
-        members = [host for host in self.connected if host.id in member_ids or not member_ids]
+        """Update the project record, and write it to the project's hosts unless all have it."""
+        self.project_record = record = replace(self.project_record, **changes)
+        members = [host for host in self.connected if host.id in record.hosts or not record.hosts]
+        if all(self._stored_records.get(host) == record for host in members):
+            return
+        self.project_record = replace(record, revision=max(record.revision + 1, int(clock.wall())))
         map_concurrently(members, self.save_record)
 
     def save_record(self, host: Host) -> None:
+        self._stored_records.pop(host, None)
         host.call(SaveRecord(service=self.project.service, value=to_plain(self.project_record)))
+        self._stored_records[host] = self.project_record
 
     def choose_running_host(self) -> Host:
         """Return a host that has the application loaded, preferring the data host.

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from stead.project.agent_protocol.operations import GetInventory
 from stead.project.configuration.project_file import PROJECT_FILE, Project
 from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.cli.console import say, warn
@@ -60,7 +61,8 @@ def _try_script(host: Host, script: str) -> str:
 
 def find_unprepared_hosts(hosts: Hosts) -> list[Host]:
     """Return the hosts that need `nft` but do not have it."""
-    candidates = hosts.configured if hosts.is_isolated else []
+    isolated = hosts.configured if hosts.is_isolated else []
+    candidates = [host for host in isolated if not host.call(GetInventory()).has_nft]
     errors = map_concurrently(candidates, lambda host: _try_script(host, FIND_SCRIPT))
     return [host for host, error in zip(candidates, errors, strict=True) if error]
 

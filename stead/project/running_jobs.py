@@ -61,6 +61,8 @@ def _iter_jobs(host: Host, names: Collection[str]) -> Iterator[tuple[str, Servic
 def read_running(scope: Scope) -> list[RunningJob]:
     """Ask the hosts that have jobs which of them are running."""
     hosts_with_jobs = [host for host, names in scope.items() if any(_iter_jobs(host, names))]
+    for host in hosts_with_jobs:
+        host.snapshots.clear()
     map_concurrently(hosts_with_jobs, Host.refresh_services)
     return [
         RunningJob(host.label, name, row.process if isinstance(row, ProcessRow) else "", run.id)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from supervisor.base.domain_names import can_be_certified
 from supervisor.cluster.certificates.core.documents import DOMAIN_PATTERN, covers
-from supervisor.model.groups.web_routes import can_be_certified
 from supervisor.model.messages.certificate import CertificateUser
 
 

@@ -10,14 +10,23 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 
 from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.image.rules import UnsavedData
-from stead.project import commit, data_rules, desired_state, image_data, protection, running_jobs
-from stead.project.agent_protocol.operations import DescribePackage, KeepPackages
+from stead.project import (
+    commit,
+    data_rules,
+    desired_state,
+    image_data,
+    protection,
+    queries,
+    running_jobs,
+)
+from stead.project.agent_protocol.operations import DescribePackage, GetBackupStatus, KeepPackages
 from stead.project.agent_protocol.replies import Package, PackageUpdate
 from stead.project.backups import lineage
 from stead.project.configuration.project_directory import ProjectDirectory
@@ -293,7 +302,8 @@ def lock_hosts(hosts: Hosts, checkout: ProjectDirectory, request: Request) -> No
     connect.connect_former_hosts(
         hosts, checkout.previous_hosts, is_restore=request.restore_options is not None
     )
-    hosts.lock(request.command_name)
+    list_queries = None if request.restore_options else partial(queries.iter_before_rollout, hosts)
+    hosts.lock(request.command_name, list_queries)
     logins = [member.login for member in hosts.project_record.hosts.values()]
     labels = [Login.parse(login).label for login in (*logins, *hosts.project_record.abandoned)]
     for label in set(request.unlisted_hosts) - set(labels):
@@ -400,6 +410,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
 
 def record_start(hosts: Hosts, deployment: Deployment) -> Deployment:
     """Record the moment for `stead restore --before-release`, by the database's clock."""
+    hosts.snapshots.discard(hosts.data_host.id, GetBackupStatus)
     started = replace(deployment, started_at=backups.read_backup_state(hosts)[1])
     deployments = hosts.project_record.deployments
     hosts.update_record(
@@ -568,6 +579,8 @@ def install_on_hosts(context: RunContext, release: str) -> Package:
     hosts = context.hosts
     if context.builder is not None:
         packages.copy_from_builder(hosts, context.builder, release, hosts.connected)
+    if context.request.restore_options is None:
+        hosts.read_snapshots(partial(queries.iter_before_rollout, hosts, release=release))
     packages.copy_from_hosts(hosts, release)
     package = hosts.data_host.call(DescribePackage(release))
     # Only check the declared data here. A later step checks the paths that the templates use.

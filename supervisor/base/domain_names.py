@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import idna
 
+from steadlib.http.loopback import parse_ip_literal
+
 
 def to_ascii(text: str) -> str:
     """Return the name in lowercase ASCII without a final dot, or "" if it cannot be encoded.
@@ -36,3 +38,8 @@ def _encode_label(label: str) -> str:
         if encoded.decode("idna") != label:
             raise
         return encoded.decode()
+
+
+def can_be_certified(domain: str) -> bool:
+    """Return whether a domain is a full DNS name, and not `*` or an IP address."""
+    return "." in domain and parse_ip_literal(domain) is None

@@ -16,6 +16,7 @@ import pytest
 from stead.project.agent_protocol.operations import Forward, ListVersions, ReadConfig
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
+from stead.project.snapshot import Snapshots
 from stead.project.steps import authority, operators, removal, settings, tls_keys
 from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import ConflictError, DeniedError
@@ -45,6 +46,8 @@ TOKEN = "abcdefghijklmnopqrstuvwxyz"
 
 class ProjectHost(Host):
     """A project's connection to a simulated host."""
+
+    snapshots, supports_snapshots = Snapshots(), False
 
     def __init__(self, host):
         self.host, self.label, self.services = host, host.name, {}

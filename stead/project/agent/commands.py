@@ -18,9 +18,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final
 
+from depot.client.local_install import install_local
 from hart.archive.tar_sink import open_tar_sink
+from hart.archive.workers import keep_freed_memory
 from hart.ident import Ident
 from hart.installed.c_library import parse_required_glibc
+from hart.installed.tree import InstalledTree, install_hooks_due
+from hart.keys.cache import KeyCache
 from hart.package import read_beginning
 from hart.package_patch import generate_patch, restore_package
 from hart.root import DEFAULT_ROOT, Root
@@ -114,7 +118,7 @@ def run_worker(
 
 
 def init_plan(request: operations.InitPlan, channel: Channel) -> None:
-    run_worker(channel, "build", request, cwd=request.source, env=build_environment(request.home))
+    run_worker(channel, "plan", request, cwd=request.source, env=build_environment(request.home))
 
 
 def build_package(request: operations.BuildPackage, channel: Channel) -> str:
@@ -143,7 +147,14 @@ def upload_packages(request: operations.UploadPackages, channel: Channel) -> Non
 
 
 def install_files(request: operations.InstallFiles, channel: Channel) -> None:
-    run_worker(channel, "transfer", request)
+    """Install archives. Only install hooks and missing dependencies need a worker."""
+    root = Root.choose(None, os.environ)
+    tree, keys = InstalledTree(root), KeyCache.choose(root, os.environ, None)
+    keep_freed_memory()
+    for path in request.paths:
+        report = install_local(tree, keys, Path(path), target=host_target(), warn=channel.say)
+        if report is None or any(map(install_hooks_due, tree.closure(report.package))):
+            run_worker(channel, "transfer", operations.InstallFiles([path]))
 
 
 def install_release(request: operations.InstallRelease, channel: Channel) -> None:

@@ -2,86 +2,59 @@
 
 from __future__ import annotations
 
-from stead.project.agent import (
-    addresses,
-    claims,
-    cleanup,
-    commands,
-    control,
-    data_directory,
-    group_state,
-    images,
-    included_packages,
-    keys,
-    legacy_clients,
-    probes,
-    projects,
-    secret_store,
-    services,
-    system,
-)
-from stead.project.agent.archiver import survey
-from stead.project.agent.backup_and_restore import backups, cutover, sources, staging
+from collections.abc import Mapping
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+from typing import Final
+
 from stead.project.agent.channel import Channel
-from stead.project.agent.database_access import importing, servers
-from stead.project.agent.dispatch import index_handlers, respond
-from stead.project.agent_protocol.protocol import (
-    ADDRESSES,
-    ARCHIVER,
-    DATABASE_ACCESS,
-    ISOLATION,
-    PATCHES,
-    PROJECT_HEALTH,
-    PROTOCOL_VERSION,
-    SIGNING,
-    TYPED_COMMANDS,
-    Hello,
+from stead.project.agent.dispatch import Handler, index_handlers, respond
+from stead.project.agent_protocol.operations import ReadFile, ReadSnapshot
+from stead.project.agent_protocol.protocol import ABILITIES, PROTOCOL_VERSION, Call, Hello, Response
+from steadlib.messages import from_plain
+
+# The modules are imported in this order, and only until one handles the operation. A build needs
+# the first line, and an ordinary deployment the first three.
+MODULES: Final = (
+    *("main", "lock", "commands"),
+    *("control", "projects", "system", "claims", "data_directory", "probes"),
+    *("backup_and_restore.backups", "archiver.survey"),
+    *("images", "keys", "secret_store", "services", "addresses", "group_state", "cleanup"),
+    *("database_access.servers", "database_access.importing", "included_packages"),
+    *("backup_and_restore.sources", "backup_and_restore.staging", "backup_and_restore.cutover"),
+    "legacy_clients",
 )
 
-MODULES = (
-    addresses,
-    backups,
-    claims,
-    cleanup,
-    commands,
-    control,
-    cutover,
-    data_directory,
-    images,
-    group_state,
-    importing,
-    included_packages,
-    keys,
-    legacy_clients,
-    probes,
-    projects,
-    secret_store,
-    servers,
-    services,
-    sources,
-    staging,
-    survey,
-    system,
-)
-HANDLERS = index_handlers(function for module in MODULES for function in module.OPERATIONS)
+
+@cache
+def load_handlers(module: str) -> Mapping[str, Handler]:
+    return index_handlers(import_module(f"stead.project.agent.{module}").OPERATIONS)
+
+
+def dispatch(call: Call, channel: Channel) -> Response:
+    tables = (table for table in map(load_handlers, MODULES) if call.operation in table)
+    return respond(call, next(tables, {}), channel)
+
+
+def read_snapshot(request: ReadSnapshot, channel: Channel) -> list[Response | None]:
+    def read(query: Call) -> Response | None:
+        if query.operation != ReadFile.wire_name():
+            response = dispatch(query, channel)
+            return response if response.error is None else None
+        try:
+            path = Path(from_plain(query.fields, ReadFile, thing="query").path)
+            return Response(chunk=path.read_bytes(), result=None)
+        except OSError:
+            return None
+
+    return list(map(read, request.queries))
 
 
 def serve(channel: Channel, host_id: str) -> None:
-    channel.send(
-        Hello(
-            protocol=PROTOCOL_VERSION,
-            id=host_id,
-            abilities=[
-                TYPED_COMMANDS,
-                PROJECT_HEALTH,
-                SIGNING,
-                ISOLATION,
-                ADDRESSES,
-                DATABASE_ACCESS,
-                ARCHIVER,
-                PATCHES,
-            ],
-        )
-    )
+    channel.send(Hello(protocol=PROTOCOL_VERSION, id=host_id, abilities=list(ABILITIES)))
     while True:
-        channel.send(respond(channel.receive(), HANDLERS, channel))
+        channel.send(dispatch(channel.receive(), channel))
+
+
+OPERATIONS = (read_snapshot,)

@@ -5,7 +5,6 @@ The agent is the process that a project command starts on each host over SSH.
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import http.client
 import socket
@@ -23,8 +22,6 @@ from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.visitor import start_tls
 from supervisor.base import clock
 from supervisor.model.messages.ring import GetRingStatus
-from supervisor.monitoring.notifications.core.chat import detect_format
-from supervisor.monitoring.notifications.core.events import Event, EventKind
 
 RESPONSE_TIMEOUT_S: Final = 35.0  # The reverse proxy waits up to 30 s for a service.
 
@@ -72,7 +69,9 @@ def probe_domain(request: ProbeDomain) -> str:
 
 def try_webhook(request: TryWebhook) -> None:
     """Send a test event to a webhook, and raise UnavailableError if it is not accepted."""
-    # Imported lazily because it loads aiohttp.
+    import asyncio  # These imports are slow.
+
+    from supervisor.monitoring.notifications.core.events import Event, EventKind
     from supervisor.monitoring.notifications.webhook import Webhook
 
     event = Event(
@@ -92,6 +91,8 @@ def check_webhook(request: CheckWebhook) -> None:
     Hosts that predate the chat formats lack this operation, so they respond that they need an
     upgrade.
     """
+    from supervisor.monitoring.notifications.core.chat import detect_format
+
     detect_format(request.address)
 
 

@@ -31,9 +31,7 @@ from stead.project.desired_state import ISOLATE_OPTION
 from steadlib.errors import ConflictError, NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
-from supervisor.cli.backing_services.services import load_needs
-from supervisor.cli.host_file import fetch_host_state
-from supervisor.model.messages.host_file import GetGroupVersions
+from supervisor.model.messages.host_file import GetGroupVersions, GetHostState
 from supervisor.model.messages.ring import ListRecords
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.projects.record import Record
@@ -103,6 +101,7 @@ def get_inventory(_: operations.GetInventory) -> Inventory:
         packages=[path.name for path in Path(PACKAGES_DIR).glob("*.hart")],
         keys=sorted(path.name for path in ROOT.keys.glob("*")),
         projects=[path.parent.name for path in Path(PROJECTS_DIR).glob("*/record.json")],
+        has_nft=shutil.which("nft") is not None,
     )
 
 
@@ -145,10 +144,10 @@ def describe_package(request: operations.DescribePackage) -> Package:
 
 def read_applied_config(request: operations.ReadConfig) -> dict[str, Any]:
     """Return a group's configuration, even if the group has no services."""
-    host_state = fetch_host_state(root=None)
-    configs = {str(group): config.table for group, config in host_state.config.items()}
+    config = send(GetHostState()).config.get(request.group)
+    table = loads((config and config.text) or "", thing=f"configuration of {request.group}")
     # The round trip through JSON converts TOML dates and times to strings.
-    return dict(json.loads(json.dumps(configs.get(request.group, {}), default=str)))
+    return dict(json.loads(json.dumps(table, default=str)))
 
 
 def list_document_versions(_: operations.ListVersions) -> dict[str, int]:
@@ -162,6 +161,8 @@ def list_document_versions(_: operations.ListVersions) -> dict[str, int]:
 
 def load_backing_services(request: operations.LoadNeeds) -> None:
     """Load the backing services that a release depends on, and share them with other hosts."""
+    from supervisor.cli.backing_services.services import load_needs  # This import is slow.
+
     options = LoadOptions(name=request.name, isolate=request.isolate or None)
     load_needs(
         root=None,

@@ -6,14 +6,9 @@ daemon that runs the host's services. Supervisors form a cluster, the ring, by s
 
 from __future__ import annotations
 
-import asyncio
-import fcntl
-import os
 import secrets
 import shutil
 import sys
-import time
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -34,7 +29,6 @@ from steadlib.files import write_atomic
 from steadlib.linux.program import run_program
 from supervisor.cli.systemd.host_setup import SYSTEM, find_unit, run_system_command, set_up_host
 from supervisor.cli.systemd_unit import render_unit, replace_program
-from supervisor.cli.upgrade import switch_version
 
 COMMAND_SYMLINK: Final = Path("/usr/bin/stead")  # This directory is in sudo's PATH on all systems.
 RESTART_MARKER: Final = Path(PROJECTS_DIR, ".restart")
@@ -53,28 +47,6 @@ def ensure_host_id() -> str:
         with suppress(FileExistsError, ConflictError):
             write_atomic(path, secrets.token_hex(16).encode(), replace=False)
     return path.read_text()
-
-
-def take_lock(path: str, owner_description: str, report: Callable[[str], None]) -> None:
-    """Block until the lock is acquired. The kernel releases it when this process exits.
-
-    `owner_description` describes this process. It is stored in the lock file for waiting processes
-    to report.
-    """
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
-    reported_owner = ""
-    while True:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            break
-        except BlockingIOError:
-            current_owner = os.pread(descriptor, 500, 0).decode(errors="replace")
-            if current_owner and current_owner != reported_owner:
-                report(f"waiting for {current_owner}")
-                reported_owner = current_owner
-            time.sleep(0.1)
-    os.ftruncate(descriptor, 0)
-    os.pwrite(descriptor, owner_description.encode(), 0)
 
 
 def mark_restart(_: MarkRestart) -> None:
@@ -129,6 +101,10 @@ def upgrade_supervisor(_: UpgradeSupervisor) -> None:
 
     Services keep running.
     """
+    import asyncio  # These imports are slow.
+
+    from supervisor.cli.upgrade import switch_version
+
     asyncio.run(switch_version(Root(DEFAULT_ROOT), sys.executable, wait_s=UPGRADE_TIMEOUT_S))
 
 

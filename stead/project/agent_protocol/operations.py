@@ -24,7 +24,7 @@ from typing import Any
 from msgspec import Struct
 
 from hart.image.rules import UnsavedData
-from stead.project.agent_protocol.protocol import LOCK_PATH, Operation
+from stead.project.agent_protocol.protocol import LOCK_PATH, Call, Operation, Response
 from stead.project.agent_protocol.replies import (
     Artifact,
     BackupReleases,
@@ -52,6 +52,12 @@ from supervisor.model.projects.record import Restore
 class Lock(Operation[None], tag="lock"):
     holder: str  # A description of the lock's owner, which is shown to commands that wait.
     path: str = LOCK_PATH
+
+
+class ReadSnapshot(Operation[list[Response | None]], tag="snapshot"):
+    """Run operations that change nothing, and return their replies, or None for each failure."""
+
+    queries: list[Call]
 
 
 class MarkRestart(Operation[None], tag="mark_restart"):

@@ -39,6 +39,11 @@ ADDRESSES: Final = "addresses"  # A host with this capability can be given its r
 DATABASE_ACCESS: Final = "database-access"  # The agent supports `stead database`.
 PATCHES: Final = "patches"  # An agent with this capability sends and receives archives as patches.
 ARCHIVER: Final = "archiver"  # A host with this capability can run a project's archiver.
+SNAPSHOTS: Final = "snapshots"  # An agent with this capability knows the operation ReadSnapshot.
+ABILITIES: Final = (
+    *(TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION, ADDRESSES),
+    *(DATABASE_ACCESS, ARCHIVER, PATCHES, SNAPSHOTS),
+)
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0
 # The chunk size in bytes. A chunk arrives within `IDLE_TIMEOUT_S` even at 70 kbit/s.
@@ -47,6 +52,7 @@ MESSAGE_MAX: Final = 32 << 20
 PROJECTS_DIR: Final = "/hab/projects"
 PACKAGES_DIR: Final = f"{PROJECTS_DIR}/.packages"
 LOCK_PATH: Final = f"{PROJECTS_DIR}/.lock"
+JOURNAL_FILE: Final = "cutover.json"  # A project has this file during a restore's cutover.
 Reply_co = TypeVar("Reply_co", covariant=True)
 
 

@@ -21,6 +21,7 @@ class Inventory(Struct, kw_only=True):
     packages: list[str]
     keys: list[str]
     projects: list[str] = []
+    has_nft: bool = False  # Older hosts do not report this.
 
 
 class Package(Struct, kw_only=True):

@@ -22,7 +22,7 @@ from stead.project.steps import (
     web,
 )
 from supervisor.base import clock
-from supervisor.model.groups.web_routes import can_be_certified
+from supervisor.base.domain_names import can_be_certified
 from supervisor.model.messages.certificate import CertificateRow
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.projects.backup_state import BackupState

@@ -27,6 +27,7 @@ from stead.project.agent_protocol.protocol import (
     PROJECT_HEALTH,
     PROTOCOL_VERSION,
     SIGNING,
+    SNAPSHOTS,
     TYPED_COMMANDS,
     Call,
     Hello,
@@ -92,6 +93,7 @@ class Agent:
         self.supports_project_health = PROJECT_HEALTH in hello.abilities
         self.supports_isolation = ISOLATION in hello.abilities
         self.supports_patches = PATCHES in hello.abilities
+        self.supports_snapshots = SNAPSHOTS in hello.abilities
         self.supports_archiver = ARCHIVER in hello.abilities
         self.supports_addresses = ADDRESSES in hello.abilities
         self.supports_database_access = DATABASE_ACCESS in hello.abilities

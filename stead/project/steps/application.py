@@ -19,13 +19,14 @@ import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.version import ident_key
-from stead.project import desired_state, running_jobs
+from stead.project import desired_state, queries, running_jobs
 from stead.project.agent_protocol.operations import (
     DescribePackage,
     GetInventory,
@@ -114,6 +115,7 @@ def await_rollout(hosts: Hosts) -> None:
             say(f"waiting for the rollout of {rollout.to} by {rollout.by}")
             reported_rollout_id = rollout_id
         time.sleep(1)
+        hosts.snapshots.clear()
     map_concurrently(hosts.running, Host.refresh_services)
 
 
@@ -149,8 +151,9 @@ def deploy(
             or any(host.services[project.service].release != release for host in hosts.running)
         ):
             roll_out(hosts, release, config_changes, message)
+        hosts.read_snapshots(partial(queries.iter_after_rollout, hosts, release=release))
+        map_concurrently(hosts.running, Host.refresh_services)
         if hosts.project_record.options != options:
-            map_concurrently(hosts.running, Host.refresh_services)
             apply_load_options(hosts, options)
         # Start the remaining hosts last, once the release has proved healthy on the others.
         start_on_other_hosts(hosts, release, binds)
@@ -199,6 +202,8 @@ def load_and_start(hosts: Hosts, host: Host, release: str, binds: Sequence[str])
 def await_ready(hosts: Hosts) -> None:
     request = GetStatus(name=hosts.project.service, wait_s=START_TIMEOUT_S)
     map_concurrently(hosts.configured, lambda host: host.send(request))
+    if not all(host.services[hosts.project.service].ready for host in hosts.running):
+        hosts.snapshots.clear()
 
 
 def build_load_request(
@@ -508,7 +513,6 @@ def roll_out(
             say(f"  the hosts keep watching, and {project.format_command('status')} reports errors")
 
     settings.start_and_supply_missing_values(hosts, host, send)
-    map_concurrently(hosts.running, Host.refresh_services)
 
 
 def choose_rollout_policy(hosts: Hosts, release: str = "") -> dict[str, object]:
@@ -613,6 +617,7 @@ def explain_failure(hosts: Hosts) -> Iterator[None]:
     except ServiceError as error:
         project = hosts.project
         lines: list[str] = []
+        hosts.snapshots.clear()
         with suppress(SteadError):
             map_concurrently(hosts.connected, Host.refresh_services)
             rows = {host: host.services[project.service] for host in hosts.running}

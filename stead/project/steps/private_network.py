@@ -314,6 +314,7 @@ def await_links(
     deadline = time.monotonic() + timeout_s
     while (error := find_broken_link(members, config)) and time.monotonic() < deadline:
         time.sleep(POLL_S)
+        members[0].snapshots.clear()
     return error
 
 
@@ -383,6 +384,7 @@ def await_addresses(hosts: Hosts, *, includes_old_instances: bool) -> None:
                     next=hosts.project.format_command(f"--on {host.label} why {service}"),
                 )
             time.sleep(POLL_S)
+            hosts.snapshots.clear()
 
 
 def list_problems(hosts: Hosts) -> list[str]:

@@ -246,6 +246,7 @@ def wait_until_ring_detects_loss(hosts: Hosts) -> None:
                     next=next_step,
                 )
             time.sleep(0.5)
+            hosts.snapshots.clear()
 
 
 def read_health_by_member(hosts: Hosts) -> dict[str, str]:

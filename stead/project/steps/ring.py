@@ -106,7 +106,11 @@ def start_supervisor(host: Host) -> None:
     has_just_started = host.call(operations.StartSupervisor())
     if has_just_started:
         host.say("starting the supervisor")
-    running_build = host.send(GetSupervisorStatus(), starts_s=START_TIMEOUT_S).build
+        host.snapshots.clear()
+    try:
+        running_build = host.send(GetSupervisorStatus()).build
+    except UnavailableError:
+        running_build = host.send(GetSupervisorStatus(), starts_s=START_TIMEOUT_S).build
     installed_build = host.call(operations.GetBuild())
     if running_build != installed_build:
         host.say("upgrading the supervisor")

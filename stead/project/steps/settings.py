@@ -206,9 +206,11 @@ def share_webhook_secrets(hosts: Hosts) -> None:
 
 def wait_for_replication(source: Host, hosts: Sequence[Host]) -> None:
     """Wait until the documents stored on `source` have replicated to `hosts`."""
+    if not (peers := [host for host in hosts if host is not source]):
+        return
     required_versions = source.call(ListVersions())
     deadline = time.monotonic() + GOSSIP_TIMEOUT_S
-    for host in (peer for peer in hosts if peer is not source):
+    for host in peers:
         while is_behind(host.call(ListVersions()), required_versions):
             if time.monotonic() > deadline:
                 raise UnavailableError(

@@ -184,6 +184,7 @@ def await_certificate(hosts: Hosts, domain: str) -> None:
             raise UnavailableError(domain, cause, next=next_step)
         has_polled = True
         time.sleep(0.3)
+        hosts.snapshots.clear()
 
 
 def await_served_certificate(hosts: Hosts, domain: str) -> None:
@@ -210,6 +211,7 @@ def await_served_certificate(hosts: Hosts, domain: str) -> None:
                 next=next_step,
             )
         time.sleep(0.3)
+        hosts.snapshots.clear()
 
 
 def serves_home_page(hosts: Hosts) -> bool:

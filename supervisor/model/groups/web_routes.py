@@ -34,8 +34,8 @@ from typing import Final
 from hart.toml import loads
 from steadlib.errors import InputError
 from steadlib.fields import shallow_dict
-from steadlib.http.loopback import parse_ip_literal
 from steadlib.limits import GROUP_CONFIG_MAX
+from supervisor.base.domain_names import can_be_certified
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, get_member_id
 from supervisor.model.groups.config import GroupConfigs
@@ -334,11 +334,6 @@ def list_certifiable_domains(census: Census) -> list[str]:
         domain for group in routes_by_group(census).values() for domain, _ in group.all_claims
     }
     return sorted(filter(can_be_certified, domains))
-
-
-def can_be_certified(domain: str) -> bool:
-    """Return whether a domain is a full DNS name, and not `*` or an IP address."""
-    return "." in domain and parse_ip_literal(domain) is None
 
 
 def iter_member_claims(member: GroupMember) -> Iterator[tuple[str, str]]:

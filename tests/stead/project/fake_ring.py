@@ -16,6 +16,7 @@ from stead.project.agent_protocol.replies import Inventory
 from stead.project.configuration import variables
 from stead.project.configuration.project_file import Login, Project
 from stead.project.hosts import Host, Hosts
+from stead.project.snapshot import Snapshots
 from stead.project.steps.private_network import PACKAGE
 from steadlib.errors import ServiceError
 from supervisor.gossip.keys.identity import MemberKey
@@ -69,6 +70,8 @@ class FakeRing:
 
 class FakeHost(Host):
     """A host whose services are ready at once. `links` replaces the results of its probes."""
+
+    snapshots, supports_snapshots = Snapshots(), False
 
     def __init__(self, ring: FakeRing, number: int) -> None:
         self.ring, self.key = ring, MemberKey(bytes([number]) * 32)

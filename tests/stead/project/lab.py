@@ -131,6 +131,11 @@ class Lab:
             self._await_login(host)
         return hosts
 
+    def delay_ssh(self, round_trip_ms: int) -> None:
+        relay = f"{sys.executable} -IS {Path(__file__).with_name('slow_link.py')}"
+        with (self.folder / "ssh_config").open("a") as config:
+            config.write(f"Host *\n  ProxyCommand {relay} %h %p {round_trip_ms}\n")
+
     def add_tap(self, interface: str, key: Path, known_hosts: Path) -> str:
         """Create the network interface of a virtual machine, and return the login of its root."""
         self._count += 1

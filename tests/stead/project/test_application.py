@@ -12,6 +12,7 @@ from stead.project import desired_state
 from stead.project.agent_protocol.operations import Forward
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
+from stead.project.snapshot import Snapshots
 from stead.project.ssh_transport.old_agent import OldAgent
 from stead.project.steps import application, settings
 from steadlib.errors import LimitError, ServiceError
@@ -58,7 +59,7 @@ class RecordingHost:
 
 
 def connect(host: RecordingHost) -> Hosts:
-    record = SimpleNamespace(options=(), changing=False)
+    record = SimpleNamespace(snapshots=Snapshots(), options=(), changing=False)
     hosts = SimpleNamespace(
         project=PROJECT,
         is_isolated=False,

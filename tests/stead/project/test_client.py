@@ -11,7 +11,7 @@ from typing import get_type_hints
 import pytest
 
 from stead.project import cli
-from stead.project.agent.main import HANDLERS
+from stead.project.agent.main import MODULES, load_handlers
 from stead.project.agent_protocol.operations import (
     BuildPackage,
     InitPlan,
@@ -90,7 +90,9 @@ def test_each_operation_has_a_handler_that_returns_its_reply() -> None:
         operation.wire_name(): operation.reply_type() for operation in Operation.__subclasses__()
     }
     assert {
-        name: get_type_hints(handler)["return"] for name, handler in HANDLERS.items()
+        name: get_type_hints(handler)["return"]
+        for module in MODULES
+        for name, handler in load_handlers(module).items()
     } == replies
 
 

@@ -8,6 +8,7 @@ from stead.project import running_jobs
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host
 from stead.project.running_jobs import RunningJob
+from stead.project.snapshot import Snapshots
 from supervisor.model.messages.service_status import ProcessRow, RunRow, ServiceRow
 
 
@@ -16,6 +17,7 @@ class JobHost(Host):
 
     def __init__(self, label, *names, polls=100):
         self.label, self.names, self.polls = label, names, polls
+        self.snapshots = Snapshots()
         self.refresh_services()
 
     def send(self, _):

@@ -24,15 +24,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from stead.project.agent import group_state, projects, system
+from stead.project.agent import group_state, projects
 from stead.project.agent.backup_and_restore import staging
-from stead.project.agent.backup_and_restore.staging import JOURNAL_FILE
 from stead.project.agent.channel import Channel
 from stead.project.agent.control import send
 from stead.project.agent.data_directory import Exchange
 from stead.project.agent.databases import is_loaded
+from stead.project.agent.lock import take_lock
 from stead.project.agent_protocol import operations
-from stead.project.agent_protocol.protocol import LOCK_PATH, PROJECTS_DIR
+from stead.project.agent_protocol.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR
 from stead.project.backups.cutover_rules import (
     Announcement,
     FormerService,
@@ -198,16 +198,9 @@ def withdraw_outcome(request: operations.WithdrawOutcome) -> None:
         send(RemoveFile(group=OUTCOMES_GROUP, name=request.name))
 
 
-def acquire_lock(request: operations.Lock, channel: Channel) -> None:
-    """Lock the host or a build directory until this process exits."""
-    system.take_lock(request.path, request.holder, channel.say)
-    if request.path == LOCK_PATH:
-        settle_abandoned(channel.say)
-
-
 def settle_when_unlocked() -> None:
     """Wait for the command that began a cutover to exit, then settle any unfinished cutover."""
-    system.take_lock(LOCK_PATH, "an interrupted restore to be completed or rolled back", say)
+    take_lock(LOCK_PATH, "an interrupted restore to be completed or rolled back", say)
     settle_abandoned(say)
 
 
@@ -437,4 +430,4 @@ def resume_services(services: Sequence[FormerService], report: Callable[[str], N
             report(f"warning: {error}")
 
 
-OPERATIONS = (acquire_lock, begin_cutover, exchange_data, settle_cutover, withdraw_outcome)
+OPERATIONS = (begin_cutover, exchange_data, settle_cutover, withdraw_outcome)

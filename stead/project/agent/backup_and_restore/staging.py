@@ -43,7 +43,7 @@ from stead.project.agent_protocol.operations import (
     RepositoryAccess,
     StageBackup,
 )
-from stead.project.agent_protocol.protocol import PROJECTS_DIR
+from stead.project.agent_protocol.protocol import JOURNAL_FILE, PROJECTS_DIR
 from stead.project.agent_protocol.replies import ChosenBackup, StagedBackup
 from stead.project.backups.lineage import choose_backup
 from stead.project.backups.log_catalog import Recovery
@@ -64,7 +64,6 @@ from supervisor.model.projects.backup_state import is_in_future
 # database of each server. Format 3 backups rely on PostgreSQL's log.
 BACKUP_FORMAT: Final = 3
 RESTORE_PURPOSE: Final = "restore"
-JOURNAL_FILE: Final = "cutover.json"
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from hart.root import DEFAULT_ROOT
-from stead.project.agent.system import take_lock
+from stead.project.agent.lock import take_lock
 from stead.project.agent.uninstall import find_installation, remove_stead
 from stead.project.agent_protocol.protocol import LOCK_PATH
 from stead.project.confirmation import confirm_plan

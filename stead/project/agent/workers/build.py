@@ -1,4 +1,4 @@
-"""The worker that writes a plan or builds a package. Its output is shown to the user as is.
+"""The worker that builds a package. Its output is shown to the user as is.
 
 A worker is a child process that runs one operation. A plan is a package's build recipe.
 """
@@ -8,16 +8,7 @@ from pathlib import Path
 
 from builder.build import build
 from builder.cli.package import default_options
-from builder.cli.plan import (
-    change_existing_plan,
-    check_no_plan_exists,
-    example_files,
-    generate_application_plan,
-    show_written,
-    write_missing,
-)
 from builder.conda.lock import parse_lock, render_lock
-from builder.detect.monorepo.plan_location import get_plan_directory
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.source.scheme import FetchContext
@@ -26,34 +17,9 @@ from hart.archive.package_format import PackageFormat
 from hart.ident import Ident
 from hart.keys.cache import KeyKind, generate_signing_pair
 from stead.project.agent.workers.process import serve
-from stead.project.agent_protocol.operations import BuildPackage, CheckPackages, InitPlan
+from stead.project.agent_protocol.operations import BuildPackage, CheckPackages
 from stead.project.agent_protocol.replies import PackageUpdate
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
-
-
-def init_plan(request: InitPlan) -> None:
-    if (request.image or request.native) and change_existing_plan(request.image):
-        return
-    detected = generate_application_plan(
-        None,
-        None,
-        None,
-        image=request.image,
-        native=request.native,
-        allow_trial_run=True,
-        own_runtime=True,
-    )
-    if detected and detected.relative_root:
-        plan_dir = get_plan_directory(Path(), detected.relative_root, None)
-    else:
-        plan_dir = Path("habitat")
-    check_no_plan_exists(plan_dir)
-    files = (
-        detected.files
-        if detected
-        else example_files(None, plan_dir, None, minimal=False, shell=False)
-    )
-    show_written(detected, *write_missing(plan_dir, files))
 
 
 def prepare_options(request: BuildPackage | CheckPackages) -> Options:
@@ -149,4 +115,4 @@ def check_conda_lock(request: CheckPackages, options: Options) -> list[PackageUp
 
 
 if __name__ == "__main__":
-    serve(init_plan, build_package, check_packages)
+    serve(build_package, check_packages)

@@ -1,0 +1,47 @@
+"""The lock that lets one command at a time change a host or use a build directory."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from stead.project.agent.channel import Channel
+from stead.project.agent_protocol.operations import Lock
+from stead.project.agent_protocol.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR
+
+
+def take_lock(path: str, owner_description: str, report: Callable[[str], None]) -> None:
+    """Block until the lock is acquired. The kernel releases it when this process exits.
+
+    `owner_description` describes this process. It is stored in the lock file for waiting processes
+    to report.
+    """
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    reported_owner = ""
+    while True:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            break
+        except BlockingIOError:
+            current_owner = os.pread(descriptor, 500, 0).decode(errors="replace")
+            if current_owner and current_owner != reported_owner:
+                report(f"waiting for {current_owner}")
+                reported_owner = current_owner
+            time.sleep(0.1)
+    os.ftruncate(descriptor, 0)
+    os.pwrite(descriptor, owner_description.encode(), 0)
+
+
+def acquire_lock(request: Lock, channel: Channel) -> None:
+    """Lock the host or a build directory until this process exits."""
+    take_lock(request.path, request.holder, channel.say)
+    if request.path == LOCK_PATH and any(Path(PROJECTS_DIR).glob(f"*/{JOURNAL_FILE}")):
+        from stead.project.agent.backup_and_restore import cutover  # This import is slow.
+
+        cutover.settle_abandoned(channel.say)
+
+
+OPERATIONS = (acquire_lock,)

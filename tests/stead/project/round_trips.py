@@ -1,0 +1,72 @@
+"""Find the longest chain of a command's requests to its hosts, each of which waits for the last.
+
+As a script, this runs the Stead of the interpreter, and writes the chain to the file in $TRACE.
+"""
+
+import json
+import os
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar, copy_context
+from pathlib import Path
+from unittest.mock import patch
+
+from stead import main
+from stead.project.agent_protocol.operations import BuildPackage
+from stead.project.hosts import Host
+from stead.project.ssh_transport.connection import Agent
+from stead.project.ssh_transport.ssh import Ssh
+from supervisor.model.messages.deploy import StartRollout
+
+BUILD, ROLLOUT = BuildPackage.wire_name(), StartRollout.command_name()
+CHAIN = ContextVar("chain", default=())
+
+
+class BranchingPool(ThreadPoolExecutor):
+    """A pool whose tasks extend copies of the caller's chain. The caller keeps the longest."""
+
+    contexts = ()
+
+    def submit(self, work, *arguments):
+        self.contexts += (copy_context(),)
+        return super().submit(self.contexts[-1].run, work, *arguments)
+
+    def shutdown(self, **options):
+        CHAIN.set(max([CHAIN.get(), *(context[CHAIN] for context in self.contexts)], key=len))
+        super().shutdown(**options)
+
+
+def record_calls(owner, name):
+    method = getattr(owner, name)
+
+    def record(self, *arguments, **options):
+        label, started_at = f"ssh {name}", time.monotonic()
+        if owner is Agent:
+            label = getattr(arguments[0], "command", None) or arguments[0].wire_name()
+        try:
+            return method(self, *arguments, **options)
+        finally:
+            if isinstance(self, Host | Ssh) or label == BUILD:
+                CHAIN.set((*CHAIN.get(), (label, time.monotonic() - started_at)))
+
+    return patch.object(owner, name, record)
+
+
+@contextmanager
+def trace_round_trips():
+    """Yield a function that returns the name and duration of each request and build so far."""
+    CHAIN.set(())
+    with ExitStack() as stack:
+        stack.enter_context(patch("stead.project.hosts.ThreadPoolExecutor", BranchingPool))
+        for owner, name in ((Agent, "_exchange"), (Ssh, "start"), (Ssh, "_probe")):
+            stack.enter_context(record_calls(owner, name))
+        yield CHAIN.get
+
+
+if __name__ == "__main__":
+    with trace_round_trips() as get_chain:
+        try:
+            main()
+        finally:
+            Path(os.environ["TRACE"]).write_text(json.dumps(get_chain()))
