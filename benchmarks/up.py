@@ -21,7 +21,7 @@ from typing import NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import parse_arguments
-from benchmarks.report.figure import record
+from benchmarks.report.figure import RATIO, record
 from tests import debian, release_builds
 from tests.released.releases import code_of, python_for
 from tests.stead.project import round_trips
@@ -30,7 +30,7 @@ from tests.stead.project.laptop import Laptop, naming
 
 # Each application's file with its response, that response, and the options for its first `up`.
 APPLICATIONS = {
-    "greeter": ("version", "one", []),
+    "greeter": ("server.pl", "one", []),
     "shop": ("shop/urls.py", "shop 1", ["--database=postgresql"]),
     "notes": ("server.js", "notes 1", []),
     "quotes": ("main.go", "quotes 1", []),
@@ -104,7 +104,7 @@ def report_application(name: str, args: argparse.Namespace) -> None:
         _, *former = measure(name, args.against, args)
         former_s = statistics.median(timing.rest_s for timing in former)
         ratios = [sample / former_s for sample in rest_s]
-        report(f"{name}: that rest, relative to {args.against}", ratios, "×", 0.4)
+        report(f"{name}: that rest, relative to {args.against}", ratios, RATIO, 0.4)
         report(f"{name}: round trips of {args.against}", [row.round_trips for row in former], "")
 
 

@@ -29,6 +29,7 @@ from stead.project.agent_protocol.protocol import PROJECTS_DIR, Operation
 from stead.project.commit import get_deployer_name
 from stead.project.configuration.project_file import PROJECT_FILE, Login, Project
 from stead.project.desired_state import choose_isolation
+from stead.project.differences import Change
 from stead.project.history import is_fork
 from stead.project.preflight import PROGRAM
 from stead.project.signing import sign_for_agent
@@ -138,6 +139,12 @@ class Host(Agent):
         `told` receives progress messages.
         """
         return request.read_reply(self.call(wrap_request(request, starts_s), told=told))
+
+    def apply(self, changes: Iterable[Change]) -> None:
+        for request, message in changes:
+            if message:
+                self.say(message)
+            self.send(request)
 
     def list_secrets(self, group: str) -> dict[str, StoredSecret]:
         request = ChangeSecretReaders(group=group, with_restricted=True)
@@ -263,7 +270,10 @@ class Hosts(ExitStack):
                 # A plain SteadError means that the login worked, but the agent command failed.
                 is_new = type(error) is SteadError and not is_set_up(ssh)
                 not_set_up = NotFoundError(
-                    ssh.login.label, "is not set up", next=self.project.format_command("up")
+                    ssh.login.label,
+                    "is not set up",
+                    next=self.project.format_command("up"),
+                    is_new_host=True,
                 )
                 self.unreachable[ssh.login] = not_set_up if is_new else error
                 return None
@@ -305,6 +315,7 @@ class Hosts(ExitStack):
             host.refresh_services()
         except UnavailableError as error:
             self.unreachable[host.ssh.login] = error
+            error.data["is_new_host"] = not self.project_record.hosts  # The first build has failed.
             self.without_supervisor.add(host.ssh.login)
             self.configured.remove(host)
 

@@ -218,6 +218,13 @@ def build_and_lock(
         yield context, replace(working_tree, release=release, at=clock.wall())
 
 
+def set_up_new_hosts(checkout: ProjectDirectory, command_name: str) -> None:
+    """Install Stead and form the ring, so that a new project can store its variables."""
+    request = Request(command_name=command_name, should_build=False)
+    with build_and_lock(checkout, request) as (context, working_tree):
+        join_ring(context, working_tree)
+
+
 def mark_restore_finished(hosts: Hosts) -> None:
     record = hosts.project_record
     if record.unfinished_restore or record.rolled_back_restore:

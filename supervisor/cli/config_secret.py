@@ -21,7 +21,6 @@ from supervisor.base import clock
 from supervisor.cli.fleet.ring_join_rules import read_rules_file
 from supervisor.cli.options import get_login_name, send
 from supervisor.model.messages.config import ChangeSecretReaders, GetSecretRecipients, StoreSecret
-from supervisor.model.secrets import sealed
 
 
 def build_secret_request(
@@ -47,6 +46,8 @@ def build_secret_request(
     )
     group = recipients.group or group
     readers = [bytes.fromhex(reader) for reader in recipients.readers]
+    from supervisor.model.secrets import sealed  # This loads libsodium, which is slow.
+
     secret = sealed.seal(group, key, get_value(), readers, by=get_login_name(), at=clock.wall())
     say(f"{key} is encrypted for {', '.join(recipients.hosts)}")
     return StoreSecret(

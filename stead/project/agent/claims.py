@@ -13,19 +13,21 @@ from pathlib import Path
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.toml import loads
+from stead.project.agent.control import send
 from stead.project.agent.projects import ROOT, load_record
 from stead.project.agent_protocol.operations import ListClaims
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.agent_protocol.replies import Claim
 from steadlib.errors import SteadError
-from supervisor.cli.host_file import fetch_host_state
 from supervisor.model.groups.web_table import WEB_KEY, WebTable, has_domains, read_web_table
+from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.projects.services import list_project_groups
+from supervisor.model.spec.format import read_spec
 
 
 def list_claims(_: ListClaims) -> list[Claim]:
-    state = fetch_host_state(root=None)
-    configs = {str(group): config.table or {} for group, config in state.config.items()}
+    state = send(GetHostState())
+    configs = {name: loads(config.text or "", thing=name) for name, config in state.config.items()}
     # The package of each group that belongs on this host, or None if only its configuration counts.
     packages: dict[str, Ident | None] = {}
     for path in Path(PROJECTS_DIR).glob("*/record.json"):
@@ -33,7 +35,8 @@ def list_claims(_: ListClaims) -> list[Claim]:
         packages |= dict.fromkeys([application, *databases])
         for deployment in load_record(path.parent.name).deployments[-1:]:
             packages[application] = Ident.parse(deployment.release)
-    for spec in state.services.values():
+    for name, text in state.services.items():
+        spec = read_spec(text, subject=f"service {name}")
         group = str(spec.service_group)
         packages[group] = packages.get(group) or spec.ident
     claims = []

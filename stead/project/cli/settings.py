@@ -17,6 +17,7 @@ from stead.project.cli.options import env_option, show_equivalent_command
 from stead.project.configuration import project_directory, variables
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts, map_concurrently
+from stead.project.local_state import read_last_deployment
 from stead.project.ssh_transport.ssh import is_interactive
 from stead.project.steps import application, claims, settings, states
 from stead.project.steps.build import PLAN_PATHS
@@ -25,7 +26,14 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_bytes, read_argument_text
 from steadlib.cli.options import json_option
-from steadlib.errors import ConfigError, InputError, NotFoundError, ServiceError, UsageError
+from steadlib.errors import (
+    ConfigError,
+    InputError,
+    NotFoundError,
+    ServiceError,
+    UnavailableError,
+    UsageError,
+)
 from steadlib.files import read_text
 from steadlib.limits import PLAN_MAX, SECRET_MAX, TOML_MAX
 from steadlib.spelling import did_you_mean
@@ -74,7 +82,8 @@ def set_values(
 ) -> None:
     """Change the application's variables and roll out the change.
 
-    Without arguments, show the current variables.
+    Without arguments, show the current variables. Before the first `stead up`, setting a variable
+    installs Stead on the hosts in stead.toml.
 
     A KEY without a value is a secret. The command prompts for the value or reads it from standard
     input, and stores it encrypted. This is equivalent to running `stead config apply` on a host.
@@ -88,7 +97,7 @@ def set_values(
     plain_values, secret_values, imported = collect_values(
         assignments, file, environment, generate=generate
     )
-    with connect_hosts(environment, local_command="stead config apply GROUP KEY=VALUE") as hosts:
+    with connect_or_set_up(environment, may_set_up=bool(plain_values or secret_values)) as hosts:
         empty_imported_keys = [
             key for key in imported if key not in plain_values and key not in secret_values
         ]
@@ -109,6 +118,22 @@ def set_values(
         )
         states.record_state(hosts, "set")
         show_changed_keys(hosts, [*plain_values, *secret_values, *unset], as_json=as_json)
+
+
+def connect_or_set_up(environment: str, *, may_set_up: bool) -> Hosts:
+    """Connect to the hosts, after setting them up if the project has never been deployed."""
+    try:
+        return connect_hosts(environment, local_command="stead config apply GROUP KEY=VALUE")
+    except (NotFoundError, UnavailableError) as error:
+        if not (may_set_up and error.data.get("is_new_host")):
+            raise
+        checkout = project_directory.find_project(environment)
+        if read_last_deployment(checkout.path, checkout.project.service).logins:
+            raise
+    from stead.project.up import set_up_new_hosts  # This import is slow.
+
+    set_up_new_hosts(checkout, "set")
+    return connect_hosts(environment)
 
 
 def collect_values(

@@ -12,35 +12,30 @@ import msgspec
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.agent_protocol.operations import (
-    GetInventory,
     ReadFile,
     SetBackupCredentials,
     SurveyCopy,
 )
 from stead.project.agent_protocol.protocol import PROJECTS_DIR
 from stead.project.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from stead.project.differences import plan_archiver
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import packages
 from steadlib.cli.console import say, warn
 from steadlib.errors import NotFoundError, SteadError
 from supervisor.model.messages.service import (
-    LoadOptions,
-    LoadService,
     StartService,
     StopService,
-    UnloadService,
 )
 from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.copies import COPY_STATE_FILE, PORT_TAKEN_FILE, CopyState
 from supervisor.model.projects.services import (
-    BACKUP_PACKAGE,
     get_archiver_name,
     has_foreign_archiver,
 )
 
 COPY_WAIT_S: Final = 120.0
 START_TIMEOUT_S: Final = 60
-STOP_TIMEOUT_S: Final = 20  # The archiver saves the end of the log before it exits.
 
 
 def set_up(hosts: Hosts, location: BackupPlace) -> None:
@@ -78,9 +73,9 @@ def is_name_taken(hosts: Hosts) -> bool:
     """Return whether a user's service or project has the archiver's name, and warn about that."""
     service = hosts.project.service
     name = get_archiver_name(service)
-    for host in hosts.configured:
+    for host, inventory in packages.fetch_inventories(hosts.configured).items():
         if has_foreign_archiver(service, host.services) or (
-            name not in host.services and name in host.call(GetInventory()).projects
+            name not in host.services and name in inventory.projects
         ):
             warn(
                 f"the data of {service} gets no copy and no log archive, because {name} on "
@@ -101,15 +96,9 @@ def _apply(hosts: Hosts, **roles: object) -> None:
     record, name = hosts.project_record, get_archiver_name(hosts.project.service)
 
     def update(host: Host) -> None:
-        row = host.services.get(name)
-        if record.hosts.get(host.id) not in record.archiver_members:
-            if row is not None and not has_foreign_archiver(hosts.project.service, host.services):
-                host.send(UnloadService(name=name))
-        elif row is None:
-            options = LoadOptions(name=name, shutdown_timeout_s=STOP_TIMEOUT_S)
-            host.send(LoadService(BACKUP_PACKAGE, options, force=True, wait_s=START_TIMEOUT_S))
-        elif row.desired == "down":
-            host.send(StartService(name=name, wait_s=START_TIMEOUT_S))
+        if not has_foreign_archiver(hosts.project.service, host.services):
+            is_needed = record.hosts.get(host.id) in record.archiver_members
+            host.apply(plan_archiver(name, host.services.get(name), is_needed=is_needed))
 
     map_concurrently(hosts.configured, update)
 

@@ -19,8 +19,9 @@ from stead.project import network_rules, running_jobs
 from stead.project.agent_protocol.operations import GetInventory, ReadFile
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
+from stead.project.differences import TUNNEL_PACKAGE, find_newest, plan_tunnel
 from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.steps import application, backing_services, settings, web
+from stead.project.steps import application, backing_services, settings
 from steadlib.cli.console import say, warn
 from steadlib.errors import (
     ConflictError,
@@ -30,7 +31,7 @@ from steadlib.errors import (
     SteadError,
     UnavailableError,
 )
-from supervisor.model.messages.service import LoadService, StartService, UnloadService
+from supervisor.model.messages.service import UnloadService
 from supervisor.model.private_network import (
     NETWORK_GROUP,
     NETWORK_SERVICE,
@@ -43,8 +44,6 @@ from supervisor.model.private_network import (
 )
 from supervisor.model.projects.services import list_project_groups
 
-PACKAGE: Final = f"stead/{NETWORK_SERVICE}"
-START_TIMEOUT_S: Final = 120
 # WireGuard repeats a lost handshake after five seconds.
 HANDSHAKE_TIMEOUT_S: Final = 6.0
 TEST_TIMEOUT_S: Final = 40.0  # The tunnel tries each of up to five paths for seven seconds.
@@ -186,21 +185,13 @@ def read_statuses(members: Sequence[Host]) -> dict[str, TunnelStatus]:
 def load_service(host: Host) -> None:
     """Run the newest installed release of the tunnel."""
     installed = host.call(GetInventory()).installed
-    releases = [ident for ident in installed if ident.startswith(f"{PACKAGE}/")]
-    if not releases:
+    if not find_newest(TUNNEL_PACKAGE, installed):
         raise ConflictError(
             f"Stead on {host.label}",
-            f"lacks the package {PACKAGE}",
+            f"lacks the package {TUNNEL_PACKAGE}",
             next=f"use a newer release of Stead, with this host listed in {PROJECT_FILE}",
         )
-    row = host.services.get(NETWORK_SERVICE)
-    if row is None or (
-        row.ident == PACKAGE and row.release != max(releases, key=web.extract_release)
-    ):
-        host.say("starting the private network")
-        host.send(LoadService(ident=PACKAGE, force=True, wait_s=START_TIMEOUT_S))
-    elif not row.ready:
-        host.send(StartService(name=NETWORK_SERVICE, wait_s=START_TIMEOUT_S))
+    host.apply(plan_tunnel(host.services.get(NETWORK_SERVICE), installed))
     host.refresh_services()
 
 
@@ -350,7 +341,7 @@ def are_links_up(hosts: Hosts, host: Host) -> bool:
 def runs_tunnel(host: Host) -> bool:
     """Return whether a host has Stead's tunnel, as opposed to another service with that name."""
     row = host.services.get(NETWORK_SERVICE)
-    return row is not None and f"{row.ident}/".startswith(f"{PACKAGE}/")
+    return row is not None and f"{row.ident}/".startswith(f"{TUNNEL_PACKAGE}/")
 
 
 def is_postgresql_ready(hosts: Hosts, host: Host) -> bool:

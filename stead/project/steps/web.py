@@ -19,6 +19,7 @@ from stead.project.agent_protocol.operations import (
 from stead.project.agent_protocol.replies import SiteResponse
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.confirmation import confirm_plan
+from stead.project.differences import plan_proxy
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.outside_check import OutsideCheck
 from stead.project.steps import authority, settings, tls_keys
@@ -31,7 +32,6 @@ from supervisor.model.messages.certificate import (
     ListCertificates,
     RenewCertificates,
 )
-from supervisor.model.messages.service import LoadOptions, LoadService, StartService
 from supervisor.model.projects.checks import Check
 from supervisor.model.projects.services import WEB_SERVER
 from supervisor.model.verdict import Level
@@ -50,26 +50,8 @@ def set_up_proxy(hosts: Hosts) -> None:
     """Run the newest installed reverse proxy on each host, and configure its certificates."""
 
     def load(host: Host) -> None:
-        proxy = host.services.get(WEB_SERVER)
-        installed = host.call(GetInventory()).installed
-        proxy_releases = [ident for ident in installed if ident.startswith(f"stead/{WEB_SERVER}/")]
-        newest = max(proxy_releases, key=extract_release)
-        ident = proxy.ident if proxy is not None and proxy.ident else f"stead/{WEB_SERVER}"
-        # The proxy is shared, so it stays isolated once any project has asked for that.
-        options = LoadOptions(isolate=hosts.is_isolated or None)
-        if proxy is None:
-            host.say("starting the reverse proxy")
-            host.send(LoadService(ident=ident, options=options, force=True, wait_s=120))
-            return
-        # Do not upgrade a proxy that an operator has loaded with another ident.
-        if ident == f"stead/{WEB_SERVER}" and proxy.release != newest:
-            host.say("starting the reverse proxy")
-            host.send(LoadService(ident=ident, force=True, wait_s=120))
-        elif proxy.desired == "down":
-            host.send(StartService(name=WEB_SERVER))
-        if hosts.is_isolated and not proxy.is_isolated:
-            host.say("restarting the reverse proxy as its own user")
-            host.send(LoadService(ident=ident, options=options, force=True, wait_s=120))
+        row, installed = host.services.get(WEB_SERVER), host.call(GetInventory()).installed
+        host.apply(plan_proxy(row, installed, isolate=hosts.is_isolated))
 
     if hosts.project.domains:
         map_concurrently(hosts.configured, load)
@@ -94,10 +76,6 @@ def change_rules(hosts: Hosts, changes: Mapping[str, object]) -> None:
     if changes:
         table = {"sites": {hosts.project.service: changes}}
         settings.apply_config(hosts, hosts.configured[0], PROXY_GROUP, table)
-
-
-def extract_release(ident: str) -> str:
-    return ident.rpartition("/")[2]
 
 
 def await_addresses(hosts: Hosts) -> list[str]:

@@ -103,8 +103,9 @@ def test_an_image_reaches_only_its_own_database(ann: Laptop, hosts: Lab) -> None
 
 def test_a_copy_of_the_database_url_follows_a_restore(ann: Laptop, hosts: Lab) -> None:
     host, new_host = hosts.boot(2, with_disk=True)
-    create_project(ann, DATABASE)
-    ann.stead("up", "--image=image.tar", f"--host={host}")
+    create_project(ann, f'{DATABASE}hosts = ["{host}"]\n', Env=["SETUP=: ${ADMIN_TOKEN?}"])
+    ann.stead("set", "ADMIN_TOKEN", given="needed at the first start\n")
+    ann.stead("up", "--image=image.tar")
     old_url = ann.run("run", "printenv", "DATABASE_URL").stdout.strip()
     ann.stead("set", "DSN", given=f"{old_url}?sslmode=disable\n")
     ann.stead("backup", f"--copy-to={ann.home / 'copy'}")

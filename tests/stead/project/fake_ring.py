@@ -15,9 +15,9 @@ from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory
 from stead.project.configuration import variables
 from stead.project.configuration.project_file import Login, Project
+from stead.project.differences import TUNNEL_PACKAGE
 from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots
-from stead.project.steps.private_network import PACKAGE
 from steadlib.errors import ServiceError
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.messages import config, service
@@ -149,7 +149,9 @@ class FakeHost(Host):
             case operations.ReadConfig():
                 return self.ring.read_config(operation.group)
             case operations.GetInventory():
-                return Inventory(installed=[f"{PACKAGE}/1/20260101000000"], packages=[], keys=[])
+                return Inventory(
+                    installed=[f"{TUNNEL_PACKAGE}/1/20260101000000"], packages=[], keys=[]
+                )
             case operations.ReadFile():
                 links = self.probe() if self.links is None else self.links
                 options["sink"](msgspec.json.encode(TunnelStatus(self.id, links=links)))

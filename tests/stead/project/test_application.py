@@ -59,8 +59,9 @@ class RecordingHost:
 
 
 def connect(host: RecordingHost) -> Hosts:
-    record = SimpleNamespace(snapshots=Snapshots(), options=(), changing=False)
+    record = SimpleNamespace(options=(), changing=False)
     hosts = SimpleNamespace(
+        snapshots=Snapshots(),
         project=PROJECT,
         is_isolated=False,
         running=[host],

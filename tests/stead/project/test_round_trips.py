@@ -1,0 +1,100 @@
+"""A one-line change needs few sequential requests, and snapshots never hide a change."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from stead.project import snapshot, up
+from stead.project.agent_protocol import operations
+from stead.project.agent_protocol.protocol import ABILITIES, SNAPSHOTS, Response
+from stead.project.agent_protocol.replies import Artifact
+from stead.project.configuration.project_directory import find_project
+from stead.project.hosts import Hosts
+from stead.project.snapshot import Snapshots
+from stead.project.steps import connect
+from supervisor.model.projects.record import Record
+from tests.stead.project.fake_agent import DOMAIN, FIRST_RELEASE, FakeAgent
+from tests.stead.project.fake_ring import FakeRing
+from tests.stead.project.round_trips import ROLLOUT, trace_round_trips
+
+ROUND_TRIPS_MAX = 25
+SSH_COMMANDS = 3  # The fake hosts need no login, survey or start of the agent.
+FIRST, SECOND = f"shop/shop/{FIRST_RELEASE}", "shop/shop/1/20260102000000"
+PROJECT = f"""name = "shop"
+hosts = ["web1", "web2", "web3"]
+domains = ["{DOMAIN}"]
+certificates = "internal"
+"""
+
+
+@pytest.fixture
+def ring(tmp_path, monkeypatch):
+    (tmp_path / "stead.toml").write_text(PROJECT)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setattr(snapshot, "AGE_MAX_S", 3600)
+    ring = FakeRing(tmp_path)
+    ring.release = FIRST
+    return ring
+
+
+def deploy(agents, release):
+    """Run `up`, and return the names of its sequential requests."""
+    path = f"{release.replace('/', '-')}-linux.hart"
+    artifacts = [Artifact(ident=release, path=path, key="shop-1", size=0)]
+    builder = SimpleNamespace(
+        build_application=lambda: release,
+        agent=SimpleNamespace(call=lambda *_, **__: artifacts),
+        artifacts_dir="",
+        keys_dir="",
+    )
+
+    def connect_to_fakes(hosts, *_, **__):
+        hosts.start_agents(agents)
+        return builder, set()
+
+    with pytest.MonkeyPatch.context() as patch, trace_round_trips() as get_chain:
+        patch.setattr(connect, "connect", connect_to_fakes)
+        up.up(find_project("production"), up.Request())
+        return [name for name, _ in get_chain()]
+
+
+@pytest.mark.parametrize("has_snapshots", [True, False])
+def test_a_one_line_change_on_three_hosts(ring, has_snapshots):
+    abilities = [name for name in ABILITIES if has_snapshots or name != SNAPSHOTS]
+    agents = [FakeAgent(host, abilities) for host in ring.hosts]
+    deploy(agents, FIRST)
+    requests = deploy(agents, SECOND)
+    assert (SSH_COMMANDS + len(requests) <= ROUND_TRIPS_MAX) == has_snapshots, " ".join(requests)
+    assert (requests.count(ROLLOUT), requests.count("save_record")) == (1, 3)
+    for agent in agents:
+        states = Record.from_wire(agent.record).states
+        assert [state.deployment.release for state in states] == [FIRST, SECOND]
+
+
+def test_a_host_that_has_missed_the_record_receives_it(ring):
+    agents = [FakeAgent(host, ABILITIES) for host in ring.hosts]
+    deploy(agents, FIRST)
+    agents[2].record = {}
+    with Hosts(find_project("production").project, ring.directory) as hosts:
+        hosts.start_agents(agents)
+        hosts.update_record()
+    assert agents[2].record == agents[0].record
+
+
+@pytest.mark.parametrize(
+    ("operation", "age_s", "kept"),
+    [
+        (operations.GetInventory(), 0, ["web1", "web2"]),
+        (operations.GetInventory(), snapshot.AGE_MAX_S + 1, []),
+        (operations.InstallFiles([]), 0, ["web2"]),
+        (operations.Forward("a new command", {}), 0, []),
+        (operations.Uninstall(), 0, []),
+    ],
+)
+def test_a_reply_is_kept_until_it_may_be_outdated(operation, age_s, kept):
+    snapshots, query = Snapshots(), operations.GetInventory()
+    for host in ("web1", "web2"):
+        snapshots.store(host, [(query, Response())], 0)
+    snapshots.discard_outdated("web1", operation)
+    assert [host for host in ("web1", "web2") if snapshots.find(host, query, age_s)] == kept
