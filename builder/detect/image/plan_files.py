@@ -46,6 +46,9 @@ from hart.image.settings import RUN_IMAGE
 DEFAULT_PORT: Final = 8080
 FIRST_UNPRIVILEGED_PORT: Final = 1024
 SERVER_WORD: Final = re.compile(r"(?i)(?<![a-z])port|listen|serve|http|nginx|apache|caddy|0\.0\.0")
+WORKER_WORDS: Final = frozenset(
+    {"worker", "workers", "celery", "beat", "sidekiq", "queue", "consumer", "scheduler", "cron"}
+)
 NANOSECONDS: Final = {"h": 3600e9, "m": 60e9, "s": 1e9, "ms": 1e6, "us": 1e3}
 
 
@@ -255,8 +258,11 @@ def _render_processes(
 
 
 def _count_instances(service: Service, composition: Composition) -> int:
-    if composition.is_development and not service.restart:  # It may be a file watcher.
-        return 0
+    is_worker = not service.ports and WORKER_WORDS.intersection(
+        (*re.split("[-_]", service.name), *(service.command or ()))
+    )
+    if composition.is_development and not service.restart and not is_worker:
+        return 0  # It may watch files or run the tests.
     return service.replicas if is_started(service) and service.restart != "no" else 0
 
 

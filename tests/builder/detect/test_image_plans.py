@@ -252,3 +252,13 @@ def test_an_unsupported_postgresql_is_replaced_by_the_oldest_supported_one() -> 
     init({"Dockerfile": DOCKERFILE, "compose.yml": COMPOSE.replace("postgres:16", "postgres:13")})
     defaults = tomllib.loads(Path("habitat/default.toml").read_text())
     assert defaults["postgresql"]["server_version"] == 14
+
+
+def test_a_development_setup_starts_its_workers_but_not_its_tools() -> None:
+    compose = """services:
+      web: {build: ., ports: [80], volumes: [".:/app"]}
+      mail: {build: ., command: celery worker}
+      assets: {build: ., command: npm run watch}
+      flower: {build: ., command: celery flower, ports: [5555]}"""
+    processes = init({"Dockerfile": DOCKERFILE, "compose.yml": compose}).service.processes
+    assert [name for name, process in processes.items() if process.instances != 0] == ["mail"]
