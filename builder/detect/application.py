@@ -11,7 +11,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Any
@@ -89,6 +89,11 @@ class Application(Struct, frozen=True, kw_only=True):
     planned_processes: frozenset[str] = frozenset()
     # The top-level lock files that only show which compilers a build needs.
     lock_texts: Mapping[str, str] = field(default_factory=dict)
+    guess_index: int = 0  # Selects one of several guesses for the start command.
+
+    def select_guess(self, guesses: Sequence[StartCommand]) -> StartCommand | None:
+        """Return the selected guess, or the last one if there are too few."""
+        return guesses[min(self.guess_index, len(guesses) - 1)] if guesses else None
 
     def has(self, path: str) -> bool:
         return path in self.files
@@ -265,6 +270,8 @@ class TrialResult:
       string if they can, and None if that is unknown.
     - `shares`: whether both instances used the same data, in which case `beside` is also valid for
       a stateful program.
+    - `has_finished`: whether the program exited without any sign of an error, as a tool does.
+    - `guess_index`: which guess for the start command was run.
     """
 
     listens: bool = False
@@ -284,6 +291,8 @@ class TrialResult:
     shares: bool = False
     base_problem: str = ""
     temporary_databases: tuple[str, ...] = ()
+    has_finished: bool = False
+    guess_index: int = 0
 
 
 class StartCommand(Struct, frozen=True, kw_only=True):

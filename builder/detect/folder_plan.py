@@ -41,6 +41,7 @@ def generate_plan(
     trial_result: TrialResult | None = None,
     own_runtime: bool = True,
     existing_plan: FormerPlan | None = None,
+    guess_index: int = 0,
 ) -> GeneratedPlan | None:
     """Return a plan for the application in a directory, or None if it contains none.
 
@@ -53,9 +54,10 @@ def generate_plan(
     - `trial_result` is the result of a trial run that has already taken place.
     - `own_runtime` bundles the interpreter and libraries, so that hosts don't need them.
     - `existing_plan` is the application's existing plan.
+    - `guess_index` selects one of several guesses for the start command.
     """
     application = replace(read_application(app_dir, without=excluded_dirs), process=process or "")
-    detected = detect(application, kind)
+    detected = detect(replace(application, guess_index=guess_index), kind)
     if detected is None:
         reject_unrecognized(application)
         return None

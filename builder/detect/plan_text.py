@@ -107,6 +107,7 @@ class GeneratedPlan(Struct, frozen=True, kw_only=True):
     findings: tuple[Finding, ...]
     lacks_lock_file: bool = False
     relative_root: str = ""
+    start_source: str = ""  # The file from which the start command was guessed.
 
 
 def render_plan(
@@ -216,6 +217,7 @@ def render_plan(
         findings=tuple(findings),
         lacks_lock_file=bool(detected.lock_command),
         relative_root=relative_root,
+        start_source=start.note.partition(":")[0] if start else "",
     )
 
 
@@ -489,6 +491,7 @@ def explain_plan(
             file=start.file or start.note,
             key="[service] run",
             guessed=not start.file,
+            seen=trial is not None and trial.guess_index > 0,
         )
     ]
     for command, key in ((start, "[service] run"), (detected.pre_start_command, "hooks")):

@@ -103,6 +103,7 @@ def infer_start(application: Application, settings: dict[str, Any]) -> StartComm
             )
     if application.has("package.json"):
         return None
+    guesses = []
     for path in filter(application.has, ENTRY_POINTS):
         if SERVER_CODE.search(text := application.text(path)):
             run = (
@@ -110,5 +111,5 @@ def infer_start(application: Application, settings: dict[str, Any]) -> StartComm
                 if FETCH_HANDLER.search(text)
                 else "deno run"
             )
-            return StartCommand(command=f"{run} -A {path}", note=path)
-    return None
+            guesses.append(StartCommand(command=f"{run} -A {path}", note=path))
+    return application.select_guess(guesses)

@@ -201,32 +201,33 @@ def choose_start(
 ) -> StartCommand | None:
     """Return the declared or inferred start command, with any package.json scripts inlined."""
     start = declared.find_start(application, "node", dependencies)
-    if start is None or SCRIPT_CALL.match(start.command):
-        start = infer_start(application, manifest, scripts, start)
-    if start is not None:
+    if start is not None and not SCRIPT_CALL.match(start.command):
         return inline_scripts(application, scripts, start)
+    starts = list_starts(application, manifest, scripts, start)
+    if starts and starts[0].file:
+        return inline_scripts(application, scripts, starts[0])
     for name, path in BUILT_SERVERS.items():
         if name in dependencies and "build" in scripts:
-            return StartCommand(command=f"node {path}", note="package.json")
-    return None
+            starts.append(StartCommand(command=f"node {path}", note="package.json"))
+    return application.select_guess(starts)
 
 
 def has_own_start(application: Application) -> bool:
     """Return whether package.json starts a program, regardless of any Procfile or Dockerfile."""
     manifest = application.read_table("package.json")
     scripts = {str(name): str(text) for name, text in (manifest.get("scripts") or {}).items()}
-    return infer_start(application, manifest, scripts, None) is not None
+    return bool(list_starts(application, manifest, scripts, None))
 
 
-def infer_start(
+def list_starts(
     application: Application,
     manifest: dict[str, object],
     scripts: dict[str, str],
     declared_start: StartCommand | None,
-) -> StartCommand | None:
-    """Return the command in `scripts.start`, or else one that runs the server module.
+) -> list[StartCommand]:
+    """Return the command in `scripts.start`, or else a guess for each server module.
 
-    The module is either named in package.json or has a conventional name.
+    A module is either named in package.json or has a conventional name.
     """
     name = next((name for name in ("start:prod", "start:production") if name in scripts), "start")
     if declared_start and (call := SCRIPT_CALL.match(declared_start.command)):
@@ -234,23 +235,20 @@ def infer_start(
     start = resolve_script(application, scripts, name)
     if start.command:
         if DEV_SERVER.match(start.command):
-            return None
+            return []
         already_removed = declared_start.removed_parts if declared_start else ()
-        return replace(start, removed_parts=(*already_removed, *start.removed_parts))
+        return [replace(start, removed_parts=(*already_removed, *start.removed_parts))]
     main = str(manifest.get("main") or "").removeprefix("./").rstrip("/")
     main = application.find_first(main, f"{main}.js", f"{main}/index.js") or ""
     module = str(manifest.get("module") or "").removeprefix("./")
     # Only Bun is used to run TypeScript directly.
     bun_entries = (module, *TYPESCRIPT_ENTRY_POINTS) if uses_bun(application, manifest) else ()
     interpreter = "bun" if bun_entries else "node"
-    for path in filter(application.has, (main, *bun_entries, *ENTRY_POINTS)):
-        if SERVER_CODE.search(application.text(path)):
-            return StartCommand(
-                command=f"{interpreter} {path}",
-                file="package.json" if path == main else "",
-                note=path,
-            )
-    return None
+    return [
+        StartCommand(command=f"{interpreter} {path}", note=path)
+        for path in dict.fromkeys((main, *bun_entries, *ENTRY_POINTS))
+        if SERVER_CODE.search(application.text(path))
+    ]
 
 
 def inline_scripts(

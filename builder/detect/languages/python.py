@@ -119,7 +119,7 @@ def detect(application: Application) -> Detected | None:
         return None
     pyproject = application.read_table("pyproject.toml")
     dependencies = read_dependencies(application, pyproject)
-    start, port, framework = infer_start(application, pyproject, dependencies)
+    start, port = infer_start(application, pyproject, dependencies)
     if start is None:
         return None
     parent_workspace = application.workspaces.get("python")
@@ -150,12 +150,11 @@ def detect(application: Application) -> Detected | None:
     static_steps = build_collectstatic_steps(
         application, f"{start.command} {release_command}", python_path
     )
-    main_file = (
-        find_dependency_file(application, pyproject) or file or find_main_script(application)
-    )
+    main_file = find_dependency_file(application, pyproject) or file
+    framework = next((title for name, title in FRAMEWORKS.items() if name in dependencies), "")
     return Detected(
         kind=f"Python application with {framework}" if framework else "Python application",
-        file=main_file or "",
+        file=main_file or next(iter(list_main_scripts(application)), ""),
         version=get_project_version(pyproject),
         description=str(pyproject.get("project", {}).get("description") or ""),
         runtime=runtime,
@@ -383,8 +382,8 @@ def read_locked_packages(application: Application, lock: str) -> list[dict[str, 
 
 def infer_start(
     application: Application, pyproject: dict[str, Any], dependencies: dict[str, str]
-) -> tuple[StartCommand | None, Port | None, str]:
-    """Return the application's start command, port and framework name.
+) -> tuple[StartCommand | None, Port | None]:
+    """Return the application's start command and port.
 
     A declared command takes precedence, followed by Django, Streamlit, a console script, an ASGI
     application, a WSGI application and finally a plain script.
@@ -395,9 +394,8 @@ def infer_start(
     ):
         # This is the default port of aiohttp.
         detected_port = Port(number=8080, place=source_match.location, fixed=True)
-    framework = next((title for name, title in FRAMEWORKS.items() if name in dependencies), "")
     if start := declared.find_start(application, "python", dependencies):
-        return use_python3(start), detected_port, framework
+        return use_python3(start), detected_port
     # A server such as gunicorn takes its port from the command line. Keep the detected number and
     # its source location (`place`), but not the way in which the code sets the port.
     server_port = (
@@ -409,35 +407,34 @@ def infer_start(
         # The settings module "mysite.settings" belongs to the package "mysite".
         settings_module = settings[1]
         package = settings_module.rpartition(".")[0] or settings_module
-        return build_django_start(application, package, dependencies), server_port, "Django"
+        return build_django_start(application, package, dependencies), server_port
     if "streamlit" in dependencies and (
         source_match := application.search(re.compile(r"(?m)^import streamlit"), ".py")
     ):
         start = StartCommand(command=f"streamlit run {source_match.file}", note=source_match.file)
-        return start, None, "Streamlit"  # Streamlit's default port is filled in later.
+        return start, None  # Streamlit's default port is filled in later.
     if entry := find_console_script(application, pyproject, detected_port):
-        return entry, detected_port, framework
+        return entry, detected_port
     asgi_app = application.search(ASGI_APP, ".py") or find_app_factory(
         application, dependencies, ("fastapi", "starlette", "litestar", "quart")
     )
     if asgi_app:
         start = build_asgi_start(asgi_app, dependencies)
-        # The second group is the name of the application's class or factory.
-        return start, server_port, framework or asgi_app.match[2]
+        # The second guess is that the file prepares and starts the server itself.
+        if application.guess_index and SERVER_CODE.search(application.text(asgi_app.file)):
+            return build_script_start(application, asgi_app.file), detected_port
+        return start, server_port
     wsgi_app = application.search(WSGI_APP, ".py") or find_app_factory(
         application, dependencies, ("flask",)
     )
-    if wsgi_app:
-        start = build_wsgi_start(wsgi_app, dependencies)
-        return start, server_port, framework or wsgi_app.match[2]
-    return infer_script_start(application), detected_port, framework
+    if wsgi_app:  # Running this file as a script could expose Flask's debugger.
+        return build_wsgi_start(wsgi_app, dependencies), server_port
+    guesses = [build_script_start(application, path) for path in list_main_scripts(application)]
+    return application.select_guess(guesses), detected_port
 
 
-def infer_script_start(application: Application) -> StartCommand | None:
-    """Return a command that runs the main script, as a module if it belongs to a package."""
-    path = find_main_script(application)
-    if path is None:
-        return None
+def build_script_start(application: Application, path: str) -> StartCommand:
+    """Return a command that runs a script, as a module if it belongs to a package."""
     init_file = str(PurePosixPath(path).with_name("__init__.py"))
     if path.endswith(".py") and application.has(init_file):
         command = f"python3 -m {get_module_name(path)}"
@@ -648,19 +645,22 @@ def find_console_script(
     return None
 
 
-def find_main_script(application: Application) -> str | None:
-    """Return the path of the application's long-running script, or None."""
+def list_main_scripts(application: Application) -> list[str]:
+    """Return the scripts that may be the long-running program, most likely first."""
     candidates = [
         path
         for path, text in application.iter_sources(".py")
         if SERVER_CODE.search(text) or MAIN_LOOP.search(text)
     ]
-    for name in MAIN_SCRIPT_NAMES:
-        for path in candidates:
-            if PurePosixPath(path).name == name and path.count("/") <= 2:
-                return path
-    top_level = [path for path in candidates if "/" not in path]
-    return top_level[0] if len(top_level) == 1 else None
+    conventional = [
+        path
+        for name in MAIN_SCRIPT_NAMES
+        for path in candidates
+        if PurePosixPath(path).name == name and path.count("/") <= 2
+    ]
+    others = [path for path in candidates if "/" not in path and path not in conventional]
+    # Several scripts without a conventional name are usually the tools of another project.
+    return conventional + others if conventional or len(others) == 1 else []
 
 
 def has_src_layout(application: Application) -> bool:

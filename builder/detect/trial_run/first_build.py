@@ -15,10 +15,12 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from builder.build_state import Session
 from builder.detect.application import Port, TrialResult
@@ -42,6 +44,7 @@ from builder.detect.trial_run.core.conclusions import (
     guess_health_path,
     is_error,
     may_need_host_software,
+    may_try_other_start,
     should_try_other_port_settings,
 )
 from builder.detect.trial_run.core.port_trials import SECOND_INSTANCE_PORT, TRIAL_PORT
@@ -51,16 +54,17 @@ from builder.plan.data_links import link_data
 from builder.plan.folder import read_folder, read_text
 from builder.plan.hooks import prepare_for_packaging
 from builder.plan.marker import MARKER, uses_host_runtime
+from builder.plan.model import Plan
 from builder.plan.plan_toml import read_plan
 from builder.source.folder import compute_digest
 from hart.target import host_target
 from hart.toml import loads
-from steadlib.errors import PlanError, StorageError, with_next
+from steadlib.errors import InputError, PlanError, StorageError, with_next
 from steadlib.files import translate_os_errors, write_atomic
 
 LISTEN_TIMEOUT_S: Final = 45.0  # Long enough for a server to start listening on a busy machine.
 # The cache format version. Increase it when trial runs start to collect more information.
-CACHE_FORMAT: Final = 7
+CACHE_FORMAT: Final = 8
 DEFAULTS_FILE: Final = "default.toml"
 # A dummy value for required variables that is long enough to serve as a key.
 DUMMY_VALUE: Final = "0123456789abcdef" * 4
@@ -68,6 +72,7 @@ DUMMY_VALUE: Final = "0123456789abcdef" * 4
 MISSING_VARIABLES_MAX: Final = 4
 # The number of attempts for a program that may just be slow, e.g. on a busy machine.
 SLOW_ATTEMPTS_MAX: Final = 3
+START_GUESSES_MAX: Final = 4  # Each guess for the start command takes its own trial runs.
 RUN_DURATION_S: Final = 4.0  # How long to run a program that isn't expected to open a port.
 
 
@@ -88,7 +93,17 @@ def correct_plan_from_trial(session: Session) -> Session:
     if session.plan.service.user == "root":
         return session
     application = session.plan_location.application / (marker["member"] or "")
-    result = get_trial_result(session, application)
+    regenerate = partial(
+        generate_plan,
+        application,
+        origin=read_plan(session.plan_text, thing="plan.toml").origin,
+        existing_plan=FormerPlan.from_plan(session.plan),
+        kind=marker["kind"],
+        process=marker["process"],
+        own_runtime=not marker["host"],  # The marker records `plan init --host-runtime`.
+        excluded_dirs=session.options.output_dirs,
+    )
+    result = get_trial_result(session, application, regenerate)
     warn_about_failure(session, result)
     # A failure still improves the plan if it reveals a required variable or backing service.
     if result.problem and not (result.needs or result.refused or result.temporary_databases):
@@ -100,17 +115,8 @@ def correct_plan_from_trial(session: Session) -> Session:
         )
     # Generate the plan twice, without and with the trial result. If the first of these differs from
     # the files on disk, the user has edited them.
-    options: dict[str, Any] = {
-        "origin": read_plan(session.plan_text, thing="plan.toml").origin,
-        "existing_plan": FormerPlan.from_plan(session.plan),
-        "kind": marker["kind"],
-        "process": marker["process"],
-        "own_runtime": not marker["host"],  # The marker records `plan init --host-runtime`.
-    }
-    original = generate_plan(application, **options, excluded_dirs=session.options.output_dirs)
-    improved = generate_plan(
-        application, **options, excluded_dirs=session.options.output_dirs, trial_result=result
-    )
+    original = regenerate()
+    improved = regenerate(trial_result=result, guess_index=result.guess_index)
     if original is None or improved is None:
         return session
     for finding in improved.findings:
@@ -151,22 +157,82 @@ def check_data_is_kept(session: Session, result: TrialResult, *, is_edited: bool
     session.reporter.warning(with_next(error))
 
 
-def get_trial_result(session: Session, application: Path) -> TrialResult:
+def get_trial_result(
+    session: Session, application: Path, regenerate: Callable[..., GeneratedPlan | None]
+) -> TrialResult:
     """Return the cached result, or perform the trial run and cache its result."""
     cache = TrialCache(session)
     result = cache.result
     if result is None:
         with session.step("start") as log:
-            is_on_host = uses_host_runtime(session.plan_text)
-            trial = Trial(session, application, uses_host_software=is_on_host)
-            result = trial.run(log)
-            if not is_on_host and may_need_host_software(result):
-                trial = Trial(session, application, uses_host_software=True)
-                result = compare_with_host(result, trial.run(log))
+            result, output = try_plan(session, application, log)
+            if result.problem:
+                with suppress(InputError):  # An edited plan may have outlived its detection.
+                    result = try_other_starts(session, application, log, regenerate, result)
         if result.problem and not result.refused:
-            session.reporter.show_output_ends(trial.output, log.log.path)
+            session.reporter.show_output_ends(output, log.log.path)
         cache.store(result)
     return result
+
+
+def try_plan(session: Session, application: Path, log: Tee) -> tuple[TrialResult, str]:
+    """Return the result and the output of the plan's command, on the base system if possible."""
+    is_on_host = uses_host_runtime(session.plan_text)
+    trial = Trial(session, application, uses_host_software=is_on_host)
+    result = trial.run(log)
+    if not is_on_host and may_need_host_software(result):
+        trial = Trial(session, application, uses_host_software=True)
+        result = compare_with_host(result, trial.run(log))
+    return result, trial.output
+
+
+def try_other_starts(
+    session: Session,
+    application: Path,
+    log: Tee,
+    regenerate: Callable[..., GeneratedPlan | None],
+    failure: TrialResult,
+) -> TrialResult:
+    """Return the result of the first other guess that serves, or else the original failure."""
+    previous, result = regenerate(), failure
+    if previous is None or not is_unedited(previous, session.plan_location.directory):
+        return failure
+    original_defaults = previous.files.get(DEFAULTS_FILE)
+    for index in range(1, START_GUESSES_MAX):
+        guess = regenerate(guess_index=index)
+        if guess is None or guess == previous or guess.files.keys() != previous.files.keys():
+            break
+        if not may_try_other_start(
+            result, is_same_file=guess.start_source == previous.start_source
+        ):
+            break
+        candidate = adopt_plan(session, guess)
+        if get_package_layout(candidate.plan) != get_package_layout(session.plan):
+            break
+        if session.plan_files.default_toml == original_defaults:
+            files = replace(candidate.plan_files, default_toml=guess.files[DEFAULTS_FILE])
+            candidate = replace(candidate, plan_files=files)
+        result, _ = try_plan(candidate, application, log)
+        if result.listens and not result.unwell:
+            # After a change to the code, the index may select a different command.
+            return replace(result, guess_index=index, depends_on_code=True)
+        previous = guess
+    return failure
+
+
+def get_package_layout(plan: Plan) -> tuple[object, ...]:
+    """Return the settings that have already shaped the package when a trial run starts."""
+    return plan.steps, plan.build, plan.service.data if plan.service else ()
+
+
+def adopt_plan(session: Session, generated: GeneratedPlan) -> Session:
+    """Return a session with the generated plan.toml and the other plan files from disk."""
+    text = generated.files["plan.toml"]
+    plan = replace(read_plan(text, thing="plan.toml"), origin=session.plan.origin)
+    files = read_folder(session.plan_location.directory, schema_file=plan.schema_file)
+    return replace(
+        session, plan=plan, plan_text=text, plan_files=prepare_for_packaging(plan, files)
+    )
 
 
 def warn_about_failure(session: Session, result: TrialResult) -> None:
@@ -228,8 +294,7 @@ def apply_corrections(
     session: Session, original: GeneratedPlan, improved: GeneratedPlan
 ) -> Session:
     """Write the improved plan to disk and return a session that uses it."""
-    text = improved.files["plan.toml"]
-    plan = read_plan(text, thing=str(session.plan_location.file))
+    plan = read_plan(improved.files["plan.toml"], thing=str(session.plan_location.file))
     if (plan.steps, plan.build) != (session.plan.steps, session.plan.build):
         return session
     directory = session.plan_location.directory
@@ -248,15 +313,7 @@ def apply_corrections(
     except StorageError as error:  # The directory may be read-only, as it is in some CI systems.
         session.reporter.warning(f"cannot update the plan: {error}")
         return session
-    plan = replace(plan, origin=session.plan.origin)
-    return replace(
-        session,
-        plan=plan,
-        plan_text=text,
-        plan_files=prepare_for_packaging(
-            plan, read_folder(directory, schema_file=plan.schema_file)
-        ),
-    )
+    return adopt_plan(session, improved)
 
 
 class Trial:

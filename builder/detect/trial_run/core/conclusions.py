@@ -303,6 +303,7 @@ def diagnose_failure(observations: Facts) -> TrialResult:
         advice=advice,
         depends_on_code=True,
         was_slow=observations.init_timed_out,
+        has_finished=observations.exit_code == 0 and not ERROR_KEYWORD.search(observations.output),
     )
 
 
@@ -320,6 +321,17 @@ def choose_error_line(observations: Facts) -> str:
 def may_need_host_software(result: TrialResult) -> bool:
     """Return whether a trial on the base system is worth repeating with the machine's software."""
     return bool(result.problem) and result.depends_on_code and not result.was_slow
+
+
+def may_try_other_start(result: TrialResult, *, is_same_file: bool) -> bool:
+    """Return whether another guess may replace the start command that had this result.
+
+    A program that crashes may be the real server. Replacing it with another file, such as a mock
+    server, would make a broken application look healthy.
+    """
+    if result.was_slow or result.temporary_databases:
+        return False
+    return result.has_finished or (is_same_file and result.depends_on_code)
 
 
 def compare_with_host(base_result: TrialResult, host_result: TrialResult) -> TrialResult:
