@@ -291,13 +291,17 @@ def normalize_package_name(name: str) -> str:
     return name if name.startswith("@") else normalize_name(name)
 
 
+def enter_member(workspace: Workspace | None) -> tuple[str, ...]:
+    """Return the step that changes into the application's directory, if it is in a workspace."""
+    return (f"cd {shlex.quote(workspace.member)}",) if workspace else ()
+
+
 def adapt_to_workspace(detected: Detected, workspace: Workspace) -> Detected:
     """Adapt a compiled program's steps and lock file to a build from the workspace root."""
     # Without a file that lists members, the program merely depends on sibling directories.
     is_declared_workspace = bool(workspace.file)
     if workspace.kind == "rust" and not is_declared_workspace and detected.lock_command:
         raise PlanError("Cargo.toml", "has no lock file", next=detected.lock_command)
-    enter_member_step = f"cd {shlex.quote(workspace.member)}"
     lock = detected.lock_file  # A Go module that has only local dependencies has no lock file.
     if is_declared_workspace:
         lock = require_lock_file(workspace)
@@ -306,8 +310,8 @@ def adapt_to_workspace(detected: Detected, workspace: Workspace) -> Detected:
     return replace(
         detected,
         lock_file=lock,
-        build=(enter_member_step, *detected.build),
-        install=(enter_member_step, *detected.install),
+        build=(*enter_member(workspace), *detected.build),
+        install=(*enter_member(workspace), *detected.install),
         workspace=workspace,
         lock_command="",
     )

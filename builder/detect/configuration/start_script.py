@@ -57,7 +57,7 @@ def render_script(
     lines = ["cd {{sh pkg.path}}/app"]
     if linked_files is not None:
         lines = [
-            "cd {{sh pkg.svc_data_path}}",
+            f"cd {DATA_DIR}",
             *(
                 f"ln -sfn {{{{sh pkg.path}}}}/app/{shlex.quote(path)} {shlex.quote(path)}"
                 for path in linked_files

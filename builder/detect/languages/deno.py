@@ -12,6 +12,8 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from builder.detect.application import Application, Detected, Port, StartCommand
 from builder.detect.development import strip_development_tools
 from builder.detect.docker_and_procfile import declared
@@ -70,11 +72,7 @@ def detect(application: Application) -> Detected | None:
         install=INSTALL,
         bin_dirs=("bin",),
         environment={"DENO_DIR": "$prefix/packages", "DENO_NO_UPDATE_CHECK": "1"},
-        start=StartCommand(
-            command=DENO_RUN.sub(lambda match: f"{match[0]} --cached-only", start.command),
-            file=start.file,
-            note=start.note,
-        ),
+        start=replace(start, command=DENO_RUN.sub(r"\g<0> --cached-only", start.command)),
         pre_start_command=declared.find_release_command(application),
         port=port or Port(number=DEFAULT_PORT),
         source_suffixes=SUFFIXES,

@@ -72,6 +72,7 @@ PROFILE_FILE = re.compile(r"src/main/resources/application-([\w-]+)\.(?:properti
 SETTINGS_FILES = tuple(
     f"src/main/resources/application.{suffix}" for suffix in ("properties", "yml", "yaml")
 )
+LIB_DIR = "{prefix}/lib"
 COPY_LARGEST_JAR = (
     """cp "$(ls -S {folder}/*.jar | grep -v -e -sources.jar -e -javadoc.jar -e -plain.jar | head """
     """-n 1)" "$out/lib/$name.jar\""""
@@ -135,7 +136,7 @@ def detect(application: Application) -> Detected | None:
         needs_network=not is_maven and has_dependencies,
         build=build_steps,
         install=(
-            *enter_member(parent_workspace),
+            *workspace.enter_member(parent_workspace),
             'mkdir -p "$out/app" "$out/lib"',
             *build_install_steps(build_text, maven=is_maven, has_dependencies=has_dependencies),
         ),
@@ -203,11 +204,6 @@ def read_parent_builds(parent_workspace: Workspace | None, *, maven: bool) -> li
     ]
 
 
-def enter_member(parent_workspace: Workspace | None) -> tuple[str, ...]:
-    """Return the step that changes into the module's directory, if it is part of a workspace."""
-    return (f"cd {shlex.quote(parent_workspace.member)}",) if parent_workspace else ()
-
-
 def find_maven_lock(application: Application, parent_workspace: Workspace | None) -> str | None:
     """Return the parent project's lock file or, failing that, the module's own.
 
@@ -257,21 +253,19 @@ def needs_network(application: Application, parent_workspace: Workspace | None) 
 
 def infer_start(application: Application, build_text: str) -> StartCommand | None:
     """Return a command that runs the JAR if it is self-contained, or else the main class."""
-    lib_dir = "{prefix}/lib"
-    is_fat_jar = bool(FAT_JAR_PLUGIN.search(build_text))
     declared_start = declared.find_start(application, "java")
     if declared_start is not None and declared_start.file == "Procfile":
-        command = rewrite_jar_paths(declared_start.command, lib_dir, is_fat_jar=is_fat_jar)
+        command = rewrite_jar_paths(declared_start.command, build_text)
         if command:
             return StartCommand(command=command, file="Procfile")
-    if is_fat_jar:
-        return StartCommand(command=f"java -jar {lib_dir}/{{name}}.jar", note="executable JAR")
+    if FAT_JAR_PLUGIN.search(build_text):
+        return StartCommand(command=f"java -jar {LIB_DIR}/{{name}}.jar", note="executable JAR")
     # Look for Maven's `<mainClass>a.B` or Gradle's `mainClass = "a.B"`.
     if setting := re.search(
         r"""(?:<mainClass>|mainClass\s*(?:=|\.set\()\s*["'])([\w.]+)""", build_text
     ):
         main_class = setting[1]
-        return StartCommand(command=f"java -cp {lib_dir}/'*' {main_class}", note=main_class)
+        return StartCommand(command=f"java -cp {LIB_DIR}/'*' {main_class}", note=main_class)
     mains = {
         path: code
         for path, code in application.iter_sources(".java", ".kt")
@@ -285,28 +279,27 @@ def infer_start(application: Application, build_text: str) -> StartCommand | Non
         main_class += "Kt"  # Kotlin compiles Main.kt to the class MainKt.
     if package := re.search(r"^package\s+([\w.]+)", mains[file], re.MULTILINE):
         main_class = f"{package[1]}.{main_class}"
-    return StartCommand(command=f"java -cp {lib_dir}/'*' {main_class}", note=file)
+    return StartCommand(command=f"java -cp {LIB_DIR}/'*' {main_class}", note=file)
 
 
 def find_release_command(application: Application, build_text: str) -> StartCommand | None:
     """Return the release command if the package contains what it runs."""
     declared_release = declared.find_release_command(application)
     if declared_release is not None:
-        is_fat_jar = bool(FAT_JAR_PLUGIN.search(build_text))
-        command = rewrite_jar_paths(declared_release.command, "{prefix}/lib", is_fat_jar=is_fat_jar)
+        command = rewrite_jar_paths(declared_release.command, build_text)
         if command:
             return StartCommand(command=command, file="Procfile")
     return adapt_release_command(application, names=())
 
 
-def rewrite_jar_paths(command: str, lib_dir: str, *, is_fat_jar: bool) -> str:
+def rewrite_jar_paths(command: str, build_text: str) -> str:
     """Rewrite a `java` command to use the JARs in the package.
 
-    Return an empty string if the command runs something else. `is_fat_jar` is true if a single
-    JAR contains all classes.
+    Return an empty string if the command runs something else.
     """
+    is_fat_jar = bool(FAT_JAR_PLUGIN.search(build_text))
     pattern = JAR_OPTION if is_fat_jar else CLASSPATH_OPTION
-    jar_path = f"{lib_dir}/{{name}}.jar" if is_fat_jar else f"{lib_dir}/'*'"
+    jar_path = f"{LIB_DIR}/{{name}}.jar" if is_fat_jar else f"{LIB_DIR}/'*'"
     if not pattern.search(command):
         return ""
     return pattern.sub(lambda match: f"{match[1]} {jar_path}", command, count=1)
@@ -357,7 +350,10 @@ def build_gradle_steps(
         task = "shadowJar"
     else:
         task = "installDist"
-    return (*enter_member(parent_workspace), f"{gradle} --no-daemon --console=plain {task}")
+    return (
+        *workspace.enter_member(parent_workspace),
+        f"{gradle} --no-daemon --console=plain {task}",
+    )
 
 
 def build_install_steps(build_text: str, *, maven: bool, has_dependencies: bool) -> tuple[str, ...]:

@@ -322,7 +322,6 @@ def detect_bundle(application: Application, app_manifest: dict[str, Any]) -> Det
     start, files = build_page_server()
     engines = app_manifest.get("engines") or {}
     node = build_runtime_dependency("node", (application, root), engines.get("node"))
-    enter_member = [f"cd {shlex.quote(parent_workspace.member)}"] if parent_workspace else []
     return Detected(
         kind=f"static bundle built with {bundler}",
         file="package.json",
@@ -338,7 +337,7 @@ def detect_bundle(application: Application, app_manifest: dict[str, Any]) -> Det
             *list_build_steps(has_build_script=True, parent_workspace=parent_workspace, lock=lock),
         ),
         install=(
-            *enter_member,
+            *workspace.enter_member(parent_workspace),
             *build_site_install_steps(directory),
             f'cp "$plan_dir/{SERVER_SCRIPT}" "$out/"',
         ),

@@ -123,20 +123,13 @@ def detect(application: Application) -> Detected | None:
     if start is None:
         return None
     parent_workspace = application.workspaces.get("python")
-    lock: str | None
-    dependency_steps: tuple[str, ...]
-    if parent_workspace:
-        lock = workspace.require_lock_file(parent_workspace)
-        lock_command = ""
-        dependency_steps = (INSTALL_LOCKED,)
-    else:
-        lock, lock_command, dependency_steps = choose_dependency_steps(application, pyproject)
+    lock, lock_command, dependency_steps = choose_dependency_steps(application, pyproject)
     root = parent_workspace.root if parent_workspace else application
     runtime = choose_interpreter(application, pyproject, parent_workspace, lock)
     locked_packages = read_locked_packages(root, lock or "")
     toolchain = toolchains.choose_for_python(dependencies, locked_packages, runtime)
     # If all dependencies are wheels, the builder installs them before the steps run.
-    is_preinstalled = lock is not None and has_only_wheels(root, lock) and not toolchain.tools
+    is_preinstalled = has_only_wheels(locked_packages) and not toolchain.tools
     scripts = [VENV_SCRIPT] if dependency_steps else []
     findings = report_development_server(start)
     if dependency_steps and not parent_workspace and needs_own_build(pyproject):
@@ -327,6 +320,8 @@ def choose_dependency_steps(
 
     The lock command creates the lock file and is only set if that is missing.
     """
+    if parent_workspace := application.workspaces.get("python"):
+        return workspace.require_lock_file(parent_workspace), "", (INSTALL_LOCKED,)
     lock = application.find_first("uv.lock", "poetry.lock", "pylock.toml")
     if lock is not None:
         return lock, "", (INSTALL_LOCKED,)
@@ -351,7 +346,7 @@ def choose_dependency_steps(
     return None, "", ()
 
 
-def has_only_wheels(application: Application, lock: str) -> bool:
+def has_only_wheels(locked_packages: list[dict[str, Any]]) -> bool:
     """Return whether every locked dependency has a wheel.
 
     If so, nothing has to be compiled, and one installation can be shared by all builds.
@@ -360,7 +355,7 @@ def has_only_wheels(application: Application, lock: str) -> bool:
     local_sources = {"virtual", "editable", "directory"}
     dependencies = [
         package
-        for package in read_locked_packages(application, lock)
+        for package in locked_packages
         if not local_sources & {*package, *package.get("source", ())}
     ]
     return bool(dependencies) and all(package.get("wheels") for package in dependencies)

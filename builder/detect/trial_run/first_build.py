@@ -79,15 +79,12 @@ RUN_DURATION_S: Final = 4.0  # How long to run a program that isn't expected to 
 def correct_plan_from_trial(session: Session) -> Session:
     """Return the session with its plan corrected to match the program's observed behavior."""
     marker = MARKER.match(session.plan_text)
-    if marker is not None and session.sandbox is None:
+    if marker is None:
+        return session
+    if session.sandbox is None:
         session.reporter.note("skipping the trial run of the application, which needs the sandbox")
-    if (
-        marker is None
-        or session.sandbox is None
-        or session.plan.service is None
-        or session.target != host_target()
-        or session.options.chosen
-    ):
+        return session
+    if session.plan.service is None or session.target != host_target() or session.options.chosen:
         return session
     # The sandbox can't reproduce the behavior of a service that runs as root.
     if session.plan.service.user == "root":
@@ -451,8 +448,7 @@ class Trial:
         for option in port_trials.list_port_options(help_text):
             observations = self.start(port=None, option=option.format(port=TRIAL_PORT))
             if choose_main_port(observations, preferred={TRIAL_PORT}) == TRIAL_PORT:
-                number = port_trials.make_unprivileged(default_port)
-                port_setting = Port(number=number, option=option)
+                port_setting = Port(number=default_port, option=option)
                 return self.summarize_listening(observations, TRIAL_PORT, port_setting)
         return None
 
@@ -545,7 +541,7 @@ def render_port_setting(port_setting: Port | None, port: int) -> tuple[dict[str,
         if port_setting.variable
         else {}
     )
-    return environ, (port_setting.option or "").format(port=port)
+    return environ, port_setting.option.format(port=port)
 
 
 class TrialCache:

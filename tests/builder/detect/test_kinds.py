@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from builder.detect.application import TrialResult
+from builder.detect.application import Port, TrialResult
 from builder.detect.kinds import detect, reject_unrecognized
 from builder.detect.plan_text import GeneratedPlan, render_plan
 from hart.toml import loads
@@ -1233,3 +1233,8 @@ DJANGO_BELOW = {
 )
 def test_a_common_layout_gets_a_plan(files: dict[str, str], expected: str) -> None:
     assert expected in plan_of(files).files["plan.toml"]
+
+
+def test_a_privileged_port_from_the_trial_is_moved() -> None:
+    trial = TrialResult(listens=True, port=Port(number=80, variable="SHOP_PORT"))
+    assert defaults(plan_of({"package.json": "{}", "app.js": EXPRESS}, trial)) == {"port": 8080}

@@ -120,12 +120,4 @@ def identify_port_variable(
     if name is None:
         return None
     host = ANY_HOST_PREFIX if ":" in environ[name] else ""
-    number = make_unprivileged(default_port)
-    # If the default port had to be replaced, record it so that the plan can explain the change.
-    privileged_port = default_port if number != default_port else 0
-    return Port(number=number, variable=name, value=host + "{port}", asked=privileged_port)
-
-
-def make_unprivileged(port: int) -> int:
-    """Map a privileged port to one that a non-root service can bind."""
-    return port if port >= 1024 else port + 8000
+    return Port(number=default_port, variable=name, value=host + "{port}")

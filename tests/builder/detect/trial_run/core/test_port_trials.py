@@ -25,10 +25,9 @@ def test_every_variable_gets_a_number_of_its_own() -> None:
 
 
 def test_the_open_port_names_the_variable() -> None:
-    """A port that only root may use is moved."""
     told = build_port_variables([CODE])
     assert identify_port_variable(told, int(told["SHOP_PORT"]), 80) == Port(
-        number=8080, variable="SHOP_PORT", asked=80
+        number=80, variable="SHOP_PORT"
     )
     address = int(told["LISTEN_ADDR"].rpartition(":")[2])
     assert identify_port_variable(told, address, 3000) == Port(
