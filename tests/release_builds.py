@@ -27,7 +27,7 @@ def release_environment() -> dict[str, str]:
     """Return the environment for `make release`, without the user's keys and options."""
     options = ("SIGNING_KEY", "STEAD_KEYS", "WITH", "ARCHITECTURES")
     inherited = {name: value for name, value in os.environ.items() if name not in options}
-    return inherited | {"CACHE": str(COMPILER_CACHE)}
+    return inherited | {"CACHE": str(COMPILER_CACHE), "COMPRESSION": "fast"}
 
 
 def describe_inputs(*sources: str) -> list[str]:

@@ -78,6 +78,7 @@ SUITES = {
         workers=2,
     ),
     "history": project_suite("history_sequences", "planned_work"),
+    "bundle": project_suite("own_bundle"),
     "upgrade": project_suite("upgrade", "release", "existing"),
     "backup": project_suite("backup", "restore"),
     "recovery": project_suite("recovery", "damaged_backups"),

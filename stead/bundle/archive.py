@@ -22,7 +22,7 @@ from msgspec import Struct
 
 from builder.execution.builddir import remove
 from builder.outputs.export.entries import Entry, normalize_entries, write_tar
-from builder.outputs.export.layout import LayerWriter
+from builder.outputs.export.layout import COMPRESSION_LEVEL, LayerWriter
 from builder.outputs.export.packages import select_packages
 from builder.outputs.export.tarball import iter_archive_entries
 from builder.runtimes.included.provide import PLANS
@@ -32,8 +32,8 @@ from hart.keys.cache import KeyCache
 from hart.keys.format import generate_signing_pair, revision_at
 from hart.root import Root
 from hart.target import Target, host_target
-from stead.bundle import go_toolchain, tools
-from stead.bundle.cache import prune
+from stead.bundle import go_toolchain, parts, prebuilt_restic, tools
+from stead.bundle.cache import lock_cache, mark_used
 from stead.bundle.release_number import SOURCE_DIR
 from steadlib.about import PACKAGE_DIRS
 from steadlib.cli.console import say
@@ -49,13 +49,14 @@ INCLUDED_PACKAGES: Final = ("web-server", "backup", "private-network")
 OLDEST_GLIBC: Final = (2, 34)  # This is the version of the oldest supported hosts.
 OLDEST_GO: Final = (1, 26)  # The go.mod files of the included packages require this version.
 FIRST_BUILD_BYTES: Final = 5 * GIB  # Most of this space is for Go's modules and compiler cache.
-COMPLETE_MARKER: Final = "complete"  # This file means that a build has filled the cache.
+BUILD_BYTES: Final = GIB  # This suffices without Go, or once its caches are filled.
+COMPLETE_MARKER: Final = "complete"  # This file means that a build has compiled the proxy.
 BUILD_CACHES_MAX: Final = 2  # Users can alternate between two versions of Stead.
 LOG_LINES: Final = 12  # This many lines show the end of a step's log and the builder's error.
 DESCRIPTIONS: Final = {
     "stead": "packaging Stead and its libraries",
     "web-server": "compiling the reverse proxy",
-    "backup": "compiling restic, for backups",
+    "backup": "packaging restic, for backups",
     "private-network": "compiling WireGuard, for the private network",
 }
 # These settings are meant for the user's own packages, Python and Go.
@@ -74,7 +75,19 @@ class BundleRequest(Struct, frozen=True, kw_only=True):
     target: Target
     release: str
     keys: KeyCache | None = None
-    packages: Sequence[str] = INCLUDED_PACKAGES
+    packages: Sequence[str]
+    part: str = parts.BASE  # Different parts can be built at the same time.
+    allows_prebuilt: bool = False
+    compresses_fast: bool = False
+
+    @property
+    def has_prebuilt_restic(self) -> bool:
+        return self.allows_prebuilt and bool(tools.read_pins("restic", self.target))
+
+    @property
+    def needs_go(self) -> bool:
+        without_go = {"stead", "backup"} if self.has_prebuilt_restic else {"stead"}
+        return not without_go.issuperset(self.packages)
 
     @property
     def file_name(self) -> str:
@@ -91,7 +104,7 @@ def choose_target(architecture: str) -> Target:
     )
 
 
-def check_preconditions(cache_dir: Path) -> None:
+def check_preconditions(cache_dir: Path, *, needs_go: bool = True) -> None:
     """Raise an error if this machine cannot build bundles. This takes less than a second."""
     if sys.platform != "linux" or "CS_GNU_LIBC_VERSION" not in os.confstr_names:
         raise UsageError(
@@ -99,7 +112,7 @@ def check_preconditions(cache_dir: Path) -> None:
             "can be built only on Linux with the GNU C library",
             next="run `make release` on such a machine, and install the result with its install.sh",
         )
-    if not tools.read_pins("go", host_target()):
+    if needs_go and not tools.read_pins("go", host_target()):
         result = run_program(["go", "version"], environ={**os.environ, "GOTOOLCHAIN": "local"})
         version = re.search(r"go(\d+)\.(\d+)", result.text)
         if version is None or tuple(map(int, version.groups())) < OLDEST_GO:
@@ -115,7 +128,7 @@ def check_preconditions(cache_dir: Path) -> None:
         raise StorageError(str(cache_dir), "is on a file system with noexec", next=advice)
     free_bytes = file_system.f_bavail * file_system.f_frsize
     has_built = (get_build_cache_dir(cache_dir) / COMPLETE_MARKER).exists()
-    needed_bytes = GIB if has_built else FIRST_BUILD_BYTES
+    needed_bytes = FIRST_BUILD_BYTES if needs_go and not has_built else BUILD_BYTES
     if free_bytes < needed_bytes:
         raise StorageError(
             str(cache_dir),
@@ -138,43 +151,65 @@ def get_build_cache_dir(cache_dir: Path) -> Path:
 def build_archive(request: BundleRequest, destination: Path, cache_dir: Path, lock_fd: int) -> str:
     """Write the bundle to the directory `destination`, and return its SHA-256 checksum.
 
-    `lock_fd` holds the cache's lock. Builders inherit it, because they can outlive this process.
+    `lock_fd` holds the part's lock. Builders inherit it, because they can outlive this process.
     """
     build_cache = get_build_cache_dir(cache_dir)
-    work_dir = cache_dir / "work"
+    mark_used(build_cache, keep=BUILD_CACHES_MAX)
+    work_dir = cache_dir / f"work-{request.part}"
     remove(work_dir)  # An interrupted or failed build leaves its files.
     root = Root(work_dir / "root")
-    make_dirs(root.path / "cache")
-    for name in ("src", "steps"):
-        make_dirs(build_cache / name)
-        (root.path / "cache" / name).symlink_to(build_cache / name)
-    build_cache.touch()
-    prune(build_cache.parent, keep=BUILD_CACHES_MAX)
-    plan_dir = stage_sources(work_dir / "source")
-    step_count = len(request.packages) + 3
-    with report_step(1, step_count, "fetching Python and Go"):
-        environ = provide_build_tools(build_cache)
-        # The interpreter that hosts get is unpacked from the verified packages each time.
-        target_python = tools.provide_tool("python", request.target, work_dir, build_cache / "src")
-        tools.copy_runtime(target_python, plan_dir / "python")
+    link_caches(root, build_cache, request.packages)
+    step_count = len(request.packages) + 2
+    with report_step(1, step_count, "fetching the tools"):
+        environ = provide_build_tools(request, cache_dir)
+        plans = stage_plans(request, work_dir, build_cache / "src")
     keys = request.keys or KeyCache(root.keys)
     if request.keys is None:
         now_s = time.time()  # noqa: TID251  The time only names the key.
-        keys.store_pair(generate_signing_pair("stead", revision_at(now_s)))
+        keys.store_pair(generate_signing_pair("stead", choose_key_revision(request.part, now_s)))
     environ |= {"STEAD_ROOT": str(root.path), "STEAD_KEYS": str(keys.path)}
-    for number, name in enumerate(("stead", *request.packages), 2):
-        plan = str(plan_dir) if name == "stead" else name
+    for number, name in enumerate(request.packages, 2):
         with report_step(number, step_count, DESCRIPTIONS.get(name, f"building {name}")):
-            run_builder(plan, request, work_dir, environ, lock_fd)
+            run_builder(str(plans.get(name, name)), request, work_dir, environ, lock_fd)
     with report_step(step_count, step_count, "writing the archive"):
         checksum = export_packages(request, root, keys, destination)
-    (build_cache / COMPLETE_MARKER).touch()
+    if parts.PROXY in request.packages:
+        (build_cache / COMPLETE_MARKER).touch()
     remove(work_dir)
     return checksum
 
 
-def provide_build_tools(build_cache: Path) -> dict[str, str]:
-    """Return an environment whose PATH begins with the pinned Go and Python."""
+def choose_key_revision(part: str, now_s: float) -> str:
+    """Return a recent time that no other part can get, because hosts store keys by that name."""
+    names = list(parts.PACKAGES)
+    return revision_at(int(now_s) - (int(now_s) - names.index(part)) % len(names))
+
+
+def link_caches(root: Root, build_cache: Path, packages: Sequence[str]) -> None:
+    """Give all plans the same downloads and compiler cache, which Go can use concurrently."""
+    steps_dir = root.path / "cache/steps/stead"
+    for directory in (steps_dir, build_cache / "src", build_cache / "compiler"):
+        make_dirs(directory)
+    (root.path / "cache/src").symlink_to(build_cache / "src")
+    for name in set(packages).intersection(INCLUDED_PACKAGES):
+        (steps_dir / name).symlink_to(build_cache / "compiler")
+
+
+def stage_plans(request: BundleRequest, work_dir: Path, download_dir: Path) -> dict[str, Path]:
+    """Return the directories of the plans that are not built as included, by package name."""
+    plans = {}
+    if "stead" in request.packages:
+        plans["stead"] = stage_sources(work_dir / "source")
+        # The interpreter that hosts get is unpacked from the verified packages each time.
+        target_python = tools.provide_tool("python", request.target, work_dir, download_dir)
+        tools.copy_runtime(target_python, plans["stead"] / "python")
+    if "backup" in request.packages and request.has_prebuilt_restic:
+        plans["backup"] = prebuilt_restic.stage_plan(request.target, work_dir, download_dir)
+    return plans
+
+
+def provide_build_tools(request: BundleRequest, cache_dir: Path) -> dict[str, str]:
+    """Return an environment whose PATH begins with the pinned tools that a build needs."""
     environ = {
         name: value for name, value in os.environ.items() if not IGNORED_VARIABLES.fullmatch(name)
     }
@@ -183,12 +218,16 @@ def provide_build_tools(build_cache: Path) -> dict[str, str]:
     def add_to_path(directory: Path) -> None:
         environ["PATH"] = f"{directory}/bin:{environ.get('PATH', '')}"
 
-    tools_dir = build_cache / "tools"
-    for tool in ("go", "python"):
-        if tools.read_pins(tool, host_target()):
-            add_to_path(tools.provide_tool(tool, host_target(), tools_dir, build_cache / "src"))
-    for version, checksum in tools.read_pins("go-toolchain", host_target()).items():
-        add_to_path(go_toolchain.provide_toolchain(version, checksum, tools_dir, environ))
+    build_cache, target = get_build_cache_dir(cache_dir), host_target()
+    tools_dir, download_dir = build_cache / "tools", build_cache / "src"
+    if "stead" in request.packages and tools.read_pins("python", target):
+        add_to_path(tools.provide_tool("python", target, tools_dir, download_dir))
+    if request.needs_go:
+        with lock_cache(cache_dir, "go"):
+            if tools.read_pins("go", target):
+                add_to_path(tools.provide_tool("go", target, tools_dir, download_dir))
+            for version, checksum in tools.read_pins("go-toolchain", target).items():
+                add_to_path(go_toolchain.provide_toolchain(version, checksum, tools_dir, environ))
     return environ
 
 
@@ -200,13 +239,20 @@ def report_step(number: int, count: int, description: str) -> Iterator[None]:
     say(f"        done in {describe_duration(time.monotonic() - start_s)}")
 
 
+def copy_sources(directory: Path) -> None:
+    """Copy the Python packages of the running Stead into a directory, and resolve symlinks."""
+    ignore = shutil.ignore_patterns("__pycache__")
+    for name in PACKAGE_DIRS:
+        shutil.copytree(
+            SOURCE_DIR / name, directory / name, ignore=ignore, copy_function=shutil.copyfile
+        )
+
+
 def stage_sources(directory: Path) -> Path:
     """Copy Stead's files into the layout of a checkout, and return the directory of its plan."""
-    without_bytecode = shutil.ignore_patterns("__pycache__")
+    copy_sources(directory)
     plan_dir = directory / "plans/stead"
-    sources = {SOURCE_DIR / name: directory / name for name in PACKAGE_DIRS} | {PLAN_DIR: plan_dir}
-    for source, copy in sources.items():
-        shutil.copytree(source, copy, ignore=without_bytecode, copy_function=shutil.copyfile)
+    shutil.copytree(PLAN_DIR, plan_dir, copy_function=shutil.copyfile)
     (plan_dir / "LICENSE").rename(directory / "LICENSE")
     # The plan then packages the interpreter in its directory instead of the one on PATH.
     plan_file = plan_dir / "plan.toml"
@@ -275,6 +321,6 @@ def export_packages(request: BundleRequest, root: Root, keys: KeyCache, destinat
     ]
     make_dirs(destination)
     with open_atomic(destination / request.file_name) as stream:
-        writer = LayerWriter(stream)
+        writer = LayerWriter(stream, 1 if request.compresses_fast else COMPRESSION_LEVEL)
         write_tar(normalize_entries(entries, mtime=exported.newest_release_s), writer)
         return writer.finish("").digest

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from builder.execution.builddir import remove
+from stead.bundle.parts import BASE, TITLES
 from steadlib.cli.console import say
 from steadlib.files import make_dirs, translate_os_errors
 
@@ -19,23 +20,30 @@ def get_cache_dir() -> Path:
 
 
 @contextmanager
-def lock_cache(cache_dir: Path) -> Iterator[int]:
-    """Wait until no other build uses the cache, and yield the descriptor that holds the lock."""
+def lock_cache(cache_dir: Path, name: str = BASE) -> Iterator[int]:
+    """Wait for the lock of a part or of a shared resource, and yield the lock's descriptor."""
     make_dirs(cache_dir)
-    with translate_os_errors(cache_dir), (cache_dir / "lock").open("w") as lock:
+    path = cache_dir / ("lock" if name == BASE else f"{name}.lock")  # Older versions use `lock`.
+    with translate_os_errors(cache_dir), path.open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            say("waiting for another command that is building a host bundle")
+            if name in TITLES:
+                say(f"waiting for another command that is building {TITLES[name]}")
             fcntl.flock(lock, fcntl.LOCK_EX)
         yield lock.fileno()
 
 
-def prune(directory: Path, *, keep: int) -> None:
-    """Delete all but the most recently used subdirectories. The cache must be locked."""
-    entries = sorted(directory.iterdir(), key=lambda entry: entry.stat().st_mtime_ns, reverse=True)
-    trash = directory.with_name("trash")
-    for entry in entries[keep:]:
+def mark_used(entry: Path, *, keep: int) -> None:
+    """Create or touch the directory CACHE/KIND/NAME, and prune the oldest ones of its kind."""
+    cache_dir = entry.parents[1]
+    trash = cache_dir / "trash"
+    with lock_cache(cache_dir, "prune"):
+        make_dirs(entry)
+        entry.touch()
+        others = [path for path in entry.parent.iterdir() if path != entry]
+        others.sort(key=lambda path: path.stat().st_mtime_ns, reverse=True)
+        for path in others[keep - 1 :]:
+            remove(trash)
+            path.rename(trash)  # An interruption must not leave a partial entry behind.
         remove(trash)
-        entry.rename(trash)  # An interruption must not leave a partial entry behind.
-    remove(trash)

@@ -67,7 +67,13 @@ def read_requests(environ: Mapping[str, str]) -> list[archive.BundleRequest]:
     targets = [archive.choose_target(name) for name in names] or [host_target()]
     packages = environ["WITH"].split() if "WITH" in environ else archive.INCLUDED_PACKAGES
     return [
-        archive.BundleRequest(target=target, release=release, keys=keys, packages=packages)
+        archive.BundleRequest(
+            target=target,
+            release=release,
+            keys=keys,
+            packages=("stead", *packages),
+            compresses_fast=environ.get("COMPRESSION") == "fast",
+        )
         for target in targets
     ]
 

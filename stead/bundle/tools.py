@@ -1,4 +1,4 @@
-"""Provide the pinned Python interpreter and Go compiler that tools.toml lists."""
+"""Provide the pinned Python interpreter, Go compiler and restic that tools.toml lists."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ def provide_tool(tool: str, target: Target, parent_dir: Path, download_dir: Path
     return directory
 
 
-def _find_standard_library(python_dir: Path) -> Path:
+def find_standard_library(python_dir: Path) -> Path:
     return python_dir / "lib" / (python_dir / "bin/python3").resolve().name
 
 
 def _complete_python(python_dir: Path) -> None:
     """Install the interpreter's own pip, and let it find CA certificates and time zones."""
-    stdlib_dir = _find_standard_library(python_dir)
+    stdlib_dir = find_standard_library(python_dir)
     (wheel,) = stdlib_dir.glob("ensurepip/_bundled/pip-*.whl")
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(stdlib_dir / "site-packages")
@@ -60,7 +60,7 @@ def _complete_python(python_dir: Path) -> None:
 
 def copy_runtime(python_dir: Path, destination: Path) -> None:
     """Copy the parts of an interpreter that hosts need, without running it."""
-    stdlib_dir = _find_standard_library(python_dir)
+    stdlib_dir = find_standard_library(python_dir)
     shutil.copytree(stdlib_dir, destination / "lib" / stdlib_dir.name, ignore=select_excluded)
     for name in ("share/licenses", "share/zoneinfo"):
         shutil.copytree(python_dir / name, destination / name)

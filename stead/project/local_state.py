@@ -76,6 +76,13 @@ class Archive(Struct, frozen=True, kw_only=True):
     path: Path
     release: str
     sha256: str
+    url: str = ""  # The address of a published archive.
+
+    def fetch(self) -> None:
+        if self.url:
+            from stead.bundle.published import fetch_archive  # Few commands download anything.
+
+            fetch_archive(self.url, self.sha256)
 
     def verify(self) -> None:
         with self.path.open("rb") as file:
@@ -87,10 +94,34 @@ class Archive(Struct, frozen=True, kw_only=True):
                 )
 
 
+def get_release_url() -> str:
+    """Return the address of the published release to use, or "" if none is configured."""
+    setting = os.environ.get("STEAD_RELEASE", "")
+    return setting.rstrip("/") if setting.startswith(("https://", "http://")) else ""
+
+
+def read_release_signer() -> str:
+    """Return the public key that must sign a published release."""
+    if signer := os.environ.get("STEAD_SIGNER", "").strip():
+        return signer
+    for directory in list_installed_release_dirs():
+        if (path := directory.with_name("signer")).is_file():  # install.sh writes this file.
+            return path.read_text().strip()
+    raise TrustError(
+        get_release_url(),
+        "cannot be verified, because the publisher's key is unknown",
+        next="set STEAD_SIGNER to the publisher's public key, such as 'ssh-ed25519 AAAA...'",
+    )
+
+
 def list_release_dirs() -> list[Path]:
     """Return the directories in which install.sh and `make release` store releases."""
     if override := os.environ.get("STEAD_RELEASE"):
-        return [Path(override)]
+        return [] if get_release_url() else [Path(override)]
+    return [*list_installed_release_dirs(), SOURCE_DIR / "dist"]
+
+
+def list_installed_release_dirs() -> list[Path]:
     # install.sh puts the program below PREFIX/programs, and the release in PREFIX/release.
     installed = [
         parent.parent / "release"
@@ -98,12 +129,7 @@ def list_release_dirs() -> list[Path]:
         if parent.name == "programs"
     ]
     data_home = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share")
-    return [
-        *installed,
-        data_home / "stead/release",
-        Path("/usr/local/share/stead/release"),
-        SOURCE_DIR / "dist",
-    ]
+    return [*installed, data_home / "stead/release", Path("/usr/local/share/stead/release")]
 
 
 def find_archive(architecture: str) -> Archive | None:
@@ -125,23 +151,20 @@ def find_archive(architecture: str) -> Archive | None:
 
 def find_buildable_release() -> str:
     """Return the release of the bundle that this Stead would build, or "" if it builds none."""
-    if os.environ.get("STEAD_RELEASE") or sys.platform != "linux":
-        return ""
+    return "" if os.environ.get("STEAD_RELEASE") else find_running_release()
+
+
+def find_running_release() -> str:
+    """Return the release number of the running Stead, or "" if it has no plausible one."""
     # A commit with a date in the future would block all upgrades until then.
     release = find_own_release()
     return release if release <= revision_at(clock.wall() + CLOCK_TOLERANCE_S) else ""
 
 
 def build_no_archive_error(architecture: str) -> NotFoundError:
-    cause = f"not found in {', '.join(map(str, list_release_dirs()))}"
+    cause = f"not found in {get_release_url() or ', '.join(map(str, list_release_dirs()))}"
     if os.environ.get("STEAD_RELEASE"):
         next_step = "set STEAD_RELEASE to a release for this architecture, or unset it"
-    elif sys.platform != "linux":
-        cause += ", and only Linux machines can build it"
-        next_step = (
-            "install a release with its install.sh, or set STEAD_RELEASE to its directory; to "
-            f"build one, run on Linux: make release ARCHITECTURES={architecture}"
-        )
     else:
         cause += ", and this Stead cannot build it because its commit is unknown"
         next_step = (

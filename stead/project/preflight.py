@@ -30,6 +30,7 @@ tell glibc "$(getconf GNU_LIBC_VERSION 2>/dev/null | sed -n 's/^glibc //p')"
 tell systemd "$(ls -d /run/systemd/system 2>/dev/null)"
 tell release "$(cat /hab/projects/.release 2>/dev/null)"
 tell version "$(readlink /hab/bin/stead | sed -n 's|^/hab/pkgs/stead/stead/\([^/]*\)/.*|\1|p')"
+tell packages "$(cd /hab/pkgs/stead 2>/dev/null && echo web-server/*/* private-network/*/*)"
 tell program "$(echo "$unit" | sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' | tail -n 1)"
 tell root "$(echo "$unit" | sed -n 's/^Environment=.*STEAD_ROOT=\([^ ]*\).*/\1/p' | tail -n 1)"
 tell habitat "$(ls -d /hab/launcher 2>/dev/null)"
@@ -55,6 +56,7 @@ class Survey(Struct, frozen=True, kw_only=True):
     glibc: str = ""  # The version is empty if it is unknown.
     stead_release: str = ""
     stead_version: str = ""
+    program_releases: Mapping[str, str] = {}  # The newest reverse proxy and tunnel, by name.
     program: str = ""
     root: str = ""
     has_habitat: bool = False
@@ -74,6 +76,11 @@ class Survey(Struct, frozen=True, kw_only=True):
         if facts.get("free"):
             block_count, block_size = facts["free"].split()
             free_bytes = int(block_count) * int(block_size)
+        releases: dict[str, str] = {}
+        for path in facts.get("packages", "").split():  # A path is NAME/VERSION/RELEASE.
+            name, release = path.partition("/")[0], path.rpartition("/")[2]
+            if release.isdecimal():
+                releases[name] = max(release, releases.get(name, ""))
         return cls(
             system=facts.get("system", ""),
             cpu_architecture=facts.get("machine", ""),
@@ -81,6 +88,7 @@ class Survey(Struct, frozen=True, kw_only=True):
             glibc=facts.get("glibc", ""),
             stead_release=facts.get("release", ""),
             stead_version=facts.get("version", ""),
+            program_releases=releases,
             program=facts.get("program", ""),
             root=facts.get("root", ""),
             has_habitat=bool(facts.get("habitat")),

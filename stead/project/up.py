@@ -193,6 +193,7 @@ def build_and_lock(
         release = ""
         if builder is not None and request.restore_options is None:  # A backup may have it.
             release = builder.build_application()
+        hosts.install_programs(())  # Waiting for the compiler must not hold the locks.
         lock_hosts(hosts, checkout, request)
         if (
             builder is not None

@@ -16,6 +16,7 @@ from tests.suites import SUITES
 PARTS = (PROJECT / "benchmarks" / "README.md").read_text().split("\n## ")
 OTHERS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites run these targets.
 FETCHING_COMMANDS = (
+    "benchmarks/large/bundle.py --baseline 89ebd8b4",
     "benchmarks/large/image_update.py",
     "benchmarks/isolation/cost.py",
     "benchmarks/isolation/image.py",

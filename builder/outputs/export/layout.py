@@ -41,9 +41,9 @@ class LayerContent(Struct, frozen=True, kw_only=True):
 class LayerWriter:
     """A writer that compresses and hashes an archive as it is written."""
 
-    def __init__(self, stream: BinaryIO) -> None:
+    def __init__(self, stream: BinaryIO, level: int = COMPRESSION_LEVEL) -> None:
         self._stream = stream
-        self._compress = zlib.compressobj(COMPRESSION_LEVEL, zlib.DEFLATED, GZIP_WBITS)
+        self._compress = zlib.compressobj(level, zlib.DEFLATED, GZIP_WBITS)
         self._content_hash, self._file_hash = hashlib.sha256(), hashlib.sha256()
 
     def write(self, data: bytes) -> None:

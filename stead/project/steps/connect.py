@@ -43,7 +43,7 @@ def connect(
     ports = {80, 443}.union(*(survey.listening_ports for survey in surveys.values()))
     builder_ssh = connect_builder(hosts, surveys) if needs_builder else None
     reject_mixed_architectures(surveys)
-    archives = install.plan_installs(surveys, yes=hosts.assume_yes)
+    archives = install.plan_installs(hosts, surveys, connections)
     glibc_by_host = {ssh.login: surveys[ssh].glibc for ssh in connections if surveys[ssh].glibc}
     builder = None
     builds_locally = needs_builder and builder_ssh is None and not may_skip_build
@@ -135,7 +135,7 @@ def connect_former_hosts(hosts: Hosts, previous: Sequence[Login], *, is_restore:
     """Connect to the hosts that are leaving the project, and upgrade Stead on them too."""
     removal.start_agents_on_former_hosts(hosts, previous, is_restore=is_restore)
     surveys = install.survey_hosts([host.ssh for host in hosts.leaving])
-    archives = install.plan_installs(surveys, yes=hosts.assume_yes)
+    archives = install.plan_installs(hosts, surveys)
     if archives:
         install.install(archives)
         # The running agents are still the old version, so restart them.

@@ -209,6 +209,7 @@ def connect(hosts: Hosts, members: Sequence[Host], *, force: bool) -> None:
             "is not an IPv4 network without host bits, such as 10.99.0.0/20",
             next=f"on {source.label}: sudo stead config apply {NETWORK_GROUP} range=NETWORK",
         )
+    hosts.install_programs([NETWORK_SERVICE])  # A single host can also belong to a network.
     try:
         map_concurrently(members, load_service)
         users = original.networks.get(name, Network()).users

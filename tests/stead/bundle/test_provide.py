@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stead.bundle import archive, cache, provide
+from stead.bundle import archive, cache, parts, provide
 from steadlib import about
 from steadlib.errors import StorageError, UsageError
 
@@ -68,7 +68,7 @@ def test_the_least_recently_used_bundle_is_pruned() -> None:
     releases = [f"2026010203040{number}" for number in range(provide.BUNDLES_MAX)]
     paths = [provide.provide_bundle("x86_64", release)[0] for release in releases]
     for time_s, path in enumerate(paths):
-        os.utime(path.parent, (time_s, time_s))
+        os.utime(path.parents[1], (time_s, time_s))
     provide.provide_bundle("x86_64", releases[0])
     provide.provide_bundle("aarch64", RELEASE)
     assert [path for path in paths if not path.exists()] == [paths[1]]
@@ -77,7 +77,7 @@ def test_the_least_recently_used_bundle_is_pruned() -> None:
 def test_preconditions_apply_only_to_a_bundle_that_must_be_built(
     builds: list, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(archive, "FIRST_BUILD_BYTES", 2**70)
+    monkeypatch.setattr(archive, "BUILD_BYTES", 2**70)
     with pytest.raises(StorageError):
         provide.check_bundle("x86_64", RELEASE)
     with pytest.raises(UsageError):
@@ -85,3 +85,22 @@ def test_preconditions_apply_only_to_a_bundle_that_must_be_built(
     assert builds == []
     provide.provide_bundle("x86_64", RELEASE)
     provide.check_bundle("x86_64", RELEASE)
+
+
+def test_only_a_part_that_compiles_go_needs_space_for_it(
+    builds: list, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archive, "BUILD_BYTES", 0)
+    monkeypatch.setattr(archive, "FIRST_BUILD_BYTES", 2**70)
+    provide.check_bundle("x86_64", RELEASE)
+    for architecture, part in (("x86_64", parts.PROXY), ("aarch64", parts.BASE)):
+        with pytest.raises(StorageError):
+            provide.check_bundle(architecture, RELEASE, part)
+    assert builds == []
+
+
+def test_the_keys_of_different_parts_never_share_a_name() -> None:
+    owners: dict[str, str] = {}
+    for part in parts.PACKAGES:
+        for now_s in range(1_800_000_000, 1_800_000_010):
+            assert owners.setdefault(archive.choose_key_revision(part, now_s), part) == part

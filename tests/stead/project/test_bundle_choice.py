@@ -1,6 +1,5 @@
 """Which bundle a host gets: an installed release, the running Stead's own bundle, or none."""
 
-import sys
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -8,6 +7,7 @@ import pytest
 
 from stead.bundle import provide
 from stead.project import local_state
+from stead.project.configuration.project_file import Project
 from stead.project.preflight import Survey
 from stead.project.steps.install import plan_installs
 from steadlib.errors import BuildError, ConflictError, NotFoundError
@@ -20,6 +20,7 @@ def build(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Mock:
     monkeypatch.delenv("STEAD_RELEASE", raising=False)
     monkeypatch.setattr(local_state, "list_release_dirs", lambda: [tmp_path])
     monkeypatch.setattr(local_state, "find_own_release", lambda: OWN)
+    monkeypatch.setattr(provide, "find_cached", lambda *_: None)
     monkeypatch.setattr(provide, "check_bundle", Mock())
     monkeypatch.setattr(provide, "provide_bundle", Mock(return_value=(Path("built"), "")))
     return provide.provide_bundle
@@ -40,7 +41,8 @@ def choose(host_release: str, *, yes: bool = True, **facts: str) -> set[str]:
         stead_release=host_release,
         **facts,
     )
-    archives = plan_installs({Mock(): survey, Mock(): survey}, yes=yes)
+    hosts = Mock(project=Project(name="shop"), assume_yes=yes)
+    archives = plan_installs(hosts, {Mock(): survey, Mock(): survey})
     return {archive.release for archive in archives.values()}
 
 
@@ -70,14 +72,12 @@ def test_an_upgrade_is_confirmed_before_the_build(build: Mock) -> None:
     assert not build.called
 
 
-@pytest.mark.parametrize("reason", ["STEAD_RELEASE", "macOS", "unknown commit"])
+@pytest.mark.parametrize("reason", ["STEAD_RELEASE", "unknown commit"])
 def test_a_stead_that_does_not_build_needs_a_release_only_for_new_hosts(
     reason: str, build: Mock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if reason == "STEAD_RELEASE":
         monkeypatch.setenv("STEAD_RELEASE", str(tmp_path))
-    elif reason == "macOS":
-        monkeypatch.setattr(sys, "platform", "darwin")
     else:
         monkeypatch.setattr(local_state, "find_own_release", lambda: "")
     with pytest.raises(NotFoundError):

@@ -1,0 +1,92 @@
+"""The sources of a command's bundles: local releases, a published release, and its own builds.
+
+The modules that build and download are slow to import, and most deployments need neither.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+from stead.project import local_state
+from stead.project.hosts import Hosts
+from stead.project.local_state import Archive
+from stead.project.ssh_transport.ssh import Ssh
+from steadlib import errors
+
+if TYPE_CHECKING:
+    from stead.project.bundles.builds import Builds
+
+# These errors do not stop a deployment, which may be urgent, if the hosts work without the upgrade.
+UPGRADE_ERRORS: Final = (
+    errors.BuildError,
+    errors.DeniedError,
+    errors.NotFoundError,
+    errors.StorageError,
+    errors.UnavailableError,
+    errors.UsageError,
+)
+
+
+class Sources:
+    """The bundles that one command can obtain. `connections` are its open SSH connections."""
+
+    def __init__(self, hosts: Hosts, connections: Sequence[Ssh]) -> None:
+        self._hosts = hosts
+        self._connections = connections
+        self._url = local_state.get_release_url()
+        self._builds: dict[str, Builds] = {}
+        self.buildable_release = local_state.find_buildable_release()
+
+    def use_only_local_releases(self) -> None:
+        """Stop building and downloading."""
+        self._url = self.buildable_release = ""
+        for builds in self._builds.values():
+            builds.close()
+
+    def find_archive(self, architecture: str, installed_release: str) -> Archive | None:
+        """Return the newest release's archive, which `Archive.fetch` may have to download.
+
+        A server is not asked if `installed_release` is at least as new as the running Stead.
+        """
+        if not self._url:
+            return local_state.find_archive(architecture)
+        if self._own_release and installed_release >= self._own_release:
+            return None
+        from stead.bundle.published import locate_archive
+
+        release, checksums = self._published_index
+        for name, sha256 in checksums.items():
+            if name.endswith(f"-{architecture}-linux.tar.gz"):
+                url = f"{self._url}/{name}"
+                return Archive(path=locate_archive(sha256), release=release, sha256=sha256, url=url)
+        return None
+
+    def open_builds(self, architecture: str) -> Builds:
+        """Return the builds for an architecture, which are stopped when the command ends."""
+        from stead.project.bundles.builds import Builds
+
+        if architecture not in self._builds:
+            ssh = None if sys.platform == "linux" else self._connect_build_host()
+            self._builds[architecture] = Builds(architecture, self.buildable_release, ssh)
+            self._hosts.callback(self._builds[architecture].close)
+        return self._builds[architecture]
+
+    @cached_property
+    def _own_release(self) -> str:
+        return local_state.find_running_release()
+
+    @cached_property
+    def _published_index(self) -> tuple[str, dict[str, str]]:
+        from stead.bundle.published import fetch_index
+
+        return fetch_index(self._url, local_state.read_release_signer())
+
+    def _connect_build_host(self) -> Ssh:
+        login = self._hosts.project.builder or self._connections[0].login
+        connections = [ssh for ssh in self._connections if ssh.login == login]
+        if connections := connections or self._hosts.log_in([login]):
+            return connections[0]
+        raise self._hosts.unreachable.pop(login)

@@ -1,0 +1,68 @@
+"""A worker's archive is verified, and a worker does not outlive its command."""
+
+import hashlib
+import subprocess
+import sys
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from stead.bundle.parts import PROXY, TUNNEL
+from stead.project.bundles import build_host, builds
+from steadlib import about
+from steadlib.errors import BuildError
+from tests.waiting import until
+
+RELEASE = "20260102030405"
+RESULT = f"printf greeting; echo stead-bundle {hashlib.sha256(b'archive').hexdigest()}"
+
+
+@pytest.fixture(autouse=True)
+def _cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setattr(about, "build", lambda: "first")
+
+
+def test_only_a_complete_archive_from_a_build_host_is_cached(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def provide(script: str) -> bytes:
+        monkeypatch.setattr(build_host, "prepare_worker", lambda *_: ["sh", "-c", script])
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        ssh = Mock(start=lambda command, *_, **_options: subprocess.Popen(command, **pipes))
+        return builds.Builds("x86_64", RELEASE, ssh).provide(PROXY).path.read_bytes()
+
+    with pytest.raises(BuildError, match="no-space"):
+        provide("echo no-space; exit 1")
+    with pytest.raises(BuildError):
+        provide(f"{RESULT}; printf arch")
+    assert provide(f"{RESULT}; printf archive") == provide("exit 1") == b"archive"
+
+
+@pytest.mark.slow
+def test_closing_stops_the_build_and_starts_no_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = f"""if True:
+        import pathlib, sys, time
+        from stead.bundle import provide, worker
+        def build(architecture, release, part):
+            try:
+                pathlib.Path("{tmp_path}", part + ".started").touch()
+                time.sleep(100)
+            except SystemExit:
+                pathlib.Path("{tmp_path}", part + ".stopped").touch()
+                raise
+        provide.check_bundle = build
+        worker.main(*sys.argv[1:])"""
+    monkeypatch.setattr(builds, "LOCAL_WORKER", (sys.executable, "-c", script))
+    running = builds.Builds("x86_64", RELEASE, None)
+    running.start(PROXY)
+    running.start(TUNNEL)
+    until("the build has started", (tmp_path / f"{PROXY}.started").exists)
+    running.close()
+    assert {path.name for path in tmp_path.glob("*.st*")} == {
+        f"{PROXY}.started",
+        f"{PROXY}.stopped",
+    }
