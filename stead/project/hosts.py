@@ -275,7 +275,6 @@ class Hosts(ExitStack):
                     ssh.login.label,
                     "is not set up",
                     next=self.project.format_command("up"),
-                    is_new_host=True,
                 )
                 self.unreachable[ssh.login] = not_set_up if is_new else error
                 return None
@@ -317,7 +316,6 @@ class Hosts(ExitStack):
             host.refresh_services()
         except UnavailableError as error:
             self.unreachable[host.ssh.login] = error
-            error.data["is_new_host"] = not self.project_record.hosts  # The first build has failed.
             self.without_supervisor.add(host.ssh.login)
             self.configured.remove(host)
 

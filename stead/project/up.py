@@ -219,11 +219,18 @@ def build_and_lock(
         yield context, replace(working_tree, release=release, at=clock.wall())
 
 
-def set_up_new_hosts(checkout: ProjectDirectory, command_name: str) -> None:
-    """Install Stead and form the ring, so that a new project can store its variables."""
-    request = Request(command_name=command_name, should_build=False)
+def set_up_if_new(checkout: ProjectDirectory, request: Request) -> bool:
+    """Install Stead and form the ring. Return False instead if a host may know the project."""
+    with Hosts(checkout.project, checkout.path) as hosts:
+        if removal.read_last_deployment(hosts).logins:
+            return False
+        hosts.start_agents(hosts.log_in(checkout.project.hosts))
+        if hosts.project_record.hosts or removal.list_unreachable_logins(hosts):
+            return False
     with build_and_lock(checkout, request) as (context, working_tree):
         join_ring(context, working_tree)
+        removal.save_last_hosts(context.hosts)
+    return True
 
 
 def mark_restore_finished(hosts: Hosts) -> None:

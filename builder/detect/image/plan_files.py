@@ -189,6 +189,9 @@ def _render_script(
         if name not in bound and value != composition.main.environment.get(name)
     ]
     words = [*(service.entrypoint or ()), *(service.command or ())]
+    for name, url in service.environment.items():
+        if name in bound and url and "://" in url:  # The bind's URL also has the password.
+            words = [re.sub(rf"{re.escape(url)}(?!\S)", f"${{{name}}}", word) for word in words]
     if words and service.entrypoint is not None:
         words.insert(0, "--exec")
     binds = {

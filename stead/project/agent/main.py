@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -12,7 +13,9 @@ from stead.project.agent.channel import Channel
 from stead.project.agent.dispatch import Handler, index_handlers, respond
 from stead.project.agent_protocol.operations import ReadFile, ReadSnapshot
 from stead.project.agent_protocol.protocol import ABILITIES, PROTOCOL_VERSION, Call, Hello, Response
+from steadlib.errors import UnavailableError
 from steadlib.messages import from_plain
+from supervisor.base.control.client import error_from_wire
 
 # The modules are imported in this order, and only until one handles the operation. A build needs
 # the first line, and an ordinary deployment the first three.
@@ -38,17 +41,17 @@ def dispatch(call: Call, channel: Channel) -> Response:
 
 
 def read_snapshot(request: ReadSnapshot, channel: Channel) -> list[Response | None]:
-    def read(query: Call) -> Response | None:
-        if query.operation != ReadFile.wire_name():
-            response = dispatch(query, channel)
-            return response if response.error is None else None
-        try:
-            path = Path(from_plain(query.fields, ReadFile, thing="query").path)
-            return Response(chunk=path.read_bytes(), result=None)
-        except OSError:
-            return None
-
-    return list(map(read, request.queries))
+    replies: list[Response | None] = [None] * len(request.queries)
+    for index, query in enumerate(request.queries):
+        if query.operation == ReadFile.wire_name():
+            with suppress(OSError):
+                path = Path(from_plain(query.fields, ReadFile, thing="query").path)
+                replies[index] = Response(chunk=path.read_bytes(), result=None)
+        elif (response := dispatch(query, channel)).error is None:
+            replies[index] = response
+        elif isinstance(error_from_wire(response.error), UnavailableError):
+            break  # Each further query would wait for a supervisor that hangs.
+    return replies
 
 
 def serve(channel: Channel, host_id: str) -> None:

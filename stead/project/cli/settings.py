@@ -13,11 +13,10 @@ import click
 
 from hart.config.secret_names import generate_secret
 from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option, show_equivalent_command
+from stead.project.cli.options import env_option, show_equivalent_command, yes_option
 from stead.project.configuration import project_directory, variables
 from stead.project.configuration.project_file import PROJECT_FILE
 from stead.project.hosts import Host, Hosts, map_concurrently
-from stead.project.local_state import read_last_deployment
 from stead.project.ssh_transport.ssh import is_interactive
 from stead.project.steps import application, claims, settings, states
 from stead.project.steps.build import PLAN_PATHS
@@ -70,6 +69,7 @@ SKIP_EMPTY_TEMPLATE: Final = "{{#if this}}export {{sh @key}}={{sh this}}; {{/if}
     "--unset", multiple=True, metavar="KEY", help="Remove a variable or secret. Can be repeated."
 )
 @env_option
+@yes_option
 @json_option
 def set_values(
     assignments: tuple[str, ...],
@@ -78,6 +78,7 @@ def set_values(
     environment: str,
     *,
     generate: bool,
+    yes: bool,
     as_json: bool,
 ) -> None:
     """Change the application's variables and roll out the change.
@@ -97,7 +98,8 @@ def set_values(
     plain_values, secret_values, imported = collect_values(
         assignments, file, environment, generate=generate
     )
-    with connect_or_set_up(environment, may_set_up=bool(plain_values or secret_values)) as hosts:
+    has_values = bool(plain_values or secret_values)
+    with connect_or_set_up(environment, has_values=has_values, yes=yes) as hosts:
         empty_imported_keys = [
             key for key in imported if key not in plain_values and key not in secret_values
         ]
@@ -120,19 +122,27 @@ def set_values(
         show_changed_keys(hosts, [*plain_values, *secret_values, *unset], as_json=as_json)
 
 
-def connect_or_set_up(environment: str, *, may_set_up: bool) -> Hosts:
-    """Connect to the hosts, after setting them up if the project has never been deployed."""
-    try:
-        return connect_hosts(environment, local_command="stead config apply GROUP KEY=VALUE")
-    except (NotFoundError, UnavailableError) as error:
-        if not (may_set_up and error.data.get("is_new_host")):
-            raise
-        checkout = project_directory.find_project(environment)
-        if read_last_deployment(checkout.path, checkout.project.service).logins:
-            raise
-    from stead.project.up import set_up_new_hosts  # This import is slow.
+def connect_or_set_up(environment: str, *, has_values: bool, yes: bool) -> Hosts:
+    """Connect to the hosts, after setting them up if a new project needs to store values."""
 
-    set_up_new_hosts(checkout, "set")
+    def set_up() -> bool:
+        from stead.project.up import Request, set_up_if_new  # This import is slow.
+
+        request = Request(command_name="set", should_build=False, assume_yes=yes)
+        return set_up_if_new(checkout, request)
+
+    local_command = "stead config apply GROUP KEY=VALUE"
+    checkout = project_directory.find_project(environment, local_command=local_command)
+    try:
+        hosts = connect_hosts(environment)
+    except (NotFoundError, UnavailableError):
+        if not (has_values and set_up()):
+            raise
+    else:
+        if hosts.project_record.hosts or not has_values:
+            return hosts
+        hosts.close()
+        set_up()
     return connect_hosts(environment)
 
 
@@ -289,6 +299,8 @@ def apply_changes(
         for key, name in (new_secret_names | unchanged_secret_names).items()
     }
     table = variables.unflatten({**plain_values, **references})
+    if not hosts.running and plain_values.get("port", "").isdecimal():
+        table["port"] = int(plain_values["port"])  # No loaded package supplies the type.
     try:
         settings.store_secrets(
             hosts, host, {name: secret_values[key] for key, name in new_secret_names.items()}

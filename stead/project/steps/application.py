@@ -151,6 +151,7 @@ def deploy(
             or any(host.services[project.service].release != release for host in hosts.running)
         ):
             roll_out(hosts, release, config_changes, message)
+        hosts.snapshots.clear()
         hosts.read_snapshots(partial(queries.iter_after_rollout, hosts, release=release))
         map_concurrently(hosts.running, Host.refresh_services)
         if hosts.project_record.options != options:

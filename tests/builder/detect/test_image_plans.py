@@ -262,3 +262,9 @@ def test_a_development_setup_starts_its_workers_but_not_its_tools() -> None:
       flower: {build: ., command: celery flower, ports: [5555]}"""
     processes = init({"Dockerfile": DOCKERFILE, "compose.yml": compose}).service.processes
     assert [name for name, process in processes.items() if process.instances != 0] == ["mail"]
+
+
+def test_a_url_in_a_command_becomes_that_of_the_bind() -> None:
+    compose = COMPOSE.replace('"{{x}}"', '"--db=postgres://a:changeme@postgres/a"')
+    script = init({"Dockerfile": DOCKERFILE, "compose.yml": compose}).service.run
+    assert script.endswith("serve --db=${DATABASE_URL}\n")

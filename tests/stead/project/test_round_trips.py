@@ -1,10 +1,12 @@
 """A one-line change needs few sequential requests, and snapshots never hide a change."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from stead.project import snapshot, up
+from stead.project.agent import main
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.protocol import ABILITIES, SNAPSHOTS, Response
 from stead.project.agent_protocol.replies import Artifact
@@ -12,6 +14,8 @@ from stead.project.configuration.project_directory import find_project
 from stead.project.hosts import Hosts
 from stead.project.snapshot import Snapshots
 from stead.project.steps import connect
+from steadlib.errors import NotFoundError, UnavailableError
+from supervisor.base.control.client import error_to_wire
 from supervisor.model.projects.record import Record
 from tests.stead.project.fake_agent import DOMAIN, FIRST_RELEASE, FakeAgent
 from tests.stead.project.fake_ring import FakeRing
@@ -98,3 +102,21 @@ def test_a_reply_is_kept_until_it_may_be_outdated(operation, age_s, kept):
         snapshots.store(host, [(query, Response())], 0)
     snapshots.discard_outdated("web1", operation)
     assert [host for host in ("web1", "web2") if snapshots.find(host, query, age_s)] == kept
+
+
+@pytest.mark.parametrize(("error", "expected"), [(UnavailableError, 1), (NotFoundError, 3)])
+def test_a_snapshot_waits_only_once_for_a_supervisor(monkeypatch, error, expected):
+    dispatch = Mock(return_value=Response(error=error_to_wire(error("supervisor", "fails"))))
+    monkeypatch.setattr(main, "dispatch", dispatch)
+    request = operations.ReadSnapshot([operations.ListClaims().to_call()] * 3)
+    assert main.read_snapshot(request, None) == [None] * 3
+    assert dispatch.call_count == expected
+
+
+def test_set_does_not_set_up_a_replaced_host_of_a_deployed_project(ring, monkeypatch):
+    agents = [FakeAgent(host, ABILITIES) for host in ring.hosts]
+    deploy(agents, FIRST)
+    agents[0].record = {}
+    monkeypatch.setenv("XDG_STATE_HOME", str(ring.directory / "colleague"))
+    monkeypatch.setattr(Hosts, "log_in", lambda *_: agents)
+    assert not up.set_up_if_new(find_project("production"), up.Request())
