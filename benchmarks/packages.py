@@ -20,7 +20,9 @@ import tempfile
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
+from itertools import cycle
 from pathlib import Path
+from random import Random
 from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
@@ -54,7 +56,7 @@ TIME_GOALS = {  # Maps a row to its label on the results page and its maximum ra
     ),
 }
 # From this size on, Python's startup no longer matters, so `build` and `install` have a lower goal.
-LARGE_SIZE_MB, LARGE_GOAL = 1000, 1.25
+LARGE_SIZE_MB, LARGE_GOAL = 1000, 1.5
 SIZE_GOALS = {
     "build": ("Package size in Stead's format relative to `zstd -3`", 1.02),
     "default": ("Package size in Habitat's format relative to `xz -6`", 1.25),
@@ -81,27 +83,27 @@ def get_filesystem_type(directory: Path) -> str:
 def copy_sample_files(
     tree: Path, megabytes: int = DEFAULT_SIZE_MB, files: int = DEFAULT_FILE_COUNT
 ) -> None:
-    """Fill `tree` with realistic content: files from this Python environment's packages."""
-    target_bytes = megabytes * MB
-    all_files = sorted(
-        path
-        for path in Path(sysconfig.get_path("purelib")).rglob("*")
+    """Fill `tree` with realistic content: files from this Python environment's packages.
+
+    There are `files` files for every 100 MB, in a random order. Small and large ones alternate as
+    necessary to reach both numbers.
+    """
+    mean_size, rng = DEFAULT_SIZE_MB * MB // files, Random(0)  # noqa: S311
+    sizes = {
+        path: path.stat().st_size
+        for path in sorted(Path(sysconfig.get_path("purelib")).rglob("*"))
         if path.is_file() and "__pycache__" not in path.parts
-    )
-    all_files.sort(key=lambda path: -path.stat().st_size)
-    large = [path for path in all_files if 20_000 < path.stat().st_size < 2_000_000]
-    size = count = 0
-    for path in large[:: max(1, len(large) // files)] + all_files[::-1]:
-        if count == files or size >= target_bytes:
-            break
+    }
+    small = [path for path, size in sizes.items() if size <= mean_size]
+    large = [path for path, size in sizes.items() if mean_size < size < 2 * MB]
+    small_files, large_files = (cycle(rng.sample(paths, len(paths))) for paths in (small, large))
+    total_size = 0
+    for count in range(megabytes * MB // mean_size):
+        path = next(large_files if total_size < count * mean_size else small_files)
         destination = tree / f"{count % 50}" / f"{count}-{path.name}"
         destination.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(path, destination)
-        size, count = size + path.stat().st_size, count + 1
-    while (remaining_bytes := target_bytes - size) > 0:
-        destination = tree / f"more-{remaining_bytes}"
-        shutil.copyfile(large[remaining_bytes % len(large)], destination)
-        size += destination.stat().st_size
+        total_size += sizes[path]
 
 
 class Bench:

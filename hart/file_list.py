@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from hashlib import blake2b
+from io import BytesIO
 from itertools import chain
 from pathlib import Path
 from types import MappingProxyType
@@ -63,10 +64,10 @@ def files_list(
         new_digests = _hash_files([f"{tree_dir}/{name}" for name in unhashed])
         digests = dict(known_checksums)
         digests.update(zip(unhashed, new_digests, strict=True))
-        rows = [
-            (os.fsencode(f"{ident_prefix.rstrip('/')}/{name}"), digests[name]) for name in names
-        ]
-    return b"".join(digest.encode() + b"  " + path + b"\n" for path, digest in sorted(rows))
+    names.sort(key=os.fsencode)
+    prefix, text = ident_prefix.rstrip("/"), BytesIO()
+    text.writelines(os.fsencode(f"{digests[name]}  {prefix}/{name}\n") for name in names)
+    return text.getvalue()
 
 
 def _hash_files(paths: list[str]) -> list[str]:

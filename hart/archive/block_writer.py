@@ -136,6 +136,8 @@ class BlockWriter:
         self._submit_block()
         while self._pending_blocks:
             self._write_oldest_block()
+        self._free_buffers.clear()  # The index of a large package needs this memory.
+        self._compressors.clear()
         content = b"".join(self._metafile_chunks or [])
         first_block = compress(content, self._level) if content else b""
         blocks = [_describe_block(first_block), *self._blocks] if first_block else self._blocks

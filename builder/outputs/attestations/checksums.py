@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Final, Self
 
@@ -12,38 +12,37 @@ from steadlib.files import open_regular
 from steadlib.limits import COPY_CHUNK_SIZE, MIB
 
 INLINE_HASH_BYTES: Final = 2 * MIB  # This many bytes are hashed before a thread is started.
-MAX_QUEUED_CHUNKS: Final = 8  # The maximum number of chunks queued for the thread.
+MAX_QUEUED_CHUNKS: Final = 8  # The maximum number of chunks queued for each thread.
 
 
 class Checksums:
     """A context manager that computes SHA-256 and BLAKE2b checksums in parallel.
 
-    BLAKE2b, the slower one, runs in a thread that is shut down when the context exits.
+    Each has its own thread until the context exits, so the caller can read and write meanwhile.
     """
 
     def __init__(self) -> None:
         self._sha256 = hashlib.sha256()
         self._blake2b = hashlib.blake2b(digest_size=32)
         self._size = 0
-        self._executor: ThreadPoolExecutor | None = None
+        self._threads = [(self._sha256.update, pool(1)), (self._blake2b.update, pool(1))]
         self._pending: list[Future[None]] = []
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._executor is not None:
-            self._executor.shutdown()
+        for _update, thread in self._threads:
+            thread.shutdown()
 
     def add(self, data: bytes) -> None:
         self._size += len(data)
-        if self._size <= INLINE_HASH_BYTES:
-            self._blake2b.update(data)
-        else:
-            self._executor = self._executor or pool(1)
-            self._pending.append(self._executor.submit(self._blake2b.update, data))
-        self._sha256.update(data)
-        if len(self._pending) > MAX_QUEUED_CHUNKS:
+        for update, thread in self._threads:
+            if self._size <= INLINE_HASH_BYTES:
+                update(data)
+            else:
+                self._pending.append(thread.submit(update, data))
+        while len(self._pending) > MAX_QUEUED_CHUNKS * len(self._threads):
             self._pending.pop(0).result()
 
     def result(self) -> tuple[str, str]:
