@@ -38,6 +38,7 @@ PROGRAMS: Final = {
     "image-update": Program("Update of a 300 MB image", "benchmarks/large/image_update.py"),
     "change": Program("Time from a code change to the new response", "benchmarks/change.py"),
     "workspace": Program("Parallel workspace builds", "benchmarks/workspace.py --plans 40"),
+    "start-up": Program("Start-up", "benchmarks/large/start_up.py --instructions", long=True),
     "template": Program("Templates", "benchmarks/template.py"),
     "supervisors": Program("Supervision", "benchmarks/supervisors.py --periods 3"),
     "promotions": Program(
