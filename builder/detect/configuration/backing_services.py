@@ -319,7 +319,7 @@ def get_template_for_variable(variable: str, prefixes: str) -> str | None:
     the service.
     """
     for suffix, template in TEMPLATES_BY_SUFFIX.items():
-        if re.fullmatch(rf"(?:\w+_)?(?:{prefixes}){suffix}", variable):
+        if re.fullmatch(rf"(?:\w+_)?(?:{prefixes}){suffix}", variable.replace("__", "_")):
             return template
     return None
 

@@ -25,6 +25,7 @@ from builder.detect.image.dockerfiles import (
     PACKAGING_WORDS,
     PRODUCTION_WORDS,
     is_for_production,
+    list_dockerfiles,
     split_words,
 )
 from builder.image.core.configuration import ENGINE_SOCKETS
@@ -65,6 +66,8 @@ class Composition(Struct, frozen=True, kw_only=True):
 def read_compose_files(application: Application) -> dict[str, ComposeFile]:
     """Parse the Compose files that may describe a deployment, starting with the most likely."""
     usual_words = PACKAGING_WORDS | {"compose", "example", "examples"}
+    for dockerfile in list_dockerfiles(application, ()):
+        usual_words |= split_words(posixpath.dirname(dockerfile))
     paths = [
         path
         for path in filter(COMPOSE_FILE.fullmatch, application.files)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterator
 from typing import Final
 
 from builder.detect.application import Application
+from builder.detect.configuration.backing_services import DEPENDENCY_FILE, SOURCE_SUFFIXES
 from builder.detect.docker_and_procfile.dockerfile import split_instructions
 from steadlib.errors import PlanError
 
@@ -43,12 +44,24 @@ def is_for_production(path: str) -> bool:
 def list_dockerfiles(application: Application, built: Collection[str]) -> list[str]:
     """Return the Dockerfiles that may describe the application. Compose builds those in `built`."""
     usual_words = PACKAGING_WORDS | split_words(application.name)
+    paths = list(filter(is_for_production, filter(DOCKERFILE.fullmatch, application.files)))
     return [
         path
-        for path in filter(DOCKERFILE.fullmatch, application.files)
-        if is_for_production(path)
-        and (path in built or split_words(posixpath.dirname(path)) <= usual_words)
+        for path in paths
+        if path in built or split_words(posixpath.dirname(path)) <= usual_words
+    ] or [path for path in paths if _builds_top_directory(application, path)]
+
+
+def _builds_top_directory(application: Application, path: str) -> bool:
+    """Return whether a Dockerfile builds code, although its own directory contains none."""
+    text, directory = application.texts.get(path, ""), f"{posixpath.dirname(path)}/"
+    beside = [
+        name.removeprefix(directory) for name in application.files if name.startswith(directory)
     ]
+    if any(name.endswith((*SOURCE_SUFFIXES, ".html")) for name in beside):
+        return False
+    copied = set(list_copied_paths(text)).difference(beside)
+    return any(map(DEPENDENCY_FILE.fullmatch, copied)) or ("." in copied and "--from=" in text)
 
 
 def choose_dockerfile(candidates: Collection[str], built: Collection[str]) -> str:

@@ -7,6 +7,7 @@ host.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
@@ -25,6 +26,8 @@ from stead.project.configuration import variables
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
 from stead.project.steps.backing_services import DATABASE_URL_KEY, format_database_url
+
+GENERATED_URL = re.compile(r"postgresql://\w+:(?P<password>[0-9a-f]{32,})@(?P<address>[^/]+)/\w+")
 
 
 def list_host_specific_keys(
@@ -101,28 +104,30 @@ def restore_all_groups(
 
 
 def update_url_copies(hosts: Hosts, backup_settings: GroupSettings, package: Package) -> None:
-    """Give the current DATABASE_URL to the restored variables that were copies of the old one."""
+    """Update the restored variables that were copied from DATABASE_URL, in whole or in part."""
     project, host = hosts.project, hosts.data_host
     old_url = backup_settings.secrets.get(DATABASE_URL_KEY)
     if not old_url or not desired_state.needs_database_url(project, package):
         return
-    for key, query in find_url_copies(backup_settings, old_url).items():
-        password = host.call(GetDatabasePassword(project.service))
-        url = format_database_url(password, hosts.project_record.database.partition(" ")[2])
-        if url != old_url:
-            settings.store_secret(hosts, host, project.group, key, url + query)
-            host.say(f"updated {key.removeprefix('env.')}, which is a copy of DATABASE_URL")
+    password = host.call(GetDatabasePassword(project.service))
+    url = format_database_url(password, hosts.project_record.database.partition(" ")[2])
+    for key, value in rewrite_url_copies(backup_settings, old_url, url).items():
+        settings.store_secret(hosts, host, project.group, key, value)
+        host.say(f"updated {key.removeprefix('env.')}, which was copied from DATABASE_URL")
 
 
-def find_url_copies(backup_settings: GroupSettings, url: str) -> dict[str, str]:
-    """Map each other key whose value is the URL to the query that follows it, if any."""
+def rewrite_url_copies(backup_settings: GroupSettings, old_url: str, url: str) -> dict[str, str]:
+    """Return new values for the other keys that contain the generated password of `old_url`."""
+    old, new = GENERATED_URL.fullmatch(old_url), GENERATED_URL.fullmatch(url)
+    if not (old and new) or url == old_url:
+        return {}
     values = dict(variables.flatten(backup_settings.config))
     for key, name in variables.map_keys_to_secret_names(backup_settings.config).items():
         values[key] = backup_settings.secrets.get(name)
     return {
-        key: value.removeprefix(url)
+        key: value.replace(old["password"], new["password"]).replace(old["address"], new["address"])
         for key, value in values.items()
-        if key != DATABASE_URL_KEY and isinstance(value, str) and value.partition("?")[0] == url
+        if key != DATABASE_URL_KEY and isinstance(value, str) and old["password"] in value
     }
 
 

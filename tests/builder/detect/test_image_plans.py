@@ -268,3 +268,22 @@ def test_a_url_in_a_command_becomes_that_of_the_bind() -> None:
     compose = COMPOSE.replace('"{{x}}"', '"--db=postgres://a:changeme@postgres/a"')
     script = init({"Dockerfile": DOCKERFILE, "compose.yml": compose}).service.run
     assert script.endswith("serve --db=${DATABASE_URL}\n")
+
+
+@pytest.mark.parametrize("has_own_code", [False, True])
+def test_a_dockerfile_in_any_directory_without_code_is_used(has_own_code) -> None:
+    files = {
+        "extras/build.Dockerfile": "FROM go AS a\nCOPY . /a\nFROM base\nCOPY --from=a /a/b /\n",
+        "extras/compose.yml": "services: {a: {image: acme/shop, volumes: ['d:/shared']}}",
+        "extras/tool.js" if has_own_code else "extras/notes": "",
+    }
+    image = init(files).image
+    assert image is None if has_own_code else (image.context, image.volumes) == (".", ("/shared",))
+
+
+def test_nested_settings_are_bound_to_the_database() -> None:
+    files = {
+        "compose.yml": "services: {db: {image: postgres}}",
+        ".env.example": "DATABASE__HOSTNAME=localhost\nDATABASE__PASSWORD=a\n",
+    }
+    assert "DATABASE__PASSWORD=" in init({"Dockerfile": DOCKERFILE, **files}).service.run

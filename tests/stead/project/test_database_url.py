@@ -4,7 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from stead.project.agent_protocol.replies import GroupSettings
 from stead.project.steps import backing_services, settings
+from stead.project.steps.backing_services import format_database_url
+from stead.project.steps.restore_settings import rewrite_url_copies
 from steadlib.errors import ErrorCode, SteadError
 
 
@@ -35,3 +38,14 @@ def test_old_and_failing_members_do_not_stop_a_deployment(
             backing_services.store_database_url(hosts, host, "url")
     else:
         assert backing_services.store_database_url(hosts, host, "url") is is_complete
+
+
+def test_a_restore_updates_the_copies_of_the_password():
+    old, new = "a" * 64, "b" * 64
+    env = {"PASS": old, "DSN": f"postgres://app:{old}@10.0.0.1:5432/app?a", "PEER": "10.0.0.1:5432"}
+    backup = GroupSettings(config={"env": env}, secrets={}, files={})
+    urls = format_database_url(old, "10.0.0.1:5432"), format_database_url(new, "10.0.0.2:5433")
+    assert rewrite_url_copies(backup, *urls) == {
+        "env.PASS": new,
+        "env.DSN": f"postgres://app:{new}@10.0.0.2:5433/app?a",
+    }
