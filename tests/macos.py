@@ -12,9 +12,11 @@ import os
 import resource
 import select
 import selectors
+import shutil
 import socket
 import sys
 import sysconfig
+import tempfile
 import time
 import urllib.request  # noqa: F401  on macOS it would import a compiled module that Linux lacks
 from typing import Any
@@ -50,6 +52,9 @@ def pretend_to_be_macos() -> None:
             vars(module).pop(name, None)
     socket.TCP_KEEPALIVE = 4  # the number of TCP_KEEPIDLE, so that this kernel accepts it
     selectors.DefaultSelector = selectors.PollSelector
+    # These modules detected the features of Linux when they were imported.
+    vars(tempfile)["_O_TMPFILE_WORKS"] = False
+    vars(shutil)["_copyxattr"] = lambda *_, **_options: None
     system = os.uname_result(("Darwin", "laptop", "24.0.0", "", "arm64"))
     os.uname = lambda: system
     sysconfig.get_config_vars()  # This caches a module whose name contains the real platform.
