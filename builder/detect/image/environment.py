@@ -40,6 +40,13 @@ CONNECTION_FIELDS: Final = {
     "user(?: ?id|name)?|uid|database|dbname": "{account}",
     "password|pwd": "{password}",
 }
+SPACED_HOST_LIST: Final = re.compile(r"""["'](\w*ALLOWED_HOSTS)["'].*\.split\((?:["'] ["'])?\)""")
+
+
+def render_host_lists(application: Application) -> Iterator[str]:
+    """Convert the commas that `stead up` writes, if Django's settings expect spaces."""
+    for name in sorted({use.match[1] for use in application.search_all(SPACED_HOST_LIST, ".py")}):
+        yield f'[ -z "${{{name}-}}" ] || {name}=$(echo "${name}" | tr , " ")'
 
 
 def narrow_application(application: Application, composition: Composition) -> Application:

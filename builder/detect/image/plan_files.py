@@ -84,7 +84,9 @@ def render_image_plan(
     lines += ["", "[service]"]
     if has_port:
         lines.append("overlap = true  # update without downtime, unless the image stores data")
-    lines.append(f"run = {quote_lines(_render_script(main, composition, requirements))}")
+    *exports, command = _render_script(main, composition, requirements)
+    exports += environment.render_host_lists(application)
+    lines.append(f"run = {quote_lines([*exports, command])}")
     lines += _render_probes(main, has_port=has_port)
     lines += render_connections(requirements, has_port=has_port)
     lines += _render_processes(composition, requirements)

@@ -43,6 +43,7 @@ from builder.execution.sandbox.view import (
     Access,
     MountRequest,
     compute_mounts,
+    is_mask,
     is_under,
 )
 from builder.outputs.metadata import build_metadata
@@ -344,6 +345,10 @@ def build_trial_sandbox(
     request = MountRequest(
         writable={mount_point: str(path) for mount_point, path in writable_paths.items()},
         read={mount_point: str(path) for mount_point, path in readonly_paths.items()},
+        hidden={
+            mount.target: mount.access is Access.EMPTY
+            for mount in filter(is_mask, session.sandbox.mounts)
+        },
         network=False,
         etc_dir=str(BUNDLED_ETC_DIR),
     )

@@ -1,6 +1,7 @@
 """`stead plan init` for applications with a Dockerfile, and with --image."""
 
 import json
+import subprocess
 import tomllib
 from pathlib import Path
 
@@ -287,3 +288,11 @@ def test_nested_settings_are_bound_to_the_database() -> None:
         ".env.example": "DATABASE__HOSTNAME=localhost\nDATABASE__PASSWORD=a\n",
     }
     assert "DATABASE__PASSWORD=" in init({"Dockerfile": DOCKERFILE, **files}).service.run
+
+
+@pytest.mark.parametrize("separator", [" ", ","])
+def test_allowed_hosts_get_the_separator_of_the_settings(separator) -> None:
+    code = f'hosts = os.environ.get("ALLOWED_HOSTS", "*").split("{separator}")'
+    lines = init({"Dockerfile": DOCKERFILE, "settings.py": code}).service.run.splitlines()
+    script = "\n".join(["export ALLOWED_HOSTS=a,b", *lines[1:-1], "printenv ALLOWED_HOSTS"])
+    assert subprocess.getoutput(script).split(separator) == ["a", "b"]

@@ -233,3 +233,15 @@ def test_a_failure_shows_both_ends_of_the_output(workshop, tmp_path, capsys) -> 
     workshop.build(written(tmp_path / "shop", code + SERVER).parent, environ=os.environ)
     output = capsys.readouterr().err
     assert [number for number in (0, 50, 97) if f"<{number}>" in output] == [0, 97]
+
+
+def test_a_root_beside_a_directory_on_the_path_is_hidden(workshop, tmp_path, monkeypatch) -> None:
+    results = []
+    monkeypatch.setattr(first_build, "warn_about_failure", lambda _, result: results.append(result))
+    (tmp_path / "bin").mkdir()
+    code = f"import os\nassert not os.path.exists('{workshop.root.path}/cache')\n"
+    plan = written(tmp_path / "shop", code + SERVER)
+    workshop.build(
+        plan.parent, environ=os.environ | {"PATH": f"{os.environ['PATH']}:{tmp_path}/bin"}
+    )
+    assert [result.problem for result in results] == [""]
