@@ -77,6 +77,7 @@ class Archive(Struct, frozen=True, kw_only=True):
     release: str
     sha256: str
     url: str = ""  # The address of a published archive.
+    version: str = ""  # The version of Stead in a published archive.
 
     def fetch(self) -> None:
         if self.url:

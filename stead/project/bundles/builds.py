@@ -40,6 +40,7 @@ class Builds:
         self._release = release
         self._ssh = ssh
         self._location = ssh.login.label if ssh else "this machine"
+        self._login = str(ssh.login) if ssh else ""
         self._remote_worker: list[str] = []
         self._pool = ThreadPoolExecutor(1)
         self._futures: dict[str, Future[tuple[Path, str]]] = {}
@@ -78,7 +79,7 @@ class Builds:
         self._pool.shutdown(cancel_futures=True)
 
     def _find_cached(self, part: str) -> tuple[Path, str] | None:
-        return provide.find_cached(self._architecture, self._release, part)
+        return provide.find_cached(self._architecture, self._release, part, self._login)
 
     def _prepare_host(self) -> None:
         if self._ssh and not self._remote_worker:
@@ -89,7 +90,7 @@ class Builds:
         if self._ssh is None and part != BASE:
             self._run_worker(part, None)  # It fills the cache and, unlike a thread, can be stopped.
         fetch = partial(self._run_worker, part) if self._ssh else None
-        return provide.provide_bundle(self._architecture, self._release, part, fetch)
+        return provide.provide_bundle(self._architecture, self._release, part, fetch, self._login)
 
     def _start_worker(self, part: str, stderr_file: IO[bytes]) -> subprocess.Popen[bytes]:
         arguments = (self._architecture, self._release, part)

@@ -103,7 +103,7 @@ class Programs:
                     ssh.login.label,
                     f"lacks {TITLES[name]}, and this machine has none that suits the host's Stead "
                     f"(release {self._get_stead_release(ssh)})",
-                    next="fix any warning above; or use that release of Stead, or a newer one",
+                    next="fix any warning above; or upgrade your Stead; or unset STEAD_RELEASE",
                 )
         for archive in set(archives.values()):
             archive.fetch()

@@ -15,6 +15,7 @@ from stead.project.hosts import Hosts
 from stead.project.local_state import Archive
 from stead.project.ssh_transport.ssh import Ssh
 from steadlib import errors
+from steadlib.cli.console import warn
 
 if TYPE_CHECKING:
     from stead.project.bundles.builds import Builds
@@ -61,7 +62,13 @@ class Sources:
         for name, sha256 in checksums.items():
             if name.endswith(f"-{architecture}-linux.tar.gz"):
                 url = f"{self._url}/{name}"
-                return Archive(path=locate_archive(sha256), release=release, sha256=sha256, url=url)
+                return Archive(
+                    path=locate_archive(sha256),
+                    release=release,
+                    sha256=sha256,
+                    url=url,
+                    version=name.split("-")[1],
+                )
         return None
 
     def open_builds(self, architecture: str) -> Builds:
@@ -82,7 +89,10 @@ class Sources:
     def _published_index(self) -> tuple[str, dict[str, str]]:
         from stead.bundle.published import fetch_index
 
-        return fetch_index(self._url, local_state.read_release_signer())
+        release, checksums = fetch_index(self._url, local_state.read_release_signer())
+        if release < self._own_release:  # An old release keeps its valid signature.
+            warn(f"{self._url} serves release {release}, which is older than your Stead")
+        return release, checksums
 
     def _connect_build_host(self) -> Ssh:
         login = self._hosts.project.builder or self._connections[0].login

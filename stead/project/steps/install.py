@@ -64,9 +64,12 @@ def choose_archives(
     oldest_release = min(survey.stead_release for survey in surveys.values())
     for ssh, survey in surveys.items():
         archive = sources.find_archive(survey.cpu_architecture, oldest_release)
-        release = max(archive.release if archive else "", survey.stead_release)
         # A new commit on an old branch has a high release number, but is not an upgrade.
-        if parse_version(VERSION) >= parse_version(survey.stead_version):
+        installed_version = parse_version(survey.stead_version)
+        if archive and archive.version and parse_version(archive.version) < installed_version:
+            archive = None
+        release = max(archive.release if archive else "", survey.stead_release)
+        if parse_version(VERSION) >= installed_version:
             release = max(release, sources.buildable_release)
         if not release:
             raise build_no_archive_error(survey.cpu_architecture)

@@ -27,7 +27,9 @@ from stead.project.hosts import Hosts
 from stead.project.steps import settings
 from stead.project.steps.backing_services import DATABASE_URL_KEY, format_database_url
 
-GENERATED_URL = re.compile(r"postgresql://\w+:(?P<password>[0-9a-f]{32,})@(?P<address>[^/]+)/\w+")
+GENERATED_URL = re.compile(
+    r"postgresql://\w+:(?P<password>[0-9a-f]{32,})@\[?([^/\]]+)\]?:(\d+)/\w+"
+)
 
 
 def list_host_specific_keys(
@@ -124,8 +126,10 @@ def rewrite_url_copies(backup_settings: GroupSettings, old_url: str, url: str) -
     values = dict(variables.flatten(backup_settings.config))
     for key, name in variables.map_keys_to_secret_names(backup_settings.config).items():
         values[key] = backup_settings.secrets.get(name)
+    parts = dict(zip(old.groups(), new.groups(), strict=True))
+    old_part = re.compile(rf"\b(?:{'|'.join(map(re.escape, parts))})\b")
     return {
-        key: value.replace(old["password"], new["password"]).replace(old["address"], new["address"])
+        key: old_part.sub(lambda match: parts[match[0]], value)
         for key, value in values.items()
         if key != DATABASE_URL_KEY and isinstance(value, str) and old["password"] in value
     }

@@ -7,6 +7,7 @@ import pytest
 
 from stead.bundle import provide
 from stead.project import local_state
+from stead.project.bundles.sources import Sources
 from stead.project.configuration.project_file import Project
 from stead.project.preflight import Survey
 from stead.project.steps.install import plan_installs
@@ -101,3 +102,12 @@ def test_an_old_branch_and_a_commit_from_the_future_are_no_upgrades(
     assert choose(OLDER, stead_version="0.1.0") == {OWN}
     monkeypatch.setattr(local_state, "find_own_release", lambda: "29990101000000")
     assert choose(OLDER) == set()
+
+
+def test_a_published_backport_is_no_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("STEAD_RELEASE", "http://localhost:1")
+    index = NEWER, {"stead-0.2.1-x86_64-linux.tar.gz": "0"}
+    monkeypatch.setattr(Sources, "_published_index", index)
+    monkeypatch.setattr(local_state.Archive, "fetch", Mock())
+    assert choose(OLDER, stead_version="0.3.0") == set()
+    assert choose(OLDER, stead_version="0.2.0") == {NEWER}

@@ -43,9 +43,11 @@ def test_old_and_failing_members_do_not_stop_a_deployment(
 def test_a_restore_updates_the_copies_of_the_password():
     old, new = "a" * 64, "b" * 64
     env = {"PASS": old, "DSN": f"postgres://app:{old}@10.0.0.1:5432/app?a", "PEER": "10.0.0.1:5432"}
+    env["FIELDS"] = f"Host=10.0.0.1;Port=5432;Password={old}"
     backup = GroupSettings(config={"env": env}, secrets={}, files={})
     urls = format_database_url(old, "10.0.0.1:5432"), format_database_url(new, "10.0.0.2:5433")
     assert rewrite_url_copies(backup, *urls) == {
         "env.PASS": new,
+        "env.FIELDS": f"Host=10.0.0.2;Port=5433;Password={new}",
         "env.DSN": f"postgres://app:{new}@10.0.0.2:5433/app?a",
     }

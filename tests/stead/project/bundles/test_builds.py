@@ -10,6 +10,7 @@ import pytest
 
 from stead.bundle.parts import PROXY, TUNNEL
 from stead.project.bundles import build_host, builds
+from stead.project.configuration.project_file import Login
 from steadlib import about
 from steadlib.errors import BuildError
 from tests.waiting import until
@@ -30,7 +31,10 @@ def test_only_a_complete_archive_from_a_build_host_is_cached(
     def provide(script: str) -> bytes:
         monkeypatch.setattr(build_host, "prepare_worker", lambda *_: ["sh", "-c", script])
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        ssh = Mock(start=lambda command, *_, **_options: subprocess.Popen(command, **pipes))
+        ssh = Mock(
+            login=Login.parse("web1"),
+            start=lambda command, *_, **_options: subprocess.Popen(command, **pipes),
+        )
         return builds.Builds("x86_64", RELEASE, ssh).provide(PROXY).path.read_bytes()
 
     with pytest.raises(BuildError, match="no-space"):
