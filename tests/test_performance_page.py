@@ -158,7 +158,7 @@ def test_the_disk_benchmark_refuses_an_unsuitable_directory(
     ("name", "filesystem", "directory", "goals"),
     [
         ("packages", "tmpfs", "/dev/shm", [2.0, 1.02]),
-        ("packages-large", "tmpfs", "/dev/shm", [1.25, 1.02]),
+        ("packages-large", "tmpfs", "/dev/shm", [1.5, 1.02]),
         ("packages-disk", "xfs", "/var/tmp", [None, None]),
     ],
 )

@@ -203,10 +203,9 @@ def test_an_open_base_is_what_a_member_had_when_it_first_heard_of_it() -> None:
     """And stays so, wherever it is when another change supersedes it."""
     first = document.replace(CHANGE, base=RolloutTarget(None, 0))
     who = me(RolloutStep.PREPARING, at=RunningState.OTHER)
-    bare = document.replace  # the document's own replace, on values
-    mine = acknowledge_revision(LocalState(), first, bare(who, local_state=LocalState()))
+    mine = acknowledge_revision(LocalState(), first, replace(who, local_state=LocalState()))
     assert mine.base == OTHER
-    moved = bare(who, local_state=mine, running_state=NEW)
+    moved = replace(who, local_state=mine, running_state=NEW)
     second = document.replace(first, id="another", revision_id=RevisionId(6, b"six"))
     assert acknowledge_revision(mine, second, moved).base == OTHER
     assert decided(who).reason
