@@ -11,6 +11,7 @@ import re
 import socket
 import subprocess
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -95,13 +96,11 @@ class Ring:
         table = {"range": "10.213.0.0/20", "hosts": hosts, "networks": {"shop": shop}}
         self.hosts[FRONT].ask("config apply", group=NETWORK_GROUP, body=dumps(table).encode())
 
+    def list_link_states(self) -> list[str]:
+        return [link["state"] for link in self.read_status(FRONT)["links"].values()]
+
     def await_link(self, state: str) -> None:
-        self.hosts[FRONT].until(
-            f"the link is {state}",
-            lambda: (
-                [link["state"] for link in self.read_status(FRONT)["links"].values()] == [state]
-            ),
-        )
+        self.hosts[FRONT].until(f"the link is {state}", lambda: self.list_link_states() == [state])
 
     def move_traffic(self, *, is_used: bool) -> None:
         self.configure(is_used=is_used)
@@ -254,6 +253,9 @@ def test_a_broken_link_is_diagnosed_and_reported_until_it_is_repaired(ring: Ring
         front.until("all is well", lambda: not front.row(NETWORK_SERVICE)["degraded"])
         rules = f"table ip t {{ chain c {{ type filter hook input priority 0; {match} drop; }}; }}"
         subprocess.run([*ring.net.within(BACK), "nft", rules], check=True)
+        broken_at = time.monotonic()
+        front.until("it is noticed", lambda: ring.list_link_states() != ["up"])
+        assert time.monotonic() - broken_at < 10
         ring.await_link(state)
         front.until("the status says so", lambda: front.row(NETWORK_SERVICE)["degraded"])
         subprocess.run([*ring.net.within(BACK), "nft", "delete table ip t"], check=True)

@@ -57,7 +57,7 @@ func (t *tunnel) returnToPreferredPath() {
 		current.returnDelay = min(max(2*current.returnDelay, returnDelayMin), returnDelayMax)
 		t.setEndpoint(current, current.paths[0])
 		current.returnTriedAt = time.Now()
-		go t.prober.probe(current.address)
+		go t.prober.probe(current.address, probeTimeout)
 		time.Sleep(returnTimeout)
 		if t.prober.lastResponses(current.address).large.Before(current.returnTriedAt) {
 			t.setEndpoint(current, current.endpoint)

@@ -16,6 +16,7 @@ import (
 	"log"
 	"net"
 	"os"
+	"path/filepath"
 	"time"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
@@ -44,10 +45,12 @@ func main() {
 		log.Fatalf("cannot load the private key %s: %v", keyPath, err)
 	}
 	network := &tunnel{key: key}
+	changes, canIdle := watchChanges(filepath.Dir(settingsPath))
 	var written []byte
 	for isFirst := true; ; isFirst = false {
-		current := network.update(settingsPath)
-		if text, _ := json.Marshal(current); !bytes.Equal(text, written) {
+		startedAt := time.Now()
+		text, _ := json.Marshal(network.update(settingsPath))
+		if !bytes.Equal(text, written) {
 			if err := writeFile(statusPath, text); err != nil {
 				log.Printf("cannot write the status: %v", err)
 			} else {
@@ -58,6 +61,9 @@ func main() {
 			notifyReady()
 		}
 		time.Sleep(interval)
+		if canIdle && bytes.Equal(text, written) {
+			network.idle(startedAt, changes)
+		}
 	}
 }
 

@@ -70,14 +70,14 @@ func (p *prober) respond() {
 //
 // Each call uses a new source port. A stateful firewall would accept requests on a known pair of
 // ports as part of an established connection, although it refuses the application's connections.
-func (p *prober) probe(address netip.Addr) {
+func (p *prober) probe(address netip.Addr, timeout time.Duration) {
 	dialer := net.Dialer{Control: bindToTunnel}
 	connection, err := dialer.Dial("udp4", netip.AddrPortFrom(address, p.port).String())
 	if err != nil {
 		return
 	}
 	defer connection.Close()
-	connection.SetDeadline(time.Now().Add(responseLifetime))
+	connection.SetDeadline(time.Now().Add(timeout))
 	connection.Write(p.large[:1])
 	connection.Write(p.large)
 	packet := make([]byte, len(p.large))

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	responseLifetime = 3 * time.Second
+	probeTimeout     = 3 * time.Second
+	responseLifetime = idleInterval + probeTimeout
 	sessionLifetime  = 3 * time.Minute  // WireGuard renews a session in use after two minutes.
 	resetInterval    = 7 * time.Second  // WireGuard repeats a lost handshake after five seconds.
 	narrowInterval   = 15 * time.Second // A path that still carries small packets is kept for longer.
@@ -68,7 +69,7 @@ func (t *tunnel) update(settingsPath string) status {
 			current.attempt = 0
 		}
 		result.Links[id] = current.describe()
-		go t.prober.probe(current.address)
+		go t.prober.probe(current.address, probeTimeout)
 	}
 	return result
 }
@@ -219,7 +220,7 @@ func (t *tunnel) setPeers(peers map[string]peer) error {
 // That also forces a handshake, which tells a blocked port from a firewall inside the tunnel.
 func (t *tunnel) needsReset(current *link) bool {
 	state, last := t.judge(current), t.prober.lastResponses(current.address)
-	isSilent := state == "unreachable" && time.Since(last.small) > resetInterval
+	isSilent := state == "unreachable" && time.Since(last.small) > idleInterval+resetInterval
 	isNarrow := state == "mtu" && len(current.paths) > 1 && time.Since(last.large) > narrowInterval &&
 		time.Since(current.addedAt) > narrowInterval
 	return isNarrow || isSilent && time.Since(current.addedAt) > resetInterval

@@ -126,7 +126,7 @@ func (c *Connections) roundTripSplit(r *http.Request, chosen *choice) (*http.Res
 	counter := requestCounts.forSide(chosen.group, chosen.split.ID, chosen.side)
 	client, started := clientAddress(r), time.Now()
 	counter.pending.Add(1)
-	requestCounts.urgentChange.Store(true)
+	requestCounts.writeSoon()
 	var once sync.Once
 	finish := func(isCounted, isError bool) {
 		once.Do(func() {
@@ -134,7 +134,7 @@ func (c *Connections) roundTripSplit(r *http.Request, chosen *choice) (*http.Res
 				counter.add(client, time.Since(started), isError)
 			}
 			counter.pending.Add(-1)
-			requestCounts.urgentChange.Store(true)
+			requestCounts.writeSoon()
 		})
 	}
 	// Without a control, a hanging request cannot be told from a long poll.
@@ -180,7 +180,7 @@ func (b *watchedBody) Read(buffer []byte) (int, error) {
 			counter.forClient(clientAddress(b.request)).errors.Add(1)
 		}
 		b.counters = nil
-		requestCounts.urgentChange.Store(true)
+		requestCounts.writeSoon()
 	}
 	return size, err
 }

@@ -36,7 +36,7 @@ const (
 type counts struct {
 	groups       sync.Map // by name: *groupCounts
 	changed      atomic.Bool
-	urgentChange atomic.Bool
+	urgentChange chan struct{}
 	writing      sync.Mutex
 }
 
@@ -98,7 +98,15 @@ func (c *count) encode() object {
 		"pending": c.pending.Load()}
 }
 
-var requestCounts counts
+var requestCounts = counts{urgentChange: make(chan struct{}, 1)}
+
+// writeSoon has the counters written within urgentInterval.
+func (c *counts) writeSoon() {
+	select {
+	case c.urgentChange <- struct{}{}:
+	default:
+	}
+}
 
 func (c *counts) forGroup(group string) *groupCounts {
 	entry, ok := c.groups.Load(group)
@@ -134,14 +142,13 @@ func (c *counts) startWriting(directory string) {
 	file := filepath.Join(directory, fmt.Sprintf("%d-%d.json", time.Now().Unix(), os.Getpid()))
 	caddy.OnExit(func(context.Context) { c.write(file) })
 	go func() {
-		for written := time.Now(); ; time.Sleep(urgentInterval) {
-			if c.urgentChange.Swap(false) {
+		for ticks := time.Tick(countsInterval); ; c.write(file) {
+			select {
+			case <-c.urgentChange:
+				time.Sleep(urgentInterval)
 				c.changed.Store(true)
-			} else if time.Since(written) < countsInterval {
-				continue
+			case <-ticks:
 			}
-			c.write(file)
-			written = time.Now()
 		}
 	}()
 }
@@ -224,6 +231,6 @@ func (w *countingWriter) record(status int) {
 	w.group.total.add(w.client, waited, isError)
 	w.all.changed.Store(true)
 	if isError {
-		w.all.urgentChange.Store(true)
+		w.all.writeSoon()
 	}
 }
