@@ -428,6 +428,7 @@ def create_secrets(host: HostResources) -> Secrets:
         log=partial(host.journal.write, "secret"),
         changed=partial(handle_secret_change, host),
         read_stamp=lambda name: sealed.read_stamp(host.records, name),
+        ring_changed=host.ring.documents_changed,
     )
 
 

@@ -134,7 +134,11 @@ async def sleep_until_tick(period_s: float) -> None:
     This makes periodic tasks wake up together. A wakeup costs more than the work that most of these
     tasks do.
     """
-    await asyncio.sleep(period_s - asyncio.get_running_loop().time() % period_s)
+    await asyncio.sleep(seconds_until_tick(period_s))
+
+
+def seconds_until_tick(period_s: float) -> float:
+    return period_s - asyncio.get_running_loop().time() % period_s
 
 
 async def wait_for_event(event: asyncio.Event, timeout_s: float) -> bool:

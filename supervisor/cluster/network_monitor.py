@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from steadlib.background import run_in_thread
 from supervisor.base import clock
+from supervisor.base.condition import ChangeWatch, sleep_until_tick
 from supervisor.base.part import HostPart
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.private_network import (
@@ -21,6 +22,7 @@ from supervisor.model.private_network import (
     describe_link,
     list_broken_links,
 )
+from supervisor.model.storage.spec_store import get_file_stamp
 from supervisor.ring import netlink
 
 if TYPE_CHECKING:
@@ -44,6 +46,8 @@ class NetworkMonitor(HostPart):
     async def run(self) -> None:
         host = self._host
         worked_at = clock.now()
+        changes = ChangeWatch(host.sync.services_notified)
+        path = str(host.root.service(NETWORK_SERVICE) / STATUS_FILE)
         while True:
             network = host.census.network
             if network.range is None:
@@ -52,12 +56,23 @@ class NetworkMonitor(HostPart):
                 await host.sync.services_notified.wait()
                 worked_at = clock.now()
                 continue
-            if not (problem := await self._find_problem(network)):
-                worked_at = clock.now()
+            stamp = get_file_stamp(path)
+            problem = await self._find_problem(network)
             host.set_network_problem(
                 problem if clock.now() - worked_at > GRACE_S else "", self._faults
             )
-            await asyncio.sleep(INTERVAL_S)
+            await sleep_until_tick(INTERVAL_S)
+            if problem:
+                continue
+            with suppress(OSError):  # The next round reports the error.
+                while (
+                    not (changes.consume_if_due() or self._fault_times)
+                    and host.census.network is network
+                    and get_file_stamp(path) == stamp
+                ):
+                    netlink.add_guard_route(network.range)
+                    await sleep_until_tick(INTERVAL_S)
+            worked_at = clock.now() - INTERVAL_S
 
     def _track_faults(self, faults: list[LinkFault]) -> None:
         now = clock.now()
@@ -76,7 +91,7 @@ class NetworkMonitor(HostPart):
         except OSError as error:
             return f"cannot add the route that keeps {network.range} inside the tunnel: {error}"
         try:
-            text = await run_in_thread(path.read_bytes, name=self.name, nice=0)
+            text = await asyncio.to_thread(path.read_bytes)
             status = msgspec.json.decode(text, type=TunnelStatus)
         except (OSError, msgspec.DecodeError) as error:
             return f"cannot read the state of the tunnel: {error}"

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import json
+import socket
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import FrameType
+from unittest.mock import Mock
 
 import pytest
 
 from hart.root import Root
+from hart.toml import dumps
 from steadlib.files import write_atomic
 from steadlib.limits import HISTORY_POLL_S
 from supervisor.api.file_watch import WATCH_S
@@ -19,12 +23,22 @@ from supervisor.api.restore.recorder import HistoryRecorder
 from supervisor.base.condition import IDLE_POLL_S
 from supervisor.cluster.certificates.keeper import CertificateKeeper
 from supervisor.cluster.lease.electors import Electors
+from supervisor.cluster.network_monitor import GRACE_S
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
+from supervisor.holder import sock_diag
+from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, STATUS_FILE
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.notifications.stored_webhook import StoredWebhook
 from supervisor.monitoring.timeline_recorder import Recorder
+from supervisor.ring import netlink
 from supervisor.ring.admission.secret_permits import SecretPermits
+from supervisor.service.firewall import driver as firewall
+from tests.sim.fleet import simulated_fleet
+from tests.sim.fleet_host import FleetHost
+from tests.sim.fleet_service import PACKAGE
+from tests.sim.test_concurrent_changes import run
+from tests.sim.test_tls_keys import CA, Ring
 from tests.supervisor.real_supervisor import lay_package
 from tests.supervisor.simulated_depot import SimulatedDepot
 from tests.supervisor.simulated_supervisor import Parts, Simulated, simulated
@@ -41,6 +55,7 @@ PARTS: Parts = (
 )
 SETTLED_S = 130.0  # each service has asked the depot, and its history is stored
 PERIOD_S = 60
+CALLBACK_RUNNERS = ("Handle._run", "ProcessLoop._run_handle")
 
 
 def load(host: Simulated, name: str) -> None:
@@ -59,14 +74,14 @@ def idle_host(path: Path, services: int) -> Iterator[Simulated]:
         yield host
 
 
-def work_a_second(host: Simulated) -> tuple[float, float]:
+def work_a_second(host: Simulated | FleetHost) -> tuple[float, float]:
     """Calls of Python functions, and runs of the event loop's callbacks."""
     calls = callbacks = 0
 
     def count(frame: FrameType, event: str, _: object) -> None:
         nonlocal calls, callbacks
         calls += event == "call"
-        callbacks += event == "call" and frame.f_code.co_qualname == "Handle._run"
+        callbacks += event == "call" and frame.f_code.co_qualname in CALLBACK_RUNNERS
 
     before = sys.getprofile()
     sys.setprofile(count)
@@ -133,3 +148,124 @@ def test_an_idle_host_notices_a_replaced_spec_at_its_next_look(tmp_path: Path) -
             write_atomic(spec, spec.read_bytes().replace(f'"{old}"'.encode(), f'"{new}"'.encode()))
             host.wait(WATCH_S)
             assert host.inside.services["s0"].spec.should_run == (new == "up")
+
+
+class Kernel:
+    """The sockets and the firewall table of a simulated host."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.sockets: dict[int, list[sock_diag.SocketInfo]] = {}
+        self.ruleset = None
+        self.add_guard_route = Mock()
+        initialize = firewall.Firewall.__init__
+
+        class AsRoot:
+            can_switch_user = True
+
+            def __init__(self, host: object) -> None:
+                self._host = host
+
+            def __getattr__(self, name: str) -> object:
+                return getattr(self._host, name)
+
+        for target, name, value in (
+            (
+                firewall.Firewall,
+                "__init__",
+                lambda part, host, sync: initialize(part, AsRoot(host), sync),
+            ),
+            (
+                firewall.Table,
+                "contains",
+                lambda _, version: self.ruleset and self.ruleset.version == version,
+            ),
+            (firewall.Table, "replace", lambda _, ruleset: setattr(self, "ruleset", ruleset)),
+            (firewall.Table, "find_obstacle", lambda _: None),
+            (firewall, "is_behind_nat", lambda _: False),
+            (
+                sock_diag,
+                "iter_sockets",
+                lambda kind, _: self.sockets.get(kind, []),
+            ),
+            (netlink, "add_guard_route", self.add_guard_route),
+            (netlink, "remove_private_network", Mock()),
+        ):
+            monkeypatch.setattr(target, name, value)
+
+
+@pytest.fixture
+def kernel(monkeypatch: pytest.MonkeyPatch) -> Kernel:
+    return Kernel(monkeypatch)
+
+
+def write_tunnel_status(host: FleetHost, error: str = "") -> None:
+    path = host.root.service(NETWORK_SERVICE) / STATUS_FILE
+    path.parent.mkdir(parents=True, exist_ok=True)
+    write_atomic(path, json.dumps({"public_key": "k", "error": error}).encode())
+
+
+@pytest.fixture
+def project_host(
+    tmp_path: Path, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[FleetHost]:
+    """Return a whole supervisor with isolation, a certificate, a tunnel and a finished rollout."""
+    with simulated_fleet(tmp_path, auto_scaling=False, aws_identity=False) as fleet:
+        ring = Ring(fleet)
+        monkeypatch.setattr(CertificateKeeper.__init__, "__defaults__", (ring.begin_order,))
+        fleet.publish("t/web/1")
+        fleet.publish(
+            "t/web-server/1", {"service.toml": "routes = true\n" + PACKAGE["service.toml"]}
+        )
+        host = fleet.add_host()
+        host.load("t/web-server")
+        host.load("t/web", isolate=True, strategy="rolling")
+        write_tunnel_status(host)
+        hosts = {host.inside.sys.member_id: {"address": "10.213.0.1", "public-key": "k"}}
+        for group, table in (
+            (NETWORK_GROUP, {"range": "10.213.0.0/20", "hosts": hosts}),
+            ("web.default", {"web": {"domains": ["shop.test"]}}),
+        ):
+            host.ask("config apply", group=group, body=dumps(table).encode(), wait_s=0)
+        run(host, "certificate", "authority", "web-server.default", CA, "--agree-tos")
+        host.wait(90)
+        assert ring.list_hosts_with("certificates/shop.test/privkey.pem")
+        assert not host.inside.rollouts.get_rollout(ServiceGroup("web", "default")).open
+        assert kernel.ruleset
+        assert host.inside.census.network.range
+        yield host
+
+
+@pytest.mark.simulation
+def test_an_idle_project_host_runs_few_callbacks(project_host: FleetHost) -> None:
+    calls, callbacks = work_a_second(project_host)
+    assert callbacks < 23
+    assert calls < 750
+
+
+@pytest.mark.simulation
+def test_an_idle_project_host_follows_the_kernel_within_a_second(
+    project_host: FleetHost, kernel: Kernel
+) -> None:
+    host = project_host
+    port = host.inside.firewall.get_exposure("web").ports[0].number
+    stranger = sock_diag.SocketInfo(
+        inode=1, state=0, port=port, receive_queue=0, send_queue=0, uid=54321, address="::"
+    )
+    # A rare check can come in time for only one round.
+    for protocol in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
+        ruleset, kernel.ruleset = kernel.ruleset, None
+        kernel.add_guard_route.reset_mock()
+        host.wait(1.1)
+        assert kernel.ruleset == ruleset
+        assert kernel.add_guard_route.called
+        kernel.sockets[protocol] = [stranger]
+        host.wait(1.1)
+        assert kernel.ruleset != ruleset
+        write_tunnel_status(host, "broken")
+        host.wait(GRACE_S - 2)
+        assert not host.inside.network_problem
+        host.wait(3.1)
+        assert host.inside.network_problem == "broken"
+        write_tunnel_status(host)
+        host.wait(1.1)
+        assert not host.inside.network_problem

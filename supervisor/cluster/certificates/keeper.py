@@ -22,7 +22,7 @@ from hart.config.secret_reference import RING, SecretReference
 from steadlib.errors import ConflictError, InputError, SteadError, with_next
 from steadlib.wire import encode
 from supervisor.base import clock
-from supervisor.base.condition import ChangeWatch
+from supervisor.base.condition import IDLE_POLL_S, ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.cluster.certificates import account, restriction
 from supervisor.cluster.certificates.attempt import Attempt, BeginOrder
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from supervisor.service.host import ServicesHost
     from supervisor.service.instance import Service
 
-POLL_S: Final = 2.0  # The interval between checks of the ring's records.
+POLL_S: Final = 2.0  # The interval between checks after a change, and while work remains.
 # Used instead of a service name to subscribe to secrets.
 SUBSCRIBER_NAME: Final = "certificates of {}"
 
@@ -71,6 +71,7 @@ class CertificateKeeper(HostPart):
         self._last_errors: dict[str, str] = {}  # The last error logged for each group.
         # The challenge tokens that this host responds to.
         self._challenge_tokens: tuple[str, ...] = ()
+        self._has_work = False  # Whether the last check must be repeated even without a change.
         self._renewal_info = RenewalInfo(host, begin)
         self._error_boundary = LoopErrorBoundary(host, "managing certificates")
 
@@ -86,6 +87,8 @@ class CertificateKeeper(HostPart):
         groups: list[str] = []
         while True:
             served_tokens: list[str] = []
+            self._has_work = False
+            secrets = self._host.secrets.values
             if changes.consume_if_due():
                 groups = self._list_certificate_groups()
                 self._forget_groups(self._groups.difference(groups))
@@ -97,8 +100,8 @@ class CertificateKeeper(HostPart):
                 self._challenge_tokens = tokens
                 self._host.sync.publish()
                 self._host.changed.notify_all()
-            await asyncio.sleep(POLL_S)
-            if not groups:
+            await asyncio.sleep(POLL_S)  # The reader of secrets follows a change within this time.
+            if not (self._has_work or self._last_errors) and secrets is self._host.secrets.values:
                 await changes.wait_until_due()
 
     def _list_certificate_groups(self) -> list[str]:
@@ -134,6 +137,7 @@ class CertificateKeeper(HostPart):
             return []
         self._groups.add(group)
         if (certificates_by_name := self._load_certificates(group, records)) is None:
+            self._has_work = True
             return []
         requests = {
             name: documents.read_request(record) or CertificateRequest()
@@ -148,6 +152,7 @@ class CertificateKeeper(HostPart):
         written = False
         with self._log_errors(group):
             written = self._write_files(group, certificates_by_name, challenge_responses)
+        self._has_work |= not written
         # The other hosts are unknown until the initial sync completes.
         if is_trusted and self._host.sync.is_initial_sync_complete:
             self._take_turn(group, records, requests, certificates_by_name)
@@ -248,6 +253,7 @@ class CertificateKeeper(HostPart):
                 challenge_responses,
                 is_removed=partial(self._is_removed, group),
             )
+            self._has_work |= files.needs_hook
         return all_written
 
     def _has_files(self, group: str) -> bool:
@@ -294,12 +300,19 @@ class CertificateKeeper(HostPart):
         host = self._host
         this_member = host.sys.member_id
         authority = documents.read_authority(host.records.get(documents.authority_key(group)))
-        if authority is None or (group in self._attempts and not self._attempts[group].done()):
+        if authority is None:
+            return
+        if group in self._attempts and not self._attempts[group].done():
+            self._has_work = True
             return
         states = self._build_domain_states(group, records, requests, certificates_by_name)
         eligible = self._list_eligible_hosts(group)
         if this_member not in eligible:
             return
+        self._has_work |= any(
+            schedule.seconds_since_due(state, clock.wall()) > -IDLE_POLL_S
+            for state in states.values()
+        )
         first_missing = min(states.keys() - certificates_by_name.keys(), default=None)
         if first_missing and self._has_unused_binding(group):
             # An account binding may be single-use, so the other domains wait until the account is
@@ -377,6 +390,7 @@ class CertificateKeeper(HostPart):
             ):
                 await work()
 
+        self._has_work = True
         self._attempts[group] = self._host.tasks.create_task(run(), name=f"certificate of {name}")
 
     def _trusts_account(self, group: str) -> bool:

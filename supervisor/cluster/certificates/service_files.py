@@ -56,6 +56,13 @@ class ServiceFiles:
         self._hook: asyncio.Task[None] | None = None
         self._next_hook_at = 0.0
 
+    @property
+    def needs_hook(self) -> bool:
+        """Whether the service has yet to be told about the certificates on disk."""
+        prepared = self.service.run.prepared
+        has_hook = prepared is not None and HOOK in prepared.templates.hooks
+        return has_hook and self._digest not in ("", self._applied_digest)
+
     def write(
         self,
         certificates: Mapping[str, StoredCertificate],
@@ -96,19 +103,14 @@ class ServiceFiles:
             self._digest = _digest(chains | keys) if chains else ""
             if self._applied_digest is None:
                 self._applied_digest = _read_text(prepared.service_dir / APPLIED_DIGEST_FILE)
-        if self._digest not in ("", self._applied_digest):
+        if self.needs_hook:
             self._reconfigure()
         return True
 
     def _reconfigure(self) -> None:
         """Start the hook, unless it is already running or has failed recently."""
         service = self.service
-        prepared = service.run.prepared
-        if (
-            service.machine.state is not ServiceState.READY
-            or prepared is None
-            or HOOK not in prepared.templates.hooks
-        ):
+        if service.machine.state is not ServiceState.READY:
             return
         if (self._hook is None or self._hook.done()) and clock.now() >= self._next_hook_at:
             self._next_hook_at = clock.now() + HOOK_RETRY_S

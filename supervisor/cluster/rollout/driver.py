@@ -22,7 +22,7 @@ from hart.ident import Ident
 from steadlib.errors import ConflictError, LimitError, SteadError, with_next
 from steadlib.limits import ROLLOUT_OBSERVER_POLL_S, ROLLOUT_POLL_S
 from supervisor.base import clock
-from supervisor.base.condition import ChangeWatch, wait_for_event
+from supervisor.base.condition import IDLE_POLL_S, ChangeWatch, wait_for_event
 from supervisor.base.part import HostPart
 from supervisor.cluster.rollout import member_store
 from supervisor.cluster.rollout.core import document
@@ -225,10 +225,12 @@ class RolloutDriver(HostPart):
             now = clock.now()
             if self.proposer.has_requests:
                 _, idle_s = ROLLOUT_POLL_S
-            else:
+            elif self.observed.needs_polling:
                 idle_s = ROLLOUT_OBSERVER_POLL_S / 2
+            else:
+                idle_s = IDLE_POLL_S
             delays_s = (member.next_check_s(now) for member in self.local_members.values())
-            await wait_for_event(self._wakeup, min(delays_s, default=idle_s))
+            await wait_for_event(self._wakeup, min([idle_s, *delays_s]))
 
     async def _decide_all(self, *, find_new: bool) -> None:
         """Make and execute the decisions for every group.
@@ -258,7 +260,9 @@ class RolloutDriver(HostPart):
         try:
             await self._skip_unpermitted(self.get_local_member(group))
             await self._decide(self.get_local_member(group))
-            self._forget_if_finished(self.local_members[group])
+            member = self.local_members[group]
+            self._forget_if_finished(member)
+            member.rest_if_finished()
         except (SteadError, OSError) as error:
             if self.last_errors.get(group) != str(error):
                 self.host.journal.write(

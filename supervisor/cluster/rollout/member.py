@@ -16,8 +16,10 @@ from steadlib.limits import (
     ROLLOUT_POLL_S,
     ROLLOUT_WRITE_RETRY_S,
     STALL_GRACE_S,
+    STALL_POLL_S,
 )
 from supervisor.base import clock
+from supervisor.base.condition import IDLE_POLL_S
 from supervisor.base.text import one_line
 from supervisor.cluster.rollout import member_store
 from supervisor.cluster.rollout.core.alarms import find_alarm_blocker
@@ -86,6 +88,7 @@ class LocalMember:
         # Whether the rollout's own rules allow this member to begin switching.
         self.is_due = False
         self.last_error = ""  # The reason why the last step could not be saved or carried out.
+        self._is_resting = False  # Whether only a change can lead to another decision.
         self._next_write_at = 0.0
         self._reason_due_at = 0.0  # When to publish a pending new reason, or 0 if there is none.
         self._restarts_base = self._has_lost_overlap()
@@ -144,8 +147,9 @@ class LocalMember:
 
         The service must also pass a new health check.
         """
-        stalled_s = measure_stall(now - self._observed_at)
-        self._observed_at = now
+        expected_s = IDLE_POLL_S if self._is_resting else STALL_POLL_S
+        stalled_s = measure_stall(now - self._observed_at, expected_s)
+        self._observed_at, self._is_resting = now, False
         if not stalled_s:
             return
         self._resumed_at = now
@@ -489,6 +493,16 @@ class LocalMember:
             return False
         return any((self.host.root.package(release) / hook).is_file() for hook in MIGRATION_HOOKS)
 
+    def rest_if_finished(self) -> None:
+        """Stop polling if the rollout has ended and has left this member nothing to do."""
+        rollout, report = self._observed.get_rollout(self.group), self.local_state.report
+        self._is_resting = (
+            (rollout is None or not rollout.open)
+            and report.step not in ACTIVE_STEPS
+            and self.decision.action is RolloutAction.WAIT
+            and not self.last_error
+        )
+
     def next_check_s(self, now: float) -> float:
         """Return the maximum seconds until the next check.
 
@@ -496,7 +510,7 @@ class LocalMember:
         """
         active_s, idle_s = ROLLOUT_POLL_S
         if self.local_state.report.step not in ACTIVE_STEPS:
-            return idle_s
+            return IDLE_POLL_S if self._is_resting else idle_s
         period_s = self._measure_remaining_period(now)
         if self.serving_since is None:
             return active_s

@@ -61,6 +61,7 @@ class ObservedRollouts:
         self.own_member_id = bytes.fromhex(host.sys.member_id)
         # Each rollout's last observed progress and when it arrived.
         self._last_progress: dict[ServiceGroup, tuple[Any, float]] = {}
+        self._is_tracking_postponed = False
         self._tracked_at = 0.0
         self._began_at = clock.now()
         # A cache that maps each key to its record and the decoded content.
@@ -408,12 +409,18 @@ class ObservedRollouts:
     def progress(self, rollout: Rollout) -> RolloutProgress:
         return RolloutProgress(rollout, NO_MEMBER, LocalState(), self.view(rollout.group))
 
+    @property
+    def needs_polling(self) -> bool:
+        """Whether a rollout may be open, or is waiting to become trusted."""
+        return bool(self._is_tracking_postponed or self._last_progress or self.distrusted)
+
     def track_progress(self) -> None:
         """Track the progress of all open rollouts, at most once every ROLLOUT_OBSERVER_POLL_S.
 
         Groups without a local member are included, so that any host can show their status.
         """
-        if clock.now() < self._tracked_at + ROLLOUT_OBSERVER_POLL_S:
+        self._is_tracking_postponed = clock.now() < self._tracked_at + ROLLOUT_OBSERVER_POLL_S
+        if self._is_tracking_postponed:
             return
         self._tracked_at = clock.now()
         rollouts = [self.get_rollout(ServiceGroup.parse(name)) for name in self.list_groups()]

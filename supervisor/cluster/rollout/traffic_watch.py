@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from supervisor.service.instance import Service
 
 POLL_S: Final = 0.5
-IDLE_POLL_S: Final = 5.0  # This applies after WATCH_S.
+IDLE_POLL_S: Final = 5.0  # This applies after WATCH_S, and before that without requests.
 # New errors are attributed to an update for at least this long and for this many requests.
 WATCH_S: Final = 600.0
 WATCH_REQUESTS: Final = 100
@@ -111,9 +111,10 @@ class TrafficWatch:
                 return
             self.tally = replace(self.tally, baseline=self._history.choose_baseline(clock.now()))
             self._publish()
+        is_quiet = False
         while (rollout := self._get_rollout()) is not None and not self._is_over(rollout):
             total, state = self._history.total, self._find_serving_state()
-            await asyncio.sleep(IDLE_POLL_S if _has_watch_time_passed(rollout) else POLL_S)
+            await self._pause(rollout, is_quiet=is_quiet)
             await self._host.refresh_request_counters()
             added = self._history.total - total
             if state is self._find_serving_state() is RunningState.TARGET:
@@ -121,9 +122,20 @@ class TrafficWatch:
             elif state is self._find_serving_state() is RunningState.BASE:
                 self.tally = replace(self.tally, control=self.tally.control + added)
             await self._evaluate()
+            is_quiet = not (added.requests or self.judge.is_suspicious or self.tally.is_excused)
         self._discard_rolled_back_responses()
         self.tally = replace(self.tally, is_final=True)
         self._publish()
+
+    async def _pause(self, rollout: Rollout, *, is_quiet: bool) -> None:
+        notified = self.service.host.sync.services_notified
+        count = notified.count
+        if _has_watch_time_passed(rollout):
+            await asyncio.sleep(IDLE_POLL_S)
+            return
+        await asyncio.sleep(POLL_S)
+        if is_quiet and not rollout.open:
+            await notified.wait_for_change_since(count, IDLE_POLL_S - POLL_S)
 
     def _get_rollout(self) -> Rollout | None:
         rollout = self._observed.get_rollout(self._group)

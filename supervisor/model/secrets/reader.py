@@ -16,12 +16,12 @@ from typing import Final, Protocol
 from hart.config.secret_reference import RING, SecretReference, SecretValue
 from steadlib.errors import NotFoundError, SteadError
 from supervisor.base import clock
-from supervisor.base.condition import wait_for_event
+from supervisor.base.condition import IDLE_POLL_S, ChangeCondition, wait_for_event
 from supervisor.base.part import HostPart
 from supervisor.model.secrets.source_rules import extract_value, next_read_s
 from supervisor.model.template_rendering.secret_values import SecretValues, list_quoted_forms
 
-# The refresh interval for secrets stored in the ring. Reading one is local and takes about 0.1 ms.
+# Secrets stored in the ring are read within this time of a change in its documents.
 RING_REFRESH_S: Final = 1.0
 # Gossip may deliver a configuration before its secret. A secret that is missing from the ring
 # therefore makes a configuration fail only after this time.
@@ -77,7 +77,9 @@ class Secrets(HostPart):
         log: Callable[[str, str], None],
         changed: Callable[[str], None],
         read_stamp: Callable[[str], float] = lambda _: 0.0,
+        ring_changed: ChangeCondition | None = None,
     ) -> None:
+        self._ring_changed = ring_changed or ChangeCondition()
         self._sources = sources
         self._period_s = period_s
         self._rng = rng
@@ -102,7 +104,7 @@ class Secrets(HostPart):
         if references:
             self._references_by_service[service] = frozenset(references)
         if before != frozenset(references):
-            self._wake.set()
+            self._expire_ring_secrets()
 
     def set_credentials(self, service: str, credentials: Collection[str]) -> None:
         """Set the credentials of a service's role, so that they are redacted like secrets."""
@@ -137,6 +139,7 @@ class Secrets(HostPart):
     async def run(self) -> None:
         """Refresh each secret when it is due, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._follow_ring(), name="ring secrets")
             while True:
                 self._wake.clear()
                 now = clock.now()
@@ -150,6 +153,19 @@ class Secrets(HostPart):
                     default=now + self._period_s,
                 )
                 await wait_for_event(self._wake, max(0.0, next_read_at - now))
+
+    async def _follow_ring(self) -> None:
+        while True:
+            self._expire_ring_secrets()
+            await self._ring_changed.wait()
+
+    def _expire_ring_secrets(self) -> None:
+        """Have the secrets that are stored in the ring read again soon, or dropped if unused."""
+        due_at = (clock.now() // RING_REFRESH_S + 1) * RING_REFRESH_S
+        for (source, _), cached_secret in self._cache.items():
+            if source == RING:
+                cached_secret.next_read_at = min(cached_secret.next_read_at, due_at)
+        self._wake.set()
 
     def _refresh_or_drop_due_secrets(self, tasks: asyncio.TaskGroup, now: float) -> None:
         """Start a refresh of each due secret that is in use, and drop the unused ones."""
@@ -234,7 +250,7 @@ class Secrets(HostPart):
         source, _ = location
         is_local = source == RING
         if is_local and not failures:
-            return (now // RING_REFRESH_S + 1) * RING_REFRESH_S
+            return (now // IDLE_POLL_S + 1) * IDLE_POLL_S
         return now + next_read_s(
             RING_REFRESH_S if is_local else self._period_s, failures, self._rng.random()
         )

@@ -1,7 +1,7 @@
 """Keep the host's nftables table in line with its services and the census.
 
-The rules are updated before a service starts, after a change in the census, and once per second,
-which finds new listening sockets and a table that another program has deleted. `nft` runs only if
+The rules are derived before a service starts and after a change. A check once per second finds
+new listening sockets and a table that another program has deleted. `nft` runs only if
 the kernel does not have the desired rules. A failure never prevents a service from running, and is
 shown in the service's status instead.
 
@@ -24,7 +24,7 @@ import msgspec
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from supervisor.base import clock
-from supervisor.base.condition import IDLE_POLL_S
+from supervisor.base.condition import IDLE_POLL_S, ChangeWatch, seconds_until_tick
 from supervisor.base.part import HostPart
 from supervisor.holder import sock_diag
 from supervisor.model.groups.census import REACHABLE
@@ -117,6 +117,7 @@ class Firewall(HostPart):
         self._started_at = clock.now()
         self._get_gateway_address: Callable[[], tuple[str, int]] | None = None
         self._check_at = 0.0
+        self._service_changes = ChangeWatch(host.changed)
         self._refused: tuple[Ruleset | None, float] | None = None  # With the time of the retry.
         self._problem: IsolationNotice | None = None
         self._is_closed = False
@@ -189,14 +190,42 @@ class Firewall(HostPart):
 
     async def run(self) -> None:
         notified = self._sync.services_notified
+        changes = ChangeWatch(notified)
         while self._host.can_switch_user:
             count = notified.count
             await self._update(is_starting=False)
             if self._ruleset is None and self._problem is None:
                 await notified.wait_for_change_since(count, IDLE_POLL_S)
-            else:
-                await asyncio.sleep(UPDATE_PAUSE_S)
-                await notified.wait_for_change_since(count, self._check_at - clock.now())
+                continue
+            await asyncio.sleep(UPDATE_PAUSE_S)
+            while (
+                await notified.wait_for_change_since(count, self._check_at - clock.now()) == count
+                and not changes.consume_if_due()
+                and self._is_current()
+            ):
+                self._schedule_check()
+            if notified.count == count:
+                self._check_at = 0.0  # A timer can fire slightly early.
+
+    def _schedule_check(self) -> None:
+        self._check_at = clock.now() + seconds_until_tick(CHECK_PERIOD_S)
+
+    def _is_current(self) -> bool:
+        """Return whether the kernel still has the rules, and their inputs are unchanged."""
+        services, described = self._host.services, self._inputs.services
+        if self._problem or self._ruleset is None:
+            return False
+        try:
+            if (
+                self._service_changes.consume_if_due()
+                and describe_services(services, described) != described
+            ):
+                return False
+            if any(item.is_isolated for item in described) and self._scanner.is_outdated():
+                return False
+        except (OSError, SteadError):
+            return False  # The update reports the error.
+        return self._table.contains(self._ruleset.version)
 
     async def prepare_start(self) -> None:
         """Put the rules in place for a service whose release has just been prepared."""
@@ -219,7 +248,7 @@ class Firewall(HostPart):
                 return
             is_check_due = is_starting or clock.now() >= self._check_at
             if is_check_due:
-                self._check_at = clock.now() + CHECK_PERIOD_S
+                self._schedule_check()
             try:
                 inputs = await self._read_inputs(is_check_due=is_check_due)
             except (OSError, SteadError) as error:

@@ -160,6 +160,21 @@ def is_behind_nat(sys: Sys) -> bool:
     return not set(list_addresses(sys.ip, sys.gossip_ip)) <= set(assigned)
 
 
+def _list_sockets() -> list[tuple[Port, sock_diag.SocketInfo]]:
+    return [
+        (Port(name, info.port), info)
+        for name, protocol, state in (
+            (TCP, socket.IPPROTO_TCP, sock_diag.LISTENING),
+            (UDP, socket.IPPROTO_UDP, sock_diag.UNCONNECTED),
+        )
+        for info in sock_diag.iter_sockets(protocol, state)
+    ]
+
+
+def _identify(sockets: list[tuple[Port, sock_diag.SocketInfo]]) -> set[tuple[Port, str, int, int]]:
+    return {(port, info.address, info.uid, info.inode) for port, info in sockets}
+
+
 class SocketScanner:
     """A reader of the host's listening sockets, which finds the service of each socket.
 
@@ -170,19 +185,19 @@ class SocketScanner:
     def __init__(self, host: HostResources) -> None:
         self._host = host
         self._holder_sockets: dict[int, str] = {}  # The service of each inode.
+        self._scanned: set[tuple[Port, str, int, int]] | None = None
+
+    def is_outdated(self) -> bool:
+        """Return whether the sockets or their owners may have changed since the last scan."""
+        states = (service.machine.state for service in self._host.services.values())
+        return ServiceState.STARTING in states or _identify(_list_sockets()) != self._scanned
 
     async def scan(
         self, services: Sequence[LocalService], closed_ports: Mapping[str, Sequence[Port]]
     ) -> list[Listener]:
         """Return all listening sockets. Raise OSError or SteadError if they cannot be listed."""
-        sockets = [
-            (Port(name, info.port), info)
-            for name, protocol, state in (
-                (TCP, socket.IPPROTO_TCP, sock_diag.LISTENING),
-                (UDP, socket.IPPROTO_UDP, sock_diag.UNCONNECTED),
-            )
-            for info in sock_diag.iter_sockets(protocol, state)
-        ]
+        self._scanned = None
+        sockets = _list_sockets()
         isolated = {service.name: service for service in services if service.is_isolated}
         owners = {
             info.inode: name
@@ -205,7 +220,7 @@ class SocketScanner:
                 queries += [(name, run.process.holder_name) for run in list_runs(service)]
         for name, holder_name in queries:
             owners |= dict.fromkeys(await asyncio.to_thread(self._fetch_inodes, holder_name), name)
-        self._holder_sockets = owners
+        self._holder_sockets, self._scanned = owners, _identify(sockets)
         users = {item.own_uid: name for name, item in isolated.items()}
         return [
             Listener(
