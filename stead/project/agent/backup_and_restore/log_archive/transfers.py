@@ -21,6 +21,7 @@ from supervisor.base import clock
 
 T = TypeVar("T")
 POLL_S: Final = 0.5
+ROOM_CHECK_S: Final = 5.0  # The interval between checks of the disk while the spool does not grow.
 BASE_TIMEOUT_S: Final = 12 * 3600.0
 # A server that shuts down waits this long for a receiver whose host has vanished.
 SENDER_OPTIONS: Final = "-c wal_sender_timeout=15s"
@@ -83,10 +84,15 @@ def receive_log(
         spool.segments_dir, PGAPPNAME=server.name_receiver(chain.id), PGOPTIONS=SENDER_OPTIONS
     )
     with receiver.start("pg_receivewal", server.STREAM_CONNECTION, *options) as process:
+        last_inputs = None
         while process.poll() is None:
             if cancelled.wait(POLL_S):
                 raise InterruptedError
-            check_room(spool)
+            # Segments are allocated whole, so the spool grows only when its directory changes.
+            inputs = (spool.segments_dir.stat().st_mtime_ns, clock.now() // ROOM_CHECK_S)
+            if inputs != last_inputs:
+                check_room(spool)
+            last_inputs = inputs
 
 
 def save_base(
