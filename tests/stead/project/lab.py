@@ -98,6 +98,7 @@ class Lab:
 
     def __init__(self, folder: Path, system: Path, network: int, authority: Pebble) -> None:
         self.folder, self.system, self.authority = folder, system, authority
+        self._id = f"{os.getpid()}-{network}"
         self.network = Path(f"/proc/{network}/ns/net")
         self.inside = ["nsenter", f"--net={self.network}"]
         self._hosts: dict[str, subprocess.Popen[bytes]] = {}
@@ -224,7 +225,7 @@ class Lab:
         )
 
     def _group(self, name: str) -> Path:
-        return Path(f"{control_groups()}/stead-lab-{os.getpid()}-{name}")
+        return Path(f"{control_groups()}/stead-lab-{self._id}-{name}")
 
     def address(self, host: str) -> str:
         return f"192.0.2.{10 + int(host.partition('web')[2].removesuffix('.test'))}"
