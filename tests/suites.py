@@ -40,7 +40,7 @@ SUITES = {
         (
             *("sim", "steadlib", "stead", "e2e/test_tutorials.py"),
             *name_files("", "forked", "macos", "packaging", "performance_page", "rules", "suites"),
-            "supervisor/test_idle.py::test_an_idle_project_host_runs_few_callbacks",
+            name_files("supervisor/", "idle")[0] + "::test_an_idle_project_host_runs_few_callbacks",
             "released/test_released.py::test_programs_see_what_they_saw_of_a_release",
             # The stored data of the other releases takes too long, and is left to `released`.
             "released/test_released.py::test_stored_data_of_a_release_opens_completely[79fb560]",

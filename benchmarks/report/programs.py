@@ -64,7 +64,9 @@ PROGRAMS: Final = {
     ),
     "image": Program("Running an image", "benchmarks/isolation/image.py", long=True),
     "up": Program("`stead up`", "benchmarks/up.py", long=True),
-    "idle-host": Program("An idle host", "benchmarks/idle_host.py --against 89ebd8b4", long=True),
+    "idle-host": Program(
+        "An idle host", "benchmarks/isolation/idle_host.py --against 89ebd8b4", long=True
+    ),
     "set": Program("`stead set --from`", "benchmarks/set_variables.py", long=True),
     "bundle": Program(
         "Host bundle with cold caches", "benchmarks/large/bundle.py --baseline 89ebd8b4", long=True

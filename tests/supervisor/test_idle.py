@@ -33,7 +33,7 @@ from supervisor.monitoring.notifications.stored_webhook import StoredWebhook
 from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.ring import netlink
 from supervisor.ring.admission.secret_permits import SecretPermits
-from supervisor.service.firewall import driver as firewall
+from supervisor.service.firewall import driver
 from tests.sim.fleet import simulated_fleet
 from tests.sim.fleet_host import FleetHost
 from tests.sim.fleet_service import PACKAGE
@@ -157,7 +157,7 @@ class Kernel:
         self.sockets: dict[int, list[sock_diag.SocketInfo]] = {}
         self.ruleset = None
         self.add_guard_route = Mock()
-        initialize = firewall.Firewall.__init__
+        initialize = driver.Firewall.__init__
 
         class AsRoot:
             can_switch_user = True
@@ -170,18 +170,18 @@ class Kernel:
 
         for target, name, value in (
             (
-                firewall.Firewall,
+                driver.Firewall,
                 "__init__",
                 lambda part, host, sync: initialize(part, AsRoot(host), sync),
             ),
             (
-                firewall.Table,
+                driver.Table,
                 "contains",
                 lambda _, version: self.ruleset and self.ruleset.version == version,
             ),
-            (firewall.Table, "replace", lambda _, ruleset: setattr(self, "ruleset", ruleset)),
-            (firewall.Table, "find_obstacle", lambda _: None),
-            (firewall, "is_behind_nat", lambda _: False),
+            (driver.Table, "replace", lambda _, ruleset: setattr(self, "ruleset", ruleset)),
+            (driver.Table, "find_obstacle", lambda _: None),
+            (driver, "is_behind_nat", lambda _: False),
             (
                 sock_diag,
                 "iter_sockets",

@@ -1,6 +1,6 @@
 """Measure the CPU time and memory of all Stead processes on idle hosts after `stead up`.
 
-    python benchmarks/idle_host.py [--against COMMIT] [APPLICATION]
+    python benchmarks/isolation/idle_host.py [--against COMMIT] [APPLICATION]
 
 Requires root. The hosts have the default settings, which include isolation, a reverse proxy with a
 certificate, and a tunnel. With `--against`, the hosts of both versions idle side by side.
@@ -20,7 +20,7 @@ from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO
