@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 INTERVAL_S: Final = 1.0
 # A new link can need a second handshake, which follows the first after five seconds.
-GRACE_S: Final = 10.0
+GRACE_S: Final = 7.0
 
 
 class NetworkMonitor(HostPart):

@@ -16,7 +16,6 @@ from steadlib.limits import (
     ROLLOUT_POLL_S,
     ROLLOUT_WRITE_RETRY_S,
     STALL_GRACE_S,
-    STALL_POLL_S,
 )
 from supervisor.base import clock
 from supervisor.base.condition import IDLE_POLL_S
@@ -147,8 +146,8 @@ class LocalMember:
 
         The service must also pass a new health check.
         """
-        expected_s = IDLE_POLL_S if self._is_resting else STALL_POLL_S
-        stalled_s = measure_stall(now - self._observed_at, expected_s)
+        # A rest counts as a stall, because it may have hidden one.
+        stalled_s = measure_stall(now - self._observed_at)
         self._observed_at, self._is_resting = now, False
         if not stalled_s:
             return

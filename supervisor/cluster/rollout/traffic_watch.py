@@ -31,7 +31,8 @@ if TYPE_CHECKING:
     from supervisor.service.instance import Service
 
 POLL_S: Final = 0.5
-IDLE_POLL_S: Final = 5.0  # This applies after WATCH_S, and before that without requests.
+IDLE_POLL_S: Final = 5.0  # This applies after WATCH_S, or after QUIET_S without requests.
+QUIET_S: Final = 60.0
 # New errors are attributed to an update for at least this long and for this many requests.
 WATCH_S: Final = 600.0
 WATCH_REQUESTS: Final = 100
@@ -111,10 +112,10 @@ class TrafficWatch:
                 return
             self.tally = replace(self.tally, baseline=self._history.choose_baseline(clock.now()))
             self._publish()
-        is_quiet = False
+        active_at = clock.now()
         while (rollout := self._get_rollout()) is not None and not self._is_over(rollout):
             total, state = self._history.total, self._find_serving_state()
-            await self._pause(rollout, is_quiet=is_quiet)
+            await self._pause(rollout, is_quiet=clock.now() - active_at > QUIET_S)
             await self._host.refresh_request_counters()
             added = self._history.total - total
             if state is self._find_serving_state() is RunningState.TARGET:
@@ -122,7 +123,8 @@ class TrafficWatch:
             elif state is self._find_serving_state() is RunningState.BASE:
                 self.tally = replace(self.tally, control=self.tally.control + added)
             await self._evaluate()
-            is_quiet = not (added.requests or self.judge.is_suspicious or self.tally.is_excused)
+            if rollout.open or added.requests or self.judge.is_suspicious or self.tally.is_excused:
+                active_at = clock.now()
         self._discard_rolled_back_responses()
         self.tally = replace(self.tally, is_final=True)
         self._publish()
