@@ -6,11 +6,6 @@ import fcntl
 import os
 import time
 from collections.abc import Callable
-from pathlib import Path
-
-from stead.project.agent.channel import Channel
-from stead.project.agent_protocol.operations import Lock
-from stead.project.agent_protocol.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR
 
 
 def take_lock(path: str, owner_description: str, report: Callable[[str], None]) -> None:
@@ -33,15 +28,3 @@ def take_lock(path: str, owner_description: str, report: Callable[[str], None]) 
             time.sleep(0.1)
     os.ftruncate(descriptor, 0)
     os.pwrite(descriptor, owner_description.encode(), 0)
-
-
-def acquire_lock(request: Lock, channel: Channel) -> None:
-    """Lock the host or a build directory until this process exits."""
-    take_lock(request.path, request.holder, channel.say)
-    if request.path == LOCK_PATH and any(Path(PROJECTS_DIR).glob(f"*/{JOURNAL_FILE}")):
-        from stead.project.agent.backup_and_restore import cutover  # This import is slow.
-
-        cutover.settle_abandoned(channel.say)
-
-
-OPERATIONS = (acquire_lock,)

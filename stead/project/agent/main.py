@@ -11,8 +11,18 @@ from typing import Final
 
 from stead.project.agent.channel import Channel
 from stead.project.agent.dispatch import Handler, index_handlers, respond
-from stead.project.agent_protocol.operations import ReadFile, ReadSnapshot
-from stead.project.agent_protocol.protocol import ABILITIES, PROTOCOL_VERSION, Call, Hello, Response
+from stead.project.agent.lock import take_lock
+from stead.project.agent_protocol.operations import Lock, ReadFile, ReadSnapshot
+from stead.project.agent_protocol.protocol import (
+    ABILITIES,
+    JOURNAL_FILE,
+    LOCK_PATH,
+    PROJECTS_DIR,
+    PROTOCOL_VERSION,
+    Call,
+    Hello,
+    Response,
+)
 from steadlib.errors import UnavailableError
 from steadlib.messages import from_plain
 from supervisor.base.control.client import error_from_wire
@@ -20,7 +30,7 @@ from supervisor.base.control.client import error_from_wire
 # The modules are imported in this order, and only until one handles the operation. A build needs
 # the first line, and an ordinary deployment the first three.
 MODULES: Final = (
-    *("main", "lock", "commands"),
+    *("main", "commands"),
     *("control", "projects", "system", "claims", "data_directory", "probes"),
     *("backup_and_restore.backups", "archiver.survey"),
     *("images", "keys", "secret_store", "services", "addresses", "group_state", "cleanup"),
@@ -54,10 +64,19 @@ def read_snapshot(request: ReadSnapshot, channel: Channel) -> list[Response | No
     return replies
 
 
+def acquire_lock(request: Lock, channel: Channel) -> None:
+    """Lock the host or a build directory until this process exits."""
+    take_lock(request.path, request.holder, channel.say)
+    if request.path == LOCK_PATH and any(Path(PROJECTS_DIR).glob(f"*/{JOURNAL_FILE}")):
+        from stead.project.agent.backup_and_restore import cutover  # This import is slow.
+
+        cutover.settle_abandoned(channel.say)
+
+
 def serve(channel: Channel, host_id: str) -> None:
     channel.send(Hello(protocol=PROTOCOL_VERSION, id=host_id, abilities=list(ABILITIES)))
     while True:
         channel.send(dispatch(channel.receive(), channel))
 
 
-OPERATIONS = (read_snapshot,)
+OPERATIONS = (acquire_lock, read_snapshot)
