@@ -63,7 +63,7 @@ PROGRAMS: Final = {
         "Isolation and the private network", "benchmarks/isolation/cost.py", long=True
     ),
     "image": Program("Running an image", "benchmarks/isolation/image.py", long=True),
-    "up": Program("`stead up`", "benchmarks/up.py", long=True),
+    "up": Program("`stead up`", "benchmarks/up.py greeter --against 89ebd8b4", long=True),
     "idle-host": Program(
         "An idle host", "benchmarks/isolation/idle_host.py --against 89ebd8b4", long=True
     ),

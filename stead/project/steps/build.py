@@ -13,7 +13,8 @@ import re
 import sys
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
@@ -72,6 +73,20 @@ def find_conda_lock(project_dir: Path) -> Path | None:
     return next(filter(Path.exists, locks), None)
 
 
+def start_local_agent(hosts: Hosts) -> Future[Agent] | None:
+    """Start this machine's agent in the background, if the project will probably be built here."""
+    if choose_builder(hosts.project, platform.machine()) is not None:
+        return None
+    cleanup = hosts.enter_context(ExitStack())
+
+    def start() -> Agent:
+        agent = cleanup.enter_context(closing(Agent(None, as_root=False)))
+        agent.call(OpenWorkplace(""))  # This makes the agent import its operations.
+        return agent
+
+    return hosts.enter_context(ThreadPoolExecutor(1)).submit(start)
+
+
 class PlanChoice(NamedTuple):
     """The options --image and --native."""
 
@@ -91,6 +106,7 @@ class Builder:
         ssh: Ssh | None,
         glibc_by_host: Mapping[Login, str] | None = None,
         choice: PlanChoice | None = None,
+        local_agent: Future[Agent] | None = None,
     ) -> None:
         self._choice = choice or PlanChoice()
         self._glibc_by_host = glibc_by_host
@@ -98,8 +114,11 @@ class Builder:
         self._project = hosts.project
         self._project_dir = hosts.project_dir
         self._is_remote = ssh is not None
-        self.agent = Agent(ssh, as_root=False)
-        hosts.callback(self.agent.close)  # Close the agent together with those on the hosts.
+        if ssh is None and local_agent is not None:
+            self.agent = local_agent.result()
+        else:
+            self.agent = Agent(ssh, as_root=False)
+            hosts.callback(self.agent.close)  # Close the agent together with those on the hosts.
         # On a remote machine, each user gets a separate build directory.
         user_directory = re.sub(r"[^\w@-]", "-", hosts.user_name) if ssh else ""
         self._build_dir = self.agent.call(OpenWorkplace(user_directory))

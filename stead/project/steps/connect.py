@@ -15,7 +15,7 @@ from stead.project.hosts import Hosts
 from stead.project.preflight import Survey, check_host_requirements
 from stead.project.ssh_transport.ssh import Ssh
 from stead.project.steps import install, removal
-from stead.project.steps.build import Builder, PlanChoice, choose_builder
+from stead.project.steps.build import Builder, PlanChoice, choose_builder, start_local_agent
 from steadlib.errors import ConflictError, UnavailableError
 
 
@@ -34,6 +34,7 @@ def connect(
     installed on new ones. It can raise an error to abort the command.
     """
     project = hosts.project
+    local_agent = start_local_agent(hosts) if needs_builder else None
     connections = hosts.log_in(project.hosts)
     require_all_reachable(hosts, checkout, connections)
     surveys = install.survey_hosts(connections)
@@ -49,7 +50,7 @@ def connect(
     builds_locally = needs_builder and builder_ssh is None and not may_skip_build
     if builds_locally and archives and has_newer_glibc(glibc_by_host):
         # The hosts may refuse the package, so find that out before anything is installed there.
-        builder = Builder(hosts, None, glibc_by_host, plan_choice)
+        builder = Builder(hosts, None, glibc_by_host, plan_choice, local_agent)
         builder.build_application()
     existing_connections = [ssh for ssh in connections if surveys[ssh].stead_release]
     new_connections = [ssh for ssh in connections if ssh not in existing_connections]
@@ -66,7 +67,7 @@ def connect(
     # Restore the order of stead.toml, in which the first host is the default data host.
     hosts.configured.sort(key=lambda host: connections.index(host.ssh))
     if needs_builder and builder is None:
-        builder = Builder(hosts, builder_ssh, glibc_by_host, plan_choice)
+        builder = Builder(hosts, builder_ssh, glibc_by_host, plan_choice, local_agent)
     return builder, ports
 
 
