@@ -8,9 +8,8 @@ from __future__ import annotations
 import contextlib
 import subprocess
 import sys
+from dataclasses import dataclass
 from multiprocessing.connection import Connection, Pipe, wait
-
-from msgspec import Struct
 
 from builder.workspace.core.task import Failure, Message, Result, Task
 from hart.ident import Ident
@@ -21,7 +20,8 @@ from steadlib.limits import STEP_KILL_S
 EXIT_TIMEOUT_S = 2 * STEP_KILL_S
 
 
-class Worker(Struct):
+@dataclass(slots=True)
+class Worker:
     process: subprocess.Popen[bytes]
     connection: Connection[Task, Message]
     plan: Ident | None = None  # The plan that is being built, or None if the worker is idle.

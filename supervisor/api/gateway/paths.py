@@ -11,6 +11,7 @@ built in views.py, habitat.py, ring/status.py and metrics.py.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
@@ -28,7 +29,8 @@ if TYPE_CHECKING:
     from supervisor.api.host import Host
 
 
-class ApiRequest(Struct, frozen=True, kw_only=True):
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ApiRequest:
     """The context of an authorized request. `privileged` is true for administrators."""
 
     host: Host

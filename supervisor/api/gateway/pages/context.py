@@ -5,10 +5,10 @@ from __future__ import annotations
 import secrets
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
-from msgspec import Struct
 
 from steadlib.errors import DeniedError
 from steadlib.messages import to_plain
@@ -28,7 +28,8 @@ PAGE_SIZE: Final = 100  # The number of rows per page.
 HOSTS_TRIED: Final = 3  # The number of hosts to try in turn until one responds.
 
 
-class PageContext(Struct, frozen=True, kw_only=True):
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PageContext:
     """A browser request together with the session's operator and any submitted form."""
 
     host: Host
