@@ -56,7 +56,7 @@ TIME_GOALS = {  # Maps a row to its label on the results page and its maximum ra
     ),
 }
 # From this size on, Python's startup no longer matters, so `build` and `install` have a lower goal.
-LARGE_SIZE_MB, LARGE_GOAL = 1000, 1.5
+LARGE_SIZE_MB, LARGE_GOALS = 1000, {"build": 1.5, "install": 1.25}
 SIZE_GOALS = {
     "build": ("Package size in Stead's format relative to `zstd -3`", 1.02),
     "default": ("Package size in Habitat's format relative to `xz -6`", 1.25),
@@ -245,8 +245,8 @@ class TimeComparison(NamedTuple):
 
     def record(self, *, with_goal: bool) -> None:
         name, goal = TIME_GOALS.get(self.row, (self.title, None))
-        if self.megabytes >= LARGE_SIZE_MB and self.row in ("build", "install"):
-            goal = LARGE_GOAL
+        if self.megabytes >= LARGE_SIZE_MB:
+            goal = LARGE_GOALS.get(self.row, goal)
         ours_s, theirs_s = (
             statistics.median(times.cpu_s for times in side)
             for side in zip(*self.pairs, strict=True)
