@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
@@ -12,7 +12,7 @@ from typing import Final
 from stead.project.agent.channel import Channel
 from stead.project.agent.dispatch import Handler, index_handlers, respond
 from stead.project.agent.lock import take_lock
-from stead.project.agent_protocol.operations import Lock, ReadFile, ReadSnapshot
+from stead.project.agent_protocol.operations import Lock, ReadFile, ReadSnapshot, SaveRecord
 from stead.project.agent_protocol.protocol import (
     ABILITIES,
     JOURNAL_FILE,
@@ -45,8 +45,8 @@ def load_handlers(module: str) -> Mapping[str, Handler]:
     return index_handlers(import_module(f"stead.project.agent.{module}").OPERATIONS)
 
 
-def dispatch(call: Call, channel: Channel) -> Response:
-    tables = (table for table in map(load_handlers, MODULES) if call.operation in table)
+def dispatch(call: Call, channel: Channel, modules: Sequence[str] = MODULES) -> Response:
+    tables = (table for table in map(load_handlers, modules) if call.operation in table)
     return respond(call, next(tables, {}), channel)
 
 
@@ -73,10 +73,20 @@ def acquire_lock(request: Lock, channel: Channel) -> None:
         cutover.settle_abandoned(channel.say)
 
 
+def saves_older_record(call: Call) -> bool:
+    """Recognize a client up to 0.2.0 by the record that it saves before it deploys."""
+    record = (call.fields or {}).get("value") if call.operation == SaveRecord.wire_name() else None
+    return isinstance(record, dict) and "copy_host" not in record
+
+
 def serve(channel: Channel, host_id: str) -> None:
     channel.send(Hello(protocol=PROTOCOL_VERSION, id=host_id, abilities=list(ABILITIES)))
+    modules: Sequence[str] = MODULES
     while True:
-        channel.send(dispatch(channel.receive(), channel))
+        call = channel.receive()
+        if saves_older_record(call):
+            modules = ("missing_proxy", *MODULES)
+        channel.send(dispatch(call, channel, modules))
 
 
 OPERATIONS = (acquire_lock, read_snapshot)

@@ -48,10 +48,10 @@ class Builds:
         self._worker_inputs: list[IO[bytes]] = []
         self._is_closed = False
 
-    def check(self) -> None:
-        """Raise an error if this machine must build the base, but cannot."""
+    def check(self, part: str = BASE) -> None:
+        """Raise an error if this machine must build a part, but cannot."""
         if self._ssh is None:
-            provide.check_bundle(self._architecture, self._release)
+            provide.check_bundle(self._architecture, self._release, part)
 
     def start(self, part: str) -> None:
         """Begin to build a program in the background, unless it is cached or has been started."""

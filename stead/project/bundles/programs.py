@@ -44,19 +44,22 @@ class Programs:
                 self._installed[ssh] = dict.fromkeys((PROXY, TUNNEL), upgrades[ssh])
         project = self._hosts.project
         is_private = rules.expects_private_network(project, self._surveys.values())
-        needed = rules.list_needed_programs(project, uses_private_network=is_private)
+        needed = rules.list_needed_programs(
+            project, self._surveys.values(), uses_private_network=is_private
+        )
         for name in (PROXY, TUNNEL) if self._sources.buildable_release else ():
             for ssh in self._list_outdated(name, needed):
                 release, archive = self._choose_source(ssh, name)
                 if release and archive is None:
                     builds = self._sources.open_builds(self._surveys[ssh].cpu_architecture)
+                    builds.check(name)
                     builds.start(name)
 
     def install(self, also_needed: Collection[str]) -> None:
         """Wait for the project's programs and install them."""
         hosts = self._hosts
         needed = rules.list_needed_programs(
-            hosts.project, uses_private_network=hosts.uses_private_network
+            hosts.project, self._surveys.values(), uses_private_network=hosts.uses_private_network
         )
         for name in (PROXY, TUNNEL):
             if outdated := self._list_outdated(name, [*needed, *also_needed]):

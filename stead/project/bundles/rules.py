@@ -9,9 +9,13 @@ from stead.project.configuration.project_file import Project
 from stead.project.preflight import Survey
 
 
-def list_needed_programs(project: Project, *, uses_private_network: bool) -> list[str]:
+def list_needed_programs(
+    project: Project, surveys: Collection[Survey], *, uses_private_network: bool
+) -> list[str]:
     names = [PROXY] if project.domains else []
-    if uses_private_network and len(project.hosts) > 1:
+    # A project that has shrunk to one host can still run the tunnel.
+    runs_tunnel = any(TUNNEL in list_running_programs(survey) for survey in surveys)
+    if uses_private_network and (len(project.hosts) > 1 or runs_tunnel):
         names.append(TUNNEL)
     return names
 

@@ -8,6 +8,7 @@ import pytest
 from stead.bundle.release_number import find_own_release
 from tests import release_builds
 from tests.paths import PROJECT
+from tests.released.releases import STEAD, code_of, python_for
 from tests.stead.project.build_host import seed_build_cache
 from tests.stead.project.lab import Lab
 from tests.stead.project.laptop import Laptop, naming
@@ -45,6 +46,9 @@ def test_a_project_grows_from_a_mac_and_from_a_colleagues_laptop(
 
     ann.commit()
     bob = forget_release(ann.clone("bob"))
+    older_stead = (python_for(code_of("89ebd8b4", tmp_path), tmp_path / "python"), *STEAD)
+    refusal = bob.stead("up", "--domain=greeter.test", "--yes", program=older_stead, code=6)
+    assert "upgrade Stead on this machine" in refusal
     bob.stead("up", "--domain=greeter.test", "--yes")
     assert list_built(bob) == {"web-server"}
     page = hosts.get(first, "greeter.test")

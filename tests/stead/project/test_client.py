@@ -86,13 +86,14 @@ def test_an_agent_that_hears_nothing_ends() -> None:
 
 
 def test_each_operation_has_a_handler_that_returns_its_reply() -> None:
+    tables = [load_handlers(module) for module in MODULES]  # This defines all operations.
     replies = {
         operation.wire_name(): operation.reply_type() for operation in Operation.__subclasses__()
     }
     assert {
         name: get_type_hints(handler)["return"]
-        for module in MODULES
-        for name, handler in load_handlers(module).items()
+        for table in tables
+        for name, handler in table.items()
     } == replies
 
 

@@ -12,7 +12,7 @@ from stead.project.configuration.project_file import Login, Project
 from stead.project.local_state import Archive
 from stead.project.preflight import Survey
 from stead.project.steps.install import plan_installs
-from steadlib.errors import BuildError, NotFoundError
+from steadlib.errors import BuildError, NotFoundError, StorageError
 
 OLDER, OWN, NEWER = "20260101000000", "20260202000000", "20260303000000"
 
@@ -129,4 +129,16 @@ def test_a_failed_build_is_fatal_only_without_the_program(
 def test_a_program_from_an_old_branch_is_not_installed(world: World) -> None:
     with pytest.raises(NotFoundError):
         up(host(OLDER, version="99.0.0"))
+    assert not world.started
+
+
+def test_the_tunnel_of_a_single_host_is_upgraded_before_the_locks_are_taken(world: World) -> None:
+    up(host(OWN, tunnel=OLDER), domain=False)
+    assert world.sent == {(0, TUNNEL, OWN)}
+
+
+def test_too_little_space_for_the_compiler_is_reported_before_any_build(world: World) -> None:
+    world.check = Mock(side_effect=[None, StorageError("the cache", "is too small")])
+    with pytest.raises(StorageError):
+        up(host())
     assert not world.started

@@ -1,0 +1,43 @@
+"""Operations for clients up to 0.2.0, which expect the reverse proxy on every host.
+
+Such a client cannot install the proxy, and crashes if it needs one that the inventory does not
+list. It reveals that it has a domain only by loading the proxy. These handlers therefore list a
+placeholder, and answer that request with an error that explains what to do.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from stead.project.agent import control, projects
+from stead.project.agent.channel import Channel
+from stead.project.agent_protocol.operations import Forward, GetInventory
+from stead.project.agent_protocol.replies import Inventory
+from steadlib.errors import ConflictError
+
+PROXY_PACKAGE: Final = "stead/web-server"
+PLACEHOLDER: Final = f"{PROXY_PACKAGE}/0/19700101000000"
+
+
+def get_inventory(request: GetInventory) -> Inventory:
+    inventory = projects.get_inventory(request)
+    if any(ident.startswith(f"{PROXY_PACKAGE}/") for ident in inventory.installed):
+        return inventory
+    return replace(inventory, installed=[*inventory.installed, PLACEHOLDER])
+
+
+def forward(request: Forward, channel: Channel) -> object:
+    if (
+        request.command == "load"
+        and request.fields.get("ident") == PROXY_PACKAGE
+        and PLACEHOLDER in get_inventory(GetInventory()).installed
+    ):
+        raise ConflictError(
+            "the reverse proxy",
+            "is not installed, and your version of Stead cannot install it on this host",
+            next="upgrade Stead on this machine, and run the command again",
+        )
+    return control.forward(request, channel)
+
+
+OPERATIONS = (get_inventory, forward)

@@ -1,0 +1,45 @@
+"""A client of version 0.2.0 gets an error that it can act on if a host lacks the reverse proxy."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from stead.project.agent import control, main, projects
+from stead.project.agent_protocol.protocol import Call
+from steadlib.errors import ConflictError
+from steadlib.messages import to_plain
+from supervisor.base.control.client import error_from_wire
+from supervisor.model.projects.record import Record
+
+PROXY = "stead/web-server/1/20260101000000"
+
+
+@pytest.mark.parametrize("installed", [[], [PROXY]])
+@pytest.mark.parametrize("is_older", [False, True])
+def test_only_an_older_client_is_refused_a_missing_proxy(
+    is_older, installed, tmp_path, monkeypatch
+):
+    tree = Mock(list=lambda: [Mock(ident=ident) for ident in installed])
+    monkeypatch.setattr(projects, "InstalledTree", lambda _: tree)
+    monkeypatch.setattr(projects, "PROJECTS_DIR", str(tmp_path))
+    monkeypatch.setattr(control, "exchange", lambda *_: "loaded")
+    record = {"revision": 1} if is_older else to_plain(Record())
+    channel = Mock()
+    channel.receive.side_effect = [
+        Call(operation="save_record", fields={"service": "shop", "value": record}),
+        Call(operation="inventory"),
+        *(
+            Call(operation="question", fields={"command": "load", "fields": {"ident": ident}})
+            for ident in ("acme/shop", "stead/web-server")
+        ),
+        EOFError,
+    ]
+    with pytest.raises(EOFError):
+        main.serve(channel, "host-id")
+    *_, inventory, application, proxy = (call.args[0] for call in channel.send.call_args_list)
+    assert application.result == "loaded"
+    if is_older and not installed:
+        assert inventory.result.installed[0].startswith("stead/web-server/")
+        assert isinstance(error_from_wire(proxy.error), ConflictError)
+    else:
+        assert (inventory.result.installed, proxy.result) == (installed, "loaded")
