@@ -13,7 +13,7 @@ from stead.project.agent import control, projects
 from stead.project.agent.channel import Channel
 from stead.project.agent_protocol.operations import Forward, GetInventory
 from stead.project.agent_protocol.replies import Inventory
-from steadlib.errors import ConflictError
+from steadlib.errors import ServiceError
 
 PROXY_PACKAGE: Final = "stead/web-server"
 PLACEHOLDER: Final = f"{PROXY_PACKAGE}/0/19700101000000"
@@ -32,7 +32,8 @@ def forward(request: Forward, channel: Channel) -> object:
         and request.fields.get("ident") == PROXY_PACKAGE
         and PLACEHOLDER in get_inventory(GetInventory()).installed
     ):
-        raise ConflictError(
+        # Only this class of error makes the client remove the release from the record.
+        raise ServiceError(
             "the reverse proxy",
             "is not installed, and your version of Stead cannot install it on this host",
             next="upgrade Stead on this machine, and run the command again",

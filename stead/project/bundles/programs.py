@@ -6,7 +6,7 @@ is upgraded independently of Stead, so the next command completes an interrupted
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 
 from stead.bundle.parts import PROXY, TITLES, TUNNEL
@@ -30,6 +30,7 @@ class Programs:
         self._upgrades: Mapping[Ssh, str] = {}
         self._installed = {ssh: dict(survey.program_releases) for ssh, survey in surveys.items()}
         self._skipped: set[str] = set()  # The programs whose upgrade has failed.
+        self.lacks_needed_program = False  # Whether a host needs one that cannot be built.
 
     def start(self, upgrades: Mapping[Ssh, str], with_programs: Collection[Ssh]) -> None:
         """Begin to compile the programs that the hosts will probably need.
@@ -52,7 +53,8 @@ class Programs:
                 release, archive = self._choose_source(ssh, name)
                 if release and archive is None:
                     builds = self._sources.open_builds(self._surveys[ssh].cpu_architecture)
-                    builds.check(name)
+                    if name not in self._installed[ssh]:  # A failed upgrade is tolerated later.
+                        self._require_buildable(name, builds.check)
                     builds.start(name)
 
     def install(self, also_needed: Collection[str]) -> None:
@@ -65,6 +67,13 @@ class Programs:
             if outdated := self._list_outdated(name, [*needed, *also_needed]):
                 with self._tolerate_failed_upgrade(name, outdated):
                     self._install_program(name, outdated)
+
+    def _require_buildable(self, name: str, check: Callable[[str], None]) -> None:
+        try:
+            check(name)
+        except UPGRADE_ERRORS:
+            self.lacks_needed_program = True
+            raise
 
     def _get_stead_release(self, ssh: Ssh) -> str:
         return self._upgrades.get(ssh) or self._surveys[ssh].stead_release

@@ -47,7 +47,8 @@ def plan_installs(
     try:
         return choose_archives(surveys, sources, programs, yes=hosts.assume_yes)
     except UPGRADE_ERRORS as error:
-        if not all(survey.stead_release for survey in surveys.values()):
+        has_new_host = not all(survey.stead_release for survey in surveys.values())
+        if has_new_host or programs.lacks_needed_program:
             raise
         warn(f"the hosts are not upgraded to this version of Stead: {error}")
         sources.use_only_local_releases()

@@ -47,7 +47,7 @@ def test_a_project_grows_from_a_mac_and_from_a_colleagues_laptop(
     ann.commit()
     bob = forget_release(ann.clone("bob"))
     older_stead = (python_for(code_of("89ebd8b4", tmp_path), tmp_path / "python"), *STEAD)
-    refusal = bob.stead("up", "--domain=greeter.test", "--yes", program=older_stead, code=6)
+    refusal = bob.stead("up", "--domain=greeter.test", "--yes", program=older_stead, code=11)
     assert "upgrade Stead on this machine" in refusal
     bob.stead("up", "--domain=greeter.test", "--yes")
     assert list_built(bob) == {"web-server"}

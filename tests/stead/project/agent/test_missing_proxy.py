@@ -6,7 +6,7 @@ import pytest
 
 from stead.project.agent import control, main, projects
 from stead.project.agent_protocol.protocol import Call
-from steadlib.errors import ConflictError
+from steadlib.errors import ServiceError
 from steadlib.messages import to_plain
 from supervisor.base.control.client import error_from_wire
 from supervisor.model.projects.record import Record
@@ -40,6 +40,6 @@ def test_only_an_older_client_is_refused_a_missing_proxy(
     assert application.result == "loaded"
     if is_older and not installed:
         assert inventory.result.installed[0].startswith("stead/web-server/")
-        assert isinstance(error_from_wire(proxy.error), ConflictError)
+        assert isinstance(error_from_wire(proxy.error), ServiceError)
     else:
         assert (inventory.result.installed, proxy.result) == (installed, "loaded")

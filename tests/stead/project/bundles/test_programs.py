@@ -137,8 +137,15 @@ def test_the_tunnel_of_a_single_host_is_upgraded_before_the_locks_are_taken(worl
     assert world.sent == {(0, TUNNEL, OWN)}
 
 
-def test_too_little_space_for_the_compiler_is_reported_before_any_build(world: World) -> None:
-    world.check = Mock(side_effect=[None, StorageError("the cache", "is too small")])
+@pytest.mark.parametrize("without_proxy", [host(), host(OWN)])
+def test_too_little_space_for_a_missing_program_is_reported_before_any_build(world, without_proxy):
+    def check(part=BASE):
+        if part != BASE:
+            raise StorageError("the cache", "is too small")
+
+    world.check, world.broken = check, {PROXY}
     with pytest.raises(StorageError):
-        up(host())
+        up(without_proxy)
     assert not world.started
+    up(host(OLDER, proxy=OLDER))
+    assert BASE in world.started
