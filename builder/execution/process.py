@@ -1,6 +1,6 @@
 """Run a build command in its own session and log its output.
 
-The command gets an empty stdin, a umask of 022 and exactly the environment that the caller passes.
+The command gets an empty stdin, a umask of 022 and only the environment that the caller passes.
 In a sandbox, it can see only what the sandbox exposes.
 
 When the command exits, is interrupted or times out, its process group and any daemons that it
@@ -26,6 +26,7 @@ from builder.execution.orphan_reaper import reap_orphans, terminate_gracefully
 from builder.execution.sandbox.devices import restore_devices
 from builder.execution.sandbox.gate import Gate, Sandbox
 from builder.execution.sandbox.meter import Meter
+from builder.execution.short_tmpdir import shorten_tmpdir
 from builder.plan.private_content import without_credentials
 from steadlib.errors import BuildError, SteadError
 from steadlib.files import translate_os_errors
@@ -118,8 +119,9 @@ def run(
     """
     if sandbox is None and not cwd.is_dir():
         raise BuildError(str(cwd), "no longer exists", next="check whether a step removes it")
+    environment = shorten_tmpdir(environ) if sandbox is None else contextlib.nullcontext(environ)
     # The gate holds a sandboxed command back until its monitoring is set up.
-    with open_gate(sandbox) as gate:
+    with open_gate(sandbox) as gate, environment as environ:
         inherited_fds = [*questions.inherited_fds, *holding] if questions else [*holding]
         if gate is None:
             child = start(argv, cwd, environ, inherited_fds)

@@ -1,0 +1,35 @@
+"""Steps can create Unix sockets in TMPDIR, however long the path of the build directory is."""
+
+import io
+import sys
+from pathlib import Path
+
+from builder.execution import process, short_tmpdir
+
+BIND = """
+import os, socket, sys
+socket.socket(socket.AF_UNIX).bind(os.environ["TMPDIR"] + "/" + sys.argv[1] * 50)
+print(os.environ["TMPDIR"])
+"""
+
+
+def test_steps_without_a_sandbox_share_one_short_tmpdir(tmp_path):
+    directory = tmp_path / ("long" * 30) / "tmp"
+    directory.mkdir(parents=True)
+    log = io.BytesIO()
+    for letter in "ab":
+        command = [sys.executable, "-S", "-c", BIND, letter]
+        process.run(command, cwd=tmp_path, environ={"TMPDIR": str(directory)}, log=log)
+    assert [path.is_socket() for path in directory.iterdir()] == [True, True]
+    first, second = log.getvalue().decode().split()
+    assert first == second
+    assert not Path(first).exists()
+
+
+def test_a_directory_that_other_users_can_change_is_not_used(tmp_path, monkeypatch):
+    monkeypatch.setattr(short_tmpdir, "LINKS_PARENT", tmp_path)
+    environ = {"TMPDIR": "/long" * 30}
+    with short_tmpdir.shorten_tmpdir(environ) as shortened:
+        Path(shortened["TMPDIR"]).parents[1].chmod(0o777)
+    with short_tmpdir.shorten_tmpdir(environ) as unchanged:
+        assert unchanged == environ
