@@ -115,6 +115,7 @@ def run_shell(session: Session, step: str, script: str) -> None:
             ],
             cwd=session.step_paths.src,
             environ=environ,
+            has_own_tmpdir=True,
             log=meter,
             deadline_s=limits.time_s,
             meter=meter,

@@ -19,7 +19,9 @@ def test_steps_without_a_sandbox_share_one_short_tmpdir(tmp_path):
     log = io.BytesIO()
     for letter in "ab":
         command = [sys.executable, "-S", "-c", BIND, letter]
-        process.run(command, cwd=tmp_path, environ={"TMPDIR": str(directory)}, log=log)
+        process.run(
+            command, cwd=tmp_path, environ={"TMPDIR": str(directory)}, log=log, has_own_tmpdir=True
+        )
     assert [path.is_socket() for path in directory.iterdir()] == [True, True]
     first, second = log.getvalue().decode().split()
     assert first == second
