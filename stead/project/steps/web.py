@@ -155,10 +155,10 @@ def await_certificate(hosts: Hosts, domain: str) -> None:
         elif has_failed or time.monotonic() > deadline:
             reason = certificate.state if certificate else "no host has requested a certificate"
             cause = f"has no certificate and is served over HTTP only: {reason}"
-            next_step = (
-                f"point the DNS records for {domain} to the hosts and open ports 80 and 443; "
-                f"then run {hosts.project.format_command('up')}"
-            )
+            next_step = f"point the DNS records for {domain} to the hosts and open ports 80 and 443"
+            if hosts.project.certificate_authority.startswith("https://"):
+                next_step += ", or set certificates-trust if they do not trust the CA's server"
+            next_step += f"; then run {hosts.project.format_command('up')}"
             raise UnavailableError(domain, cause, next=next_step)
         has_polled = True
         time.sleep(0.3)

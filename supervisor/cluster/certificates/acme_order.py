@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 import sys
 from contextlib import AbstractContextManager, ExitStack
 from datetime import datetime, timedelta
@@ -89,6 +90,19 @@ class RetryingNetwork(client.ClientNetwork):  # type: ignore[misc]  # the librar
         return super().post(*args, **kwargs)
 
 
+class SystemTrustAdapter(requests.adapters.HTTPAdapter):  # type: ignore[misc]  # It has no types.
+    """An adapter that trusts the host's CAs, in addition to those that requests includes."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._context = ssl.create_default_context()
+        self._context.load_verify_locations(requests.certs.where())
+
+    def build_connection_pool_key_attributes(self, *args: Any, **kwargs: Any) -> tuple[Any, Any]:
+        host, options = super().build_connection_pool_key_attributes(*args, **kwargs)
+        return host, {**options, "ssl_context": self._context}
+
+
 class AcmeSession:
     """A session with the CA. `step` records the current phase for error reporting."""
 
@@ -117,6 +131,8 @@ class AcmeSession:
             timeout=REQUEST_TIMEOUT_S,
             verify_ssl=verify_ssl,
         )
+        if not self._order.trust_anchor_path:
+            network.session.mount("https://", SystemTrustAdapter())
         network.session.hooks["response"].append(self._record_rate_limit)
         return network
 

@@ -116,6 +116,11 @@ def test_an_authority_issues_a_certificate_and_knows_the_account_again(
     )
 
 
+def test_a_ca_in_the_trust_store_of_the_host_needs_no_trust_anchor(authority, site, monkeypatch):
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority.trust))
+    assert "certificate" in order(authority, site, trust=False)
+
+
 def test_a_revoked_certificate_is_due_for_renewal_at_once(authority: Pebble, site: Path) -> None:
     said = order(authority, site)
     chain, account = said["certificate"]["chain"], said["account"]
