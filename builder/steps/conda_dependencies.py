@@ -109,7 +109,7 @@ def add_conda_dependencies(
             if is_running or not any(is_same_list(entry, new.request) for new in added)
         ]
         write_lock(lock_path, [*kept, *added])
-        reporter.note(f"wrote {lock_path}; commit this file")
+        reporter.note(f"wrote {lock_path.name} next to the plan; commit this file")
     return resolved
 
 

@@ -173,9 +173,9 @@ def build_archive(request: BundleRequest, destination: Path, cache_dir: Path, lo
             run_builder(str(plans.get(name, name)), request, work_dir, environ, lock_fd)
     with report_step(step_count, step_count, "writing the archive"):
         checksum = export_packages(request, root, keys, destination)
+        remove(work_dir)
     if parts.PROXY in request.packages:
         (build_cache / COMPLETE_MARKER).touch()
-    remove(work_dir)
     return checksum
 
 
