@@ -154,12 +154,14 @@ def with_peers(
     has `stated`, prefer their ring address.
     """
     config = replace(config, range=choose_range(config, statuses))
+    has_fallbacks = all(status.has_fallbacks for status in statuses.values())
     for member_id, status in sorted(statuses.items()):
         host = config.hosts.get(member_id) or TunnelHost(choose_address(config, member_id), "", "")
         is_new = member_id not in list_users(config)
         if is_new or member_id in outdated:
             endpoint = choose_endpoint(member_id, host.endpoint, statuses)
-            host = replace(host, endpoint=endpoint, fallbacks=list_fallbacks(member_id, statuses))
+            fallbacks = list_fallbacks(member_id, statuses) if has_fallbacks else ()
+            host = replace(host, endpoint=endpoint, fallbacks=fallbacks)
         if is_new or member_id in stated:
             host = replace(host, endpoint="")
         host = replace(host, public_key=status.public_key)
@@ -195,6 +197,9 @@ def diff_configs(old: NetworkConfig, new: NetworkConfig) -> tuple[dict[str, obje
     for table in ("hosts", "networks"):
         before, after = getattr(old, table), getattr(new, table)
         if changed := {key: value for key, value in after.items() if before.get(key) != value}:
-            changes[table] = to_builtins(changed)
+            entries = changes[table] = to_builtins(changed)
+            for key in changed if table == "hosts" else ():
+                if not (after[key].fallbacks or (key in before and before[key].fallbacks)):
+                    del entries[key]["fallbacks"]  # Older tunnels reject the key, even if empty.
         removed += [f"{table}.{key}" for key in before if key not in after]
     return changes, removed

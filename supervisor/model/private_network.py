@@ -87,6 +87,7 @@ class TunnelStatus(Struct, frozen=True):
     addresses: tuple[str, ...] = ()
     routes: tuple[str, ...] = ()
     links: dict[str, Link] = {}
+    has_fallbacks: bool = False  # The tunnel of 0.2.0 rejects a configuration with that key.
 
 
 class PrivateNetwork(Struct, frozen=True, kw_only=True):

@@ -42,10 +42,11 @@ def test_the_ring_address_is_preferred_and_a_vpn_is_the_last_fallback() -> None:
         str(n): TunnelStatus(
             "key",
             routes=routes,
+            has_fallbacks=True,
             addresses=(f"100.64.0.{n}", f"8.1.0.{n}", "172.17.0.1", f"10.10.0.{n}"),
         )
         for n in (1, 2)
-    } | {"elsewhere": TunnelStatus("key", addresses=("192.168.0.4",))}
+    } | {"elsewhere": TunnelStatus("key", addresses=("192.168.0.4",), has_fallbacks=True)}
     hosts = network_rules.with_peers(EMPTY, "shop", statuses).hosts
     assert not any(host.endpoint for host in hosts.values())
     assert hosts["1"].fallbacks == ("10.10.0.1", "8.1.0.1", "100.64.0.1")
@@ -92,3 +93,12 @@ def test_a_project_that_leaves_keeps_the_hosts_of_other_projects_connected() -> 
     assert network_rules.without_peers(both, "shop", ["a", "b"]) == blog
     assert network_rules.diff_configs(both, blog) == ({}, ["hosts.a", "networks.shop"])
     assert network_rules.without_peers(blog, "blog", ["b", "c"]) == NetworkConfig(range=blog.range)
+
+
+def test_the_tunnel_of_an_older_release_gets_only_the_keys_that_it_knows():
+    older = TunnelStatus("key", routes=("10.1.0.0/16",), addresses=("10.1.0.1",))
+    newer = replace(older, addresses=("10.1.0.2",), has_fallbacks=True)
+    config = network_rules.with_peers(EMPTY, "shop", {"older": older, "newer": newer})
+    changes, _ = network_rules.diff_configs(EMPTY, config)
+    keys = {key for host in changes["hosts"].values() for key in host}
+    assert keys == {"address", "public-key", "endpoint"}

@@ -28,6 +28,7 @@ const interval = 500 * time.Millisecond
 type status struct {
 	PublicKey      string                `json:"public_key"`
 	Implementation string                `json:"implementation"`
+	HasFallbacks   bool                  `json:"has_fallbacks"`
 	Error          string                `json:"error"`
 	Addresses      []string              `json:"addresses"`
 	Routes         []string              `json:"routes"`

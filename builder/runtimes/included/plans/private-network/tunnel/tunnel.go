@@ -59,6 +59,7 @@ func (t *tunnel) update(settingsPath string) status {
 		}
 	}
 	t.lastError, result.Implementation = result.Error, t.implementation
+	result.HasFallbacks = true
 	t.returnToPreferredPath()
 	for id, current := range t.links {
 		if state := t.judge(current); state != current.state {
