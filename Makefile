@@ -82,7 +82,7 @@ docs: $(READY)
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
 
 screenshots: $(READY)
-	@$(BIN)/python -m tests.e2e.screenshots
+	@$(BIN)/python -m tests.support.fleet.screenshots
 
 types: $(READY)
 	@$(BIN)/mypy --no-error-summary
@@ -98,7 +98,7 @@ test-%: $(AWS)
 	@$(SEEDED) $(BIN)/python -m tests.run_suites $*
 
 test-scrambled: $(AWS)
-	@$(SEEDED) $(BIN)/python -m tests.scramble -n 3 --dist worksteal tests/e2e/projects/test_up.py
+	@$(SEEDED) $(BIN)/python -m tests.support.scramble -n 3 --dist worksteal tests/e2e/projects/test_up.py
 
 plans: $(READY)
 	@PLANS="$(PLANS)" $(BIN)/pytest -q tests/plans/test_every_plan.py
@@ -113,12 +113,12 @@ kill-loops: $(READY)
 
 COUNT ?= 5000
 change-seeds: $(READY)
-	@$(BIN)/python -m tests.sim.change_seeds --from 100000 --count $(COUNT) --jobs 2
-	@$(BIN)/python -m tests.sim.lease_seeds --from 100000 --count $(COUNT) --jobs 2
+	@$(BIN)/python -m tests.support.sim.rollouts.seeds --from 100000 --count $(COUNT) --jobs 2
+	@$(BIN)/python -m tests.support.sim.lease_seeds --from 100000 --count $(COUNT) --jobs 2
 
 SEEDS ?= 2000
 fleet-seeds: $(READY)
-	@$(BIN)/python -m tests.sim.fleet_seeds --count $(SEEDS) --jobs 2
+	@$(BIN)/python -m tests.support.sim.fleet.seeds --count $(SEEDS) --jobs 2
 
 rollouts: $(READY)
 	@$(BIN)/python benchmarks/rollouts.py --count $(COUNT)

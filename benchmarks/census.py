@@ -41,10 +41,10 @@ from supervisor.model.groups import facts
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.web_table import WebTable
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.cluster.rollout.crowd import key_of, signed, tell, without_gossip
-from tests.supervisor.monitoring.fleet.many import many_members
-from tests.supervisor.real_supervisor import SERVICE_TOML, lay_package
-from tests.supervisor.simulated_supervisor import Simulated
+from tests.support.ring.large_ring import many_members
+from tests.support.rollouts.large_group import key_of, signed, tell, without_gossip
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package
+from tests.support.supervisor.simulated_supervisor import Simulated
 
 GOALS_MS = {1024: 2.0, 5000: 5.0}  # Keyed by the number of hosts.
 SERVICES, MAX_GROUP_SIZE, ROUNDS = 5, 1000, 60

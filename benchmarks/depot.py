@@ -14,7 +14,7 @@ Memory use is the peak of the server (VmHWM) and of the client (getrusage) durin
 installation of the large package. All files are in a temporary directory that is removed on exit.
 
 With --postgres, the benchmark compares a PostgreSQL catalog with a SQLite catalog instead. It uses
-the PostgreSQL server of the tests (tests/depot/conformance/postgres.py), which is not pinned.
+the PostgreSQL server of the tests (tests/support/depot/postgres.py), which is not pinned.
 """
 
 from __future__ import annotations
@@ -349,7 +349,7 @@ def running_nginx(directory: Path) -> Iterator[str]:
 @contextmanager
 def running_postgres_depot(directory: Path) -> Iterator[str]:
     """Migrate a copy of the depot to PostgreSQL, serve the copy, and yield its URL."""
-    from tests.depot.conformance.postgres import database
+    from tests.support.depot.postgres import database
 
     print(
         "copying the catalog to PostgreSQL (about one minute per 50,000 packages)",

@@ -303,8 +303,8 @@ async def run_load(
 @contextmanager
 def shared_storage_options() -> Iterator[list[str]]:
     """Start PostgreSQL and an object store, and yield the depot options that select them."""
-    from tests.depot.conformance.object_store import object_store
-    from tests.depot.conformance.postgres import database
+    from tests.support.depot.object_store import object_store
+    from tests.support.depot.postgres import database
 
     with database() as postgres, object_store() as endpoint:
         # Set these only after the object store has started, or SeaweedFS would require them.

@@ -32,10 +32,10 @@ from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
 from supervisor.api.gateway.pages.context import COOKIE
 from supervisor.monitoring.metrics.core.spans import SAMPLE_S
-from tests.supervisor.api.gateway.control_client import operator
-from tests.supervisor.api.gateway.running_gateway import served, url
-from tests.supervisor.fake_host import FakeHost
-from tests.supervisor.monitoring.fleet.many import busy_figures, many_members
+from tests.support.gateway.control_client import operator
+from tests.support.gateway.fake_host import FakeHost
+from tests.support.gateway.running_gateway import served, url
+from tests.support.ring.large_ring import busy_figures, many_members
 
 ROUNDS = 15
 SAMPLED_SERVICES = 100  # The number of local services when measuring metrics sampling.

@@ -36,8 +36,8 @@ from benchmarks.quick import parse_arguments
 from benchmarks.web_servers import find_proxy_program
 from hart.root import Root
 from steadlib.errors import SteadError
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import STEAD, Supervised, supervised
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import STEAD, Supervised, supervised
 
 COMPILERS = {"python": "python3", "node": "node", "go": "go", "java": "javac"}
 CONTROL_INTERVAL = 10  # The number of updates between control measurements.

@@ -51,7 +51,7 @@ from steadlib.errors import SteadError
 from steadlib.linux import procfs
 from supervisor.holder import sock_diag
 from supervisor.model.lifecycle.events import TRIAL_S
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 HOSTS = 10
 OWN_PORT_SERVICE, SOCKET_ACTIVATED_SERVICE, PROXY = "own-port", "handed-port", "web-server"

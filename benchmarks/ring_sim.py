@@ -40,9 +40,9 @@ from supervisor.gossip.messages import (
     SendDatagram,
 )
 from supervisor.gossip.presets import LAN, Preset
-from tests.sim.checkers import view_differences
-from tests.sim.host import Host
-from tests.sim.ring import Ring
+from tests.support.sim.gossip.checkers import view_differences
+from tests.support.sim.gossip.host import Host
+from tests.support.sim.gossip.ring import Ring
 
 FACT: Final = {"service/web.default": b"x" * 120}
 

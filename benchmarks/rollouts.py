@@ -48,11 +48,11 @@ from hart.ident import Ident  # noqa: E402
 from hart.root import Root  # noqa: E402
 from steadlib.errors import SteadError, UnavailableError  # noqa: E402
 from supervisor.base import clock  # noqa: E402
-from tests.e2e.fleet import GROUP, Fleet, fleet  # noqa: E402
-from tests.e2e.web import give_port, lay_web  # noqa: E402
-from tests.ports import free_port  # noqa: E402
-from tests.supervisor.real_depot import TestDepot, depot  # noqa: E402
-from tests.supervisor.real_supervisor import Supervised, supervised  # noqa: E402
+from tests.support.fleet.fleet import GROUP, Fleet, fleet  # noqa: E402
+from tests.support.fleet.web_service import give_port, lay_web  # noqa: E402
+from tests.support.ports import free_port  # noqa: E402
+from tests.support.supervisor.real_depot import TestDepot, depot  # noqa: E402
+from tests.support.supervisor.real_supervisor import Supervised, supervised  # noqa: E402
 
 # The deadline for updating one member. It grows once there are more members per core than this.
 DEADLINE_S, MEMBERS_PER_CORE = 6.0, 5
@@ -67,7 +67,7 @@ RELEASE_BEHAVIORS: tuple[dict[str, Any], ...] = (
     {"fails": "sickens", "after_s": 0.5},
     {"fails": "hangs"},
 )
-# One member's drain, stop, start and health-check period, as in tests/e2e/web.py and
+# One member's drain, stop, start and health-check period, as in tests/support/fleet/web_service.py and
 # `rollout_policy`.
 IDEAL_MEMBER_UPDATE_S = 2.0 + 0.05 + 0.2 + 1.0
 # For --promotions: the host count, the default --min-healthy-time, and the longest pause.

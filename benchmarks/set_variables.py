@@ -16,10 +16,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
-from tests import debian
-from tests.paths import PROJECT
-from tests.stead.project.lab import PACKAGES, impossible, lab
-from tests.stead.project.laptop import Laptop, naming
+from tests.support import debian
+from tests.support.lab.lab import PACKAGES, find_skip_reason, lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.paths import PROJECT
 
 
 def time_import(laptop: Laptop, environment: str, count: int) -> float:
@@ -56,7 +56,7 @@ def main() -> None:
         "--healthy-for", default="10s", help="the health-check period of the project"
     )
     options = parse_arguments(parser, pairs=1, variables=3, healthy_for="1s")
-    if skip_reason := impossible() or (
+    if skip_reason := find_skip_reason() or (
         ""
         if (options.release / "SHA256SUMS").exists()
         else f"no release was found in {options.release}; run `make release` first"

@@ -22,11 +22,11 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO, record
-from tests import debian, release_builds
-from tests.released.releases import code_of, python_for
-from tests.stead.project import round_trips
-from tests.stead.project.lab import PACKAGES, impossible, lab
-from tests.stead.project.laptop import Laptop, naming
+from tests.support import debian, release_builds
+from tests.support.lab.lab import PACKAGES, find_skip_reason, lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.projects import round_trips
+from tests.support.released.releases import code_of, python_for
 
 # Each application's file with its response, that response, and the options for its first `up`.
 APPLICATIONS = {
@@ -120,7 +120,7 @@ def main() -> None:
     parser.add_argument("--changes", type=int, default=3)
     parser.add_argument("--system", type=Path, help="the root of a minimal Debian system")
     args = parse_arguments(parser, hosts=1, changes=1, applications=["greeter"])
-    if skip_reason := impossible():
+    if skip_reason := find_skip_reason():
         print(skip_reason, file=sys.stderr)
         sys.exit(0 if args.quick else 1)
     for name in args.applications:

@@ -33,7 +33,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import NotFoundError
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 CONNECTIONS = 32
 P99_PATTERN = re.compile(r"99%\s+([\d.]+)(us|ms|s)")

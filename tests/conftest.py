@@ -14,11 +14,11 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.isolation import Isolation, possible
 from tests.suites import SUITES, find_suite
-from tests.temporary_files import MEMORY, in_memory
+from tests.support.network_isolation import Isolation, possible
+from tests.support.temporary_files import MEMORY, in_memory
 
-pytest_plugins = ["pytester", "tests.skips"]
+pytest_plugins = ["pytester", "tests.support.skips"]
 
 # Examples have no deadline, because machines can be busy. They are derandomized, so that an old bug
 # cannot fail an unrelated change. `--hypothesis-profile=long` searches for such bugs.
@@ -120,7 +120,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     if isolation is None:
         return (yield)
     if item.get_closest_marker("network"):
-        from tests.conda_solver import solving_outside  # py-rattler is slow to import.
+        from tests.support.conda_solver import solving_outside  # py-rattler is slow to import.
 
         with solving_outside(isolation):
             return (yield)
@@ -132,7 +132,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
     """After the last test of a file, nothing of a simulation is left for those of other files."""
     yield
-    simulation = sys.modules.get("tests.supervisor.simulated_supervisor")
+    simulation = sys.modules.get("tests.support.supervisor.simulated_supervisor")
     if (
         simulation is not None
         and (nextitem is None or nextitem.path != item.path)

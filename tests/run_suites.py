@@ -13,8 +13,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from xml.etree import ElementTree as ET
 
-from tests.paths import PROJECT
 from tests.suites import SUITES
+from tests.support.paths import PROJECT
 
 HANG_S = 2900  # Ends hangs that pytest-timeout cannot interrupt. It exceeds the tests' own limits.
 

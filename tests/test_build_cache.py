@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests import build_cache
-from tests.build_cache import build_once, hash_files
+from tests.support import build_cache
+from tests.support.build_cache import build_once, hash_files
 
 
 @pytest.fixture(autouse=True)

@@ -7,7 +7,7 @@ import pytest
 
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.release_hooks import RELEASE_HOOKS
-from tests.supervisor.ring_records import PEER, records_with
+from tests.support.ring.records import PEER, records_with
 
 SOURCE = Path(__file__).parent.parent / "supervisor"
 # The ways to get at an unfiltered fact, or to check a permit separately.

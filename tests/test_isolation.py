@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.isolation import Isolation, destination, possible
+from tests.support.network_isolation import Isolation, destination, possible
 
 SEND = "import socket; socket.socket(type=socket.SOCK_DGRAM).sendto(b'x', ('192.0.2.7', 9000))"
 NEIGHBOUR = """

@@ -11,16 +11,16 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.builder.workshop import Workshop
-from tests.paths import PROJECT
-from tests.supervisor.real_depot import depot
+from tests.support.builder.workshop import Workshop
+from tests.support.paths import PROJECT
+from tests.support.supervisor.real_depot import depot
 
 pytestmark = pytest.mark.slow
 
 
 def on_macos(directory: Path, *words: str) -> subprocess.CompletedProcess[str]:
     environ = {**os.environ, "PYTHONPATH": str(PROJECT), "STEAD_ROOT": str(directory / "root")}
-    command = [sys.executable, "-m", "tests.macos", *words]
+    command = [sys.executable, "-m", "tests.support.macos", *words]
     return subprocess.run(
         command,
         cwd=directory,

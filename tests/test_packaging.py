@@ -10,7 +10,7 @@ import pytest
 
 import stead
 from steadlib.version import VERSION
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 SHOW_BUILD = "from steadlib.about import build; print(build())"
 

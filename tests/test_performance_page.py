@@ -12,7 +12,7 @@ from benchmarks import packages
 from benchmarks.report import page, run
 from benchmarks.report.figure import OUTPUT_FILE_VARIABLE, Measurement, record
 from benchmarks.report.programs import PROGRAMS, Program
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 FIGURE = Measurement(
     name="install",

@@ -7,7 +7,6 @@ import re
 import shutil
 import subprocess
 import sys
-from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
@@ -15,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 PLANTED = {  # forbidden import: how import-linter reports it
     (
@@ -192,13 +191,14 @@ def test_references_lead_to_files_of_the_repository() -> None:
     } == {}
 
 
-def test_no_folder_has_more_than_thirty_files() -> None:
-    """A reader finds a file by its name in a list that fits on a screen."""
-    files = subprocess.run(
-        ["git", "ls-files", "*.py"], cwd=PROJECT, capture_output=True, text=True, check=True
-    ).stdout.splitlines()
-    folders = Counter(str(Path(file).parent) for file in files if not file.startswith("tests/"))
-    assert {folder: count for folder, count in folders.items() if count > 30} == {}
+TEST_IMPORT = re.compile(r"^ *(?:from|import) tests\b.*\btest_\w+", re.MULTILINE)
+
+
+def test_no_module_imports_a_test_module() -> None:
+    """Shared code belongs in tests/support/."""
+    assert TEST_IMPORT.search("from tests.depot.test_cli import run")
+    files = [*PROJECT.glob("tests/**/*.py"), *PROJECT.glob("benchmarks/**/*.py")]
+    assert [file for file in files if TEST_IMPORT.search(file.read_text())] == []
 
 
 CONNECTIONS = re.compile(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.scramble import Scrambler
+from tests.support.scramble import Scrambler
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,9 @@ import sys
 import pytest
 
 from tests import run_suites
-from tests.paths import PROJECT
-from tests.skips import ALLOWED
 from tests.suites import SUITES, Suite, find_suite
+from tests.support.paths import PROJECT
+from tests.support.skips import ALLOWED
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from tests.waiting import until, until_async
+from tests.support.waiting import until, until_async
 
 
 def run_until_async(*arguments, **options):

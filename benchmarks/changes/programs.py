@@ -11,7 +11,7 @@ import subprocess
 from pathlib import Path
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import lay_package
 
 # "crashes" exits at startup, "sick" never becomes ready, and "dies" exits after five seconds.
 FAILURE_MODES = ("crashes", "sick", "dies")

@@ -29,9 +29,9 @@ from benchmarks.report.figure import RATIO, record
 from benchmarks.web_servers import CONNECTIONS, NGINX_CONFIG
 from hart.root import Root
 from steadlib.linux.service_user import list_service_users
-from tests.e2e.test_private_network import FRONT, OUTSIDER, Ring, running_ring
-from tests.isolation import loopback_only
-from tests.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
+from tests.support.fleet.tunnel_ring import FRONT, OUTSIDER, Ring, running_ring
+from tests.support.network_isolation import loopback_only
+from tests.support.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
 
 REQUIRED_PROGRAMS = ("go", "ip", "nft", "nginx", "wrk")
 START_GOAL_MS = 20

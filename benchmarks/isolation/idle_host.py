@@ -25,10 +25,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO
 from benchmarks.up import APPLICATIONS, report, time_up
-from tests import debian, release_builds
-from tests.released.releases import code_of, python_for
-from tests.stead.project.lab import INSTALL_ON_DEMAND, PACKAGES, impossible, lab
-from tests.stead.project.laptop import Laptop, naming
+from tests.support import debian, release_builds
+from tests.support.lab.lab import INSTALL_ON_DEMAND, PACKAGES, find_skip_reason, lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.released.releases import code_of, python_for
 
 STEAD_PROGRAM = re.compile(r"/hab/pkgs/stead/|/pg_receivewal$")
 
@@ -113,7 +113,7 @@ def main() -> None:
     parser.add_argument("--settle", type=float, default=90, metavar="SECONDS")
     parser.add_argument("--seconds", type=float, default=60)
     args = parse_arguments(parser, hosts=1, settle=0, seconds=1, against=None)
-    if skip_reason := impossible():
+    if skip_reason := find_skip_reason():
         print(skip_reason, file=sys.stderr)
         sys.exit(0 if args.quick else 1)
     with ExitStack() as stack, redirect_stdout(sys.stderr):

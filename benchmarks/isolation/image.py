@@ -25,10 +25,10 @@ from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO
 from benchmarks.web_servers import CONNECTIONS, NGINX_CONFIG
 from hart.root import Root
-from tests.images.test_run import BLOG, PORTS, SHOP, build, get, stead
-from tests.oci_archive import file, host_programs
-from tests.supervisor.real_supervisor import Supervised, lay_package
-from tests.waiting import until
+from tests.support.packages.image_services import BLOG, PORTS, SHOP, build, get, stead
+from tests.support.packages.oci_archive import file, host_programs
+from tests.support.supervisor.real_supervisor import Supervised, lay_package
+from tests.support.waiting import until
 
 THROUGHPUT_GOAL = 0.9
 NATIVE, IMAGE = BLOG, SHOP

@@ -22,7 +22,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO, record
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 RELEASE = "20260101000000"
 # These are the calls that `stead up` makes.

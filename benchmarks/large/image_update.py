@@ -21,8 +21,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
 from hart.package_patch import generate_patch
-from tests.oci_archive import Layout, file, make_layer
-from tests.supervisor.real_supervisor import STEAD
+from tests.support.packages.oci_archive import Layout, file, make_layer
+from tests.support.supervisor.real_supervisor import STEAD
 
 PLAN = (
     '[package]\norigin = "bench"\nname = "image"\nversion = "1"\n[image]\narchive = "image.tar"\n'

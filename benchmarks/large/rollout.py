@@ -3,7 +3,7 @@
     python benchmarks/large/rollout.py [sizes] [faults]
 
 `sizes` varies the number of members and batches without faults. `faults` runs the other scenarios
-in tests/sim/large_fleet.py. The invariants are checked after every step of a member, and the
+in tests/support/sim/rollouts/large_fleet.py. The invariants are checked after every step of a member, and the
 program exits with an error if one is violated.
 """
 
@@ -16,7 +16,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import parse_arguments
-from tests.sim.large_fleet import STORIES, roll_out
+from tests.support.sim.rollouts.large_fleet import STORIES, roll_out
 
 
 def main() -> None:

@@ -23,8 +23,8 @@ from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO, record
 from stead.project.agent_protocol.operations import SurveyCopy
 from stead.project.agent_protocol.protocol import Call, pack_frame
-from tests.paths import PROJECT
-from tests.released.releases import code_of
+from tests.support.paths import PROJECT
+from tests.support.released.releases import code_of
 
 # Each program's arguments, its goal, and the word in its output that shows that it has started.
 PROGRAMS = {

@@ -25,12 +25,12 @@ from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO, record
 from stead.project.backups.log_catalog import choose_recovery
 from supervisor.base import clock
-from tests.stead.project.agent.backup_and_restore.archived_server import (
+from tests.support.projects.archived_server import (
     Host,
     Server,
     create_work_dir,
 )
-from tests.waiting import until
+from tests.support.waiting import until
 
 ROWS_PER_MB = 5700
 FILL = """CREATE TABLE orders AS

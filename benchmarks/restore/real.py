@@ -21,8 +21,8 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import parse_arguments
-from tests.e2e.restored_fleet import ChangedFleet, changed_fleet
-from tests.supervisor.real_supervisor import STEAD
+from tests.support.fleet.restored_fleet import ChangedFleet, changed_fleet
+from tests.support.supervisor.real_supervisor import STEAD
 
 
 def time_restore(fleet: ChangedFleet, expected: tuple[int, str], *options: str) -> float:

@@ -3,7 +3,7 @@
     python benchmarks/restore/simulated.py --moments 1000
 
 Each result is compared with a record of what was running at the restore point. The program exits
-with 1 at the first mismatch. The simulation is in tests/supervisor/api/restore/moments.py.
+with 1 at the first mismatch. The simulation is in tests/support/rollouts/restore_histories.py.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import parse_arguments
-from tests.supervisor.api.restore.moments import restore_moments
+from tests.support.rollouts.restore_histories import restore_moments
 
 RESTORES_PER_HISTORY = 25
 

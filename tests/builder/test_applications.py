@@ -13,16 +13,14 @@ from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import pytest
-from click.testing import CliRunner
 
-from builder.cli import package, plan, plan_check
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
-from tests.isolation import Isolation
-from tests.supervisor.real_supervisor import supervised
+from tests.support.builder.application_commands import APPLICATIONS, run
+from tests.support.network_isolation import Isolation
+from tests.support.supervisor.real_supervisor import supervised
 
-APPLICATIONS = Path(__file__).with_name("applications")
 NEEDS = {  # application → the programs that build and run it
     "static": (),
     "script": (),
@@ -35,17 +33,6 @@ NEEDS = {  # application → the programs that build and run it
 }
 COMPILED = {"go": ("go",), "rust": ("cargo",)}
 WITH_PACKAGES = {"flask": (), "fastapi": (), "express": ("npm",)}
-
-
-def run(command: str, *args: str) -> str:
-    result = CliRunner().invoke(
-        (vars(plan) | vars(plan_check) | vars(package))[command],
-        args,
-        standalone_mode=False,
-        catch_exceptions=False,
-    )
-    assert result.return_value in {None, 0}, result.output
-    return result.stdout
 
 
 def status(name: str, path: str) -> int:

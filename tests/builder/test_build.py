@@ -17,7 +17,8 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import BuildError, NotFoundError, PlanError, TrustError, UsageError
-from tests.builder.workshop import RELEASE, Workshop
+from tests.support.builder.sample_projects import c_project
+from tests.support.builder.workshop import RELEASE, Workshop
 
 TINY = """
     [package]
@@ -31,23 +32,6 @@ TINY = """
 @pytest.fixture
 def workshop(tmp_path: Path) -> Workshop:
     return Workshop(tmp_path)
-
-
-def c_project(base: Path) -> tuple[Path, str]:
-    """A source archive of a C program with a Makefile, and its sha256."""
-    tree = base / "hello-1.0"
-    tree.mkdir(parents=True)
-    (tree / "hello.c").write_text(
-        '#include <stdio.h>\nint main(void) { puts("hello from C"); return 0; }\n'
-    )
-    (tree / "Makefile").write_text(
-        "hello: hello.c\n\tcc -O1 $(CFLAGS) -o $@ $<\ninstall: hello\n"
-        "\tinstall -D hello $(DESTDIR)$(PREFIX)/bin/hello\n"
-    )
-    archive = base / "hello-1.0.tar.gz"
-    subprocess.run(["tar", "-czf", archive, "-C", base, "hello-1.0"], check=True)
-    shutil.rmtree(tree)
-    return archive, hashlib.sha256(archive.read_bytes()).hexdigest()
 
 
 def c_plan(workshop: Workshop, name: str = "plan") -> Path:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.guides import add_checks, read_blocks, run_script, write_file
+from tests.support.guides import add_checks, read_blocks, run_script, write_file
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 CREATE_KEY = "export STEAD_ROOT=~/stead-root STEAD_ORIGIN=acme\nstead origin key generate acme\n"

@@ -10,9 +10,9 @@ import pytest
 import stead
 from hart.root import Root
 from steadlib.errors import ConflictError, UsageError
-from tests.builder.workshop import Workshop
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import supervised
+from tests.support.builder.workshop import Workshop
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import supervised
 
 PLAN = '[package]\nname = "tiny"\nversion = "{version}"\n[service]\nrun = "exec sleep {seconds}"\n'
 

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from builder.cli.plan import plan_init
 from builder.detect.monorepo.former_plan import merge_former_values
 from hart.toml import loads
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 PLAN = """\
 [package]

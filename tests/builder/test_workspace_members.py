@@ -13,7 +13,7 @@ import pytest
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
-from tests.builder.test_applications import run
+from tests.support.builder.application_commands import run
 
 NODE = (
     "if (process.argv[2]) console.log(require('isarray')); else "

@@ -13,11 +13,21 @@ import pytest
 
 from depot import routes
 from steadlib import limits
-from tests.depot.bad_requests import CLOSED, CUT_OFF, ORIGINS, SLOW, UPLOAD, WEB, WHOLE, get, send
-from tests.depot.conformance.artifacts import KEY, artifact
-from tests.depot.conformance.process import Served, served, token
-from tests.depot.conformance.running_depot import parts
-from tests.waiting import until_async
+from tests.support.depot.artifacts import KEY, artifact
+from tests.support.depot.bad_requests import (
+    CLOSED,
+    CUT_OFF,
+    ORIGINS,
+    SLOW,
+    UPLOAD,
+    WEB,
+    WHOLE,
+    get,
+    send,
+)
+from tests.support.depot.process import Served, served, token
+from tests.support.depot.running_depot import parts
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 ANSWER_S = 60.0  # for a loaded machine

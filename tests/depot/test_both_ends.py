@@ -36,8 +36,8 @@ from steadlib.errors import (
     TrustError,
     UnavailableError,
 )
-from tests.depot.simulator import RELEASE, TARGET, ident, key_of, make_package, trusting
-from tests.waiting import DEADLINE_S, until
+from tests.support.depot.simulator import RELEASE, TARGET, ident, key_of, make_package, trusting
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,7 @@ from depot.channel_state import DAY_US, ChannelState, check, read, sign
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey
 from steadlib.errors import FormatError, TrustError
-from tests.depot.conformance.artifacts import KEY, OTHER, RELEASE, STRANGER
+from tests.support.depot.artifacts import KEY, OTHER, RELEASE, STRANGER
 
 NOW = 1_800_000_000_000_000
 TARGET = "x86_64-linux"

@@ -13,7 +13,15 @@ import pytest
 
 import stead
 from hart.keys.cache import KeyCache
-from tests.depot.simulator import RELEASE, Faults, Simulator, ident, key_of, make_package, trusting
+from tests.support.depot.simulator import (
+    RELEASE,
+    Faults,
+    Simulator,
+    ident,
+    key_of,
+    make_package,
+    trusting,
+)
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
 TOKEN = "stead-token"

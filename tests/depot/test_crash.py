@@ -20,10 +20,10 @@ from hart.metafiles import Metadata, render
 from hart.root import Root
 from hart.target import host_target
 from steadlib.limits import COPY_CHUNK_SIZE
-from tests import forked
-from tests.depot.simulator import TARGET, Simulator, ident, key_of, make_package, trusting
-from tests.stored import StoredXz
-from tests.waiting import DEADLINE_S, until
+from tests.support import forked
+from tests.support.depot.simulator import TARGET, Simulator, ident, key_of, make_package, trusting
+from tests.support.packages.uncompressed import StoredXz
+from tests.support.waiting import DEADLINE_S, until
 
 APP, LIB = ident("acme/app"), ident("acme/lib")
 SEED = 20261123

@@ -22,12 +22,12 @@ from depot.server.store import open_store
 from depot.server.verify import check_store
 from hart.artifact import checksum, sign_payload
 from steadlib.limits import MIB
-from tests.depot.conformance.artifacts import KEY, artifact, ident
-from tests.depot.conformance.client import Client, session
-from tests.depot.conformance.process import START_S, served, stead, token
-from tests.depot.conformance.running_depot import parts
-from tests.disks import fill, small_disk
-from tests.waiting import until_async
+from tests.support.depot.artifacts import KEY, artifact, ident
+from tests.support.depot.client import Client, session
+from tests.support.depot.process import START_S, served, stead, token
+from tests.support.depot.running_depot import parts
+from tests.support.disks import fill, small_disk
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.asyncio]
 

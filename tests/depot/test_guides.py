@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.guides import add_checks, read_blocks, run_script
+from tests.support.guides import add_checks, read_blocks, run_script
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 FUNCTIONS = r"""

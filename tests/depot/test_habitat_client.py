@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.depot.conformance.artifacts import KEY, RELEASE, artifact, ident
-from tests.depot.conformance.process import served, token
+from tests.support.depot.artifacts import KEY, RELEASE, artifact, ident
+from tests.support.depot.process import served, token
 
 pytestmark = [
     pytest.mark.slow,

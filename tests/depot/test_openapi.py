@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from schemathesis import openapi as schemas
 
 from depot import openapi, routes
-from tests.depot.conformance.process import served, token
+from tests.support.depot.process import served, token
 
 
 def test_every_route_is_described_once() -> None:

@@ -24,16 +24,16 @@ from depot.server.storage import locations
 from depot.server.storage.locations import StorageLocations
 from depot.server.store import open_for_reading
 from depot.server.verify import check_store
-from tests.depot.conformance.artifacts import Artifact, artifact, ident
-from tests.depot.conformance.client import Client, session
-from tests.depot.conformance.forks import ServerForks, server_forks
-from tests.depot.conformance.ledger import Ledger
-from tests.depot.conformance.line import Line
-from tests.depot.conformance.postgres import Database
-from tests.depot.conformance.process import token
-from tests.depot.conformance.running_depot import parts
-from tests.marks import mark_long_after_first
-from tests.waiting import until_async
+from tests.support.depot.artifacts import Artifact, artifact, ident
+from tests.support.depot.client import Client, session
+from tests.support.depot.forks import ServerForks, server_forks
+from tests.support.depot.ledger import Ledger
+from tests.support.depot.postgres import Database
+from tests.support.depot.process import token
+from tests.support.depot.running_depot import parts
+from tests.support.depot.tcp_relay import Line
+from tests.support.marks import mark_long_after_first
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.asyncio]
 _numbers = count()
@@ -58,9 +58,9 @@ def schema(postgres: Database) -> Iterator[str]:
 
 
 @pytest.fixture
-def shared(tmp_path: Path, postgres: Database, schema: str, objects: str) -> list[Path]:
+def shared(tmp_path: Path, postgres: Database, schema: str, bucket_url: str) -> list[Path]:
     """The data directories of two servers."""
-    where = StorageLocations(postgres.place(schema), objects)
+    where = StorageLocations(postgres.place(schema), bucket_url)
     directories = [tmp_path / "one", tmp_path / "other"]
     for directory in directories:
         directory.mkdir(mode=0o700)

@@ -1,5 +1,5 @@
 """Every page of the gateway during an incident: at two widths, light and dark, by keyboard, and
-without scripts (tests/page_checks.py).
+without scripts (tests/support/page_checks.py).
 """
 
 from __future__ import annotations
@@ -15,13 +15,14 @@ from hart.ident import Ident
 from hart.keys.cache import generate_ring_key
 from supervisor.api.gateway import pages
 from supervisor.base import clock
-from tests.browser import browser_page, needs_chromium
-from tests.e2e.fleet import GROUP, Fleet, fleet
-from tests.e2e.test_fleet_page import SOON_MS, empty_depot
-from tests.page_checks import enter, faults_by_axe, faults_without_scripts, tab_to
-from tests.supervisor.api.gateway.test_project_page import write_project
-from tests.supervisor.monitoring.fleet.many import busy_figures
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.browser import browser_page, needs_chromium
+from tests.support.fleet.dashboard import SOON_MS, empty_depot
+from tests.support.fleet.fleet import GROUP, Fleet, fleet
+from tests.support.fleet.sign_in import sign_in
+from tests.support.gateway.project_record import write_project
+from tests.support.page_checks import enter, faults_by_axe, faults_without_scripts, tab_to
+from tests.support.ring.large_ring import busy_figures
+from tests.support.supervisor.real_supervisor import lay_package
 
 ADDRESSES = {  # by template; a further view of one has a suffix
     "home": "/",
@@ -117,14 +118,6 @@ def night(tmp_path: Path) -> Iterator[tuple[Fleet, dict[str, str]]]:
 
 def incidents(made: Fleet) -> dict[str, list[dict[str, str]]]:
     return made.watcher.ask("incident list")
-
-
-async def sign_in(page: Page, token: str) -> None:
-    page.set_default_timeout(SOON_MS)
-    await page.goto("/")
-    await page.get_by_label("Token").fill(token)
-    await page.keyboard.press("Enter")
-    await expect(page.get_by_role("button", name="Sign out")).to_be_visible(timeout=SOON_MS)
 
 
 async def silence_and_find_events(page: Page, made: Fleet) -> None:

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.story import running_under
-from tests.e2e.test_tutorials import blocks, missing, typed
-from tests.paths import PROJECT
-from tests.ports import free_port
+from tests.support.fleet.demo_stages import running_under
+from tests.support.paths import PROJECT
+from tests.support.ports import free_port
+from tests.support.tutorials import blocks, missing, typed
 
 BEFORE = """
 export STEAD_ORIGIN=me

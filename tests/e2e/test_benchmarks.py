@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.paths import PROJECT
 from tests.suites import SUITES
+from tests.support.paths import PROJECT
 
 PARTS = (PROJECT / "benchmarks" / "README.md").read_text().split("\n## ")
 OTHERS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites run these targets.

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from steadlib.errors import ConflictError, InputError, ServiceError
-from tests.e2e.balancer import Traffic
-from tests.e2e.fleet import GROUP, Fleet, fleet, kill_supervisor
-from tests.waiting import DEADLINE_S
+from tests.support.fleet.balancer import Traffic
+from tests.support.fleet.fleet import GROUP, Fleet, fleet, kill_supervisor
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.disks import fill, small_disk
-from tests.e2e.fleet import GROUP, fleet
+from tests.support.disks import fill, small_disk
+from tests.support.fleet.fleet import GROUP, fleet
 
 pytestmark = pytest.mark.slow
 

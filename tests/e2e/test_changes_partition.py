@@ -13,10 +13,10 @@ import pytest
 
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
-from tests.e2e.namespaces import network, possible
-from tests.e2e.web import give_port, lay_web
-from tests.supervisor.real_supervisor import Supervised, supervised
-from tests.waiting import until
+from tests.support.fleet.namespaces import network, possible
+from tests.support.fleet.web_service import give_port, lay_web
+from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.waiting import until
 
 GROUP = "web.default"
 KEY = generate_ring_key("prod", "20260101000000")

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from steadlib.errors import ConflictError
-from tests.e2e.fleet import GROUP, fleet
-from tests.supervisor.clouds.aws.instances import crash
+from tests.support.aws.instances import crash
+from tests.support.fleet.fleet import GROUP, fleet
 
 pytestmark = pytest.mark.slow
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from tests.conftest import ISOLATION
-from tests.e2e.story import running_under
-from tests.paths import PROJECT
+from tests.support.fleet.demo_stages import running_under
+from tests.support.paths import PROJECT
 
 NOBODY = 65534
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(900)]

@@ -18,12 +18,12 @@ import pytest
 from depot import routes
 from depot.server.storage import locations
 from depot.server.storage.locations import StorageLocations
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.postgres import Database
-from tests.depot.conformance.running_depot import parts, running_depot
-from tests.depot.conftest import endpoint, objects, postgres  # noqa: F401  fixtures
-from tests.forked import STEAD
-from tests.paths import PROJECT
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.postgres import Database
+from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.storage_fixtures import bucket_url, endpoint, postgres  # noqa: F401  fixtures
+from tests.support.forked import STEAD
+from tests.support.paths import PROJECT
 
 pytestmark = pytest.mark.slow
 PAGE = (PROJECT / "docs/reference/depot-server.md").read_text()
@@ -77,7 +77,7 @@ def databases(postgres: Database) -> Iterator[list[str]]:  # noqa: F811
 def test_the_documented_backup_and_restore_work_for_two_servers(
     tmp_path: Path,
     databases: list[str],
-    objects: str,  # noqa: F811
+    bucket_url: str,  # noqa: F811
 ) -> None:
     """Only the variables of the page are set. Both servers then have the package and the stored
     secret key.
@@ -89,7 +89,7 @@ def test_the_documented_backup_and_restore_work_for_two_servers(
     )
     keys = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
     lost.mkdir()
-    locations.save_locations(lost, StorageLocations(databases[0], objects))
+    locations.save_locations(lost, StorageLocations(databases[0], bucket_url))
     made, owner = asyncio.run(fill(lost, tmp_path / "w"))
 
     cron = block("Backup", "0 3 * * *")
@@ -107,7 +107,7 @@ def test_the_documented_backup_and_restore_work_for_two_servers(
         if not line.startswith(("systemctl", "createdb"))
     ]
     *exports, restore = lines
-    empty = objects.replace("?", "/new?")
+    empty = bucket_url.replace("?", "/new?")
     env = variables(exports, STEAD_DEPOT_CATALOG=databases[1], STEAD_DEPOT_BLOBS=empty, **keys)
     for server in servers:
         found = json.loads(run(restore, env, data=server, saved=saved))

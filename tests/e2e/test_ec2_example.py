@@ -9,10 +9,10 @@ import pytest
 
 from steadlib.clouds.aws.client import with_aws
 from supervisor.clouds.aws.ring_key import get_or_create_key
-from tests.e2e.test_tutorials import MARK, blocks, missing, typed
-from tests.paths import PROJECT
-from tests.stead.aws.template.test_cloudformation import delete_routes
-from tests.supervisor.clouds.aws.conftest import aws, front  # noqa: F401  fixtures
+from tests.support.aws.cloudformation import delete_routes
+from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
+from tests.support.paths import PROJECT
+from tests.support.tutorials import MARK, blocks, missing, typed
 
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(900)]
 COMMAND_LINE = "awscli==1.46.3"

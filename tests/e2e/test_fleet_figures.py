@@ -11,10 +11,10 @@ import pytest
 from playwright.async_api import Page, expect
 
 from hart.keys.cache import generate_ring_key
-from tests.browser import browser_page, needs_chromium
-from tests.e2e.fleet import GROUP, Fleet, fleet
-from tests.page_checks import tab_to
-from tests.supervisor.monitoring.fleet.many import busy_figures
+from tests.support.browser import browser_page, needs_chromium
+from tests.support.fleet.fleet import GROUP, Fleet, fleet
+from tests.support.page_checks import tab_to
+from tests.support.ring.large_ring import busy_figures
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.asyncio, needs_chromium]
 

@@ -4,53 +4,20 @@ service.
 
 from __future__ import annotations
 
-import threading
-from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, asynccontextmanager, contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from playwright.async_api import Page, expect
+from playwright.async_api import expect
 
 from hart.ident import Ident
 from hart.keys.cache import generate_ring_key
-from tests.browser import browser_page, needs_chromium
-from tests.e2e.balancer import Traffic
-from tests.e2e.fleet import GROUP, fleet, kill_supervisor
+from tests.support.browser import needs_chromium
+from tests.support.fleet.balancer import Traffic
+from tests.support.fleet.dashboard import SOON_MS, empty_depot, signed_in
+from tests.support.fleet.fleet import GROUP, fleet, kill_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.asyncio, needs_chromium]
-
-SOON_MS = 60_000
-
-
-class Empty(BaseHTTPRequestHandler):
-    """A depot without packages."""
-
-    def do_GET(self) -> None:
-        self.send_error(404)
-
-    def log_message(self, *_: object) -> None:
-        pass
-
-
-@contextmanager
-def empty_depot() -> Iterator[str]:
-    with ThreadingHTTPServer(("127.0.0.1", 0), Empty) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}"
-        server.shutdown()
-
-
-@asynccontextmanager
-async def signed_in(port: int, token: str) -> AsyncIterator[Page]:
-    async with browser_page(f"http://127.0.0.1:{port}", width=390) as page:
-        page.set_default_timeout(SOON_MS)
-        await page.goto("/")
-        await page.get_by_label("Token").fill(token)
-        await page.get_by_role("button", name="Sign in").click()
-        await expect(page.get_by_role("heading", name="Hosts").first).to_be_visible(timeout=SOON_MS)
-        yield page
 
 
 @pytest.mark.parametrize("count", [3, 9])

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.e2e.habitat_host import habitat_host, needs_habitat
+from tests.support.fleet.habitat_host import habitat_host, needs_habitat
 
 pytestmark = needs_habitat
 

@@ -16,10 +16,10 @@ import pytest
 from hart.root import Root
 from steadlib.errors import StorageError
 from steadlib.limits import HOOK_LOG_KEEP, LOG_KEEP
-from tests.disks import small_disk
-from tests.e2e.witness import answers, carriers, lay_calm, stead, undisturbed
-from tests.supervisor.holder.test_contained import needs_groups
-from tests.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
+from tests.support.disks import small_disk
+from tests.support.fleet.witness import answers, carriers, lay_calm, stead, undisturbed
+from tests.support.supervisor.cgroups import needs_groups
+from tests.support.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -13,9 +13,9 @@ from playwright.async_api import expect
 
 from hart.ident import Ident
 from hart.keys.cache import generate_ring_key
-from tests.browser import needs_chromium
-from tests.e2e.fleet import GROUP, fleet
-from tests.e2e.test_fleet_page import SOON_MS, signed_in
+from tests.support.browser import needs_chromium
+from tests.support.fleet.dashboard import SOON_MS, signed_in
+from tests.support.fleet.fleet import GROUP, fleet
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.asyncio, needs_chromium]
 

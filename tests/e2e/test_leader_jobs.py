@@ -12,9 +12,9 @@ import pytest
 from hart.root import Root
 from supervisor.model.lifecycle.job_runs import Run
 from supervisor.service.jobs import job
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import Supervised, supervised
-from tests.supervisor.test_job_runs import lay
+from tests.support.ports import free_port
+from tests.support.supervisor.jobs import lay
+from tests.support.supervisor.real_supervisor import Supervised, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

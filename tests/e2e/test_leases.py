@@ -15,8 +15,8 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConflictError
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import (
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import (
     RECONFIGURE,
     Supervised,
     config,

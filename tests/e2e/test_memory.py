@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.paths import PROJECT
-from tests.ports import free_port
-from tests.waiting import until
+from tests.support.paths import PROJECT
+from tests.support.ports import free_port
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 SIZE = 300_000_000
@@ -33,7 +33,7 @@ PACKED = """
 import pathlib, random, sys
 from hart.artifact import sign_payload
 from hart.archive.pack import pack
-from tests.hart.building import KEY, ident, metadata, write_tree
+from tests.support.packages.building import KEY, ident, metadata, write_tree
 home, size = pathlib.Path(sys.argv[1]), int(sys.argv[2])
 tree, large = home / "tree", ident("large")
 tree.mkdir()

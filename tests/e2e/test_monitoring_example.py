@@ -18,14 +18,14 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from tests.paths import PROJECT
-from tests.ports import free_port
-from tests.steadlib.server.certificates import self_signed
-from tests.supervisor.real_depot import depot
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.supervisor.ring_helpers import OWN_PORTS, WEB, journal, status
-from tests.test_docs import commands_exist
-from tests.waiting import DEADLINE_S, until
+from tests.support.certificates.loopback import self_signed
+from tests.support.documented_commands import commands_exist
+from tests.support.paths import PROJECT
+from tests.support.ports import free_port
+from tests.support.ring.queries import OWN_PORTS, WEB, journal, status
+from tests.support.supervisor.real_depot import depot
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.waiting import DEADLINE_S, until
 
 EXAMPLE = PROJECT / "examples" / "monitoring"
 RULES, DASHBOARD = EXAMPLE / "rules.yml", EXAMPLE / "dashboard.json"

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.habitat_host import HabitatHost, habitat_host, needs_habitat
-from tests.paths import PROJECT
+from tests.support.fleet.habitat_host import HabitatHost, habitat_host, needs_habitat
+from tests.support.paths import PROJECT
 
 pytestmark = [*needs_habitat, pytest.mark.timeout(600)]
 RELEASE = "20260101000000"

@@ -10,10 +10,10 @@ import pytest
 
 from hart.keys.cache import KeyCache
 from hart.keys.format import generate_signing_pair
-from tests import forked
-from tests.e2e.test_changes_channel import FIRST, GROUP, SECOND, Ring
-from tests.supervisor import real_depot
-from tests.supervisor.real_supervisor import Supervised, lay_package
+from tests.support import forked
+from tests.support.fleet.channel_ring import FIRST, GROUP, SECOND, Ring
+from tests.support.supervisor import real_depot
+from tests.support.supervisor.real_supervisor import Supervised, lay_package
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

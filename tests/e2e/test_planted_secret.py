@@ -26,10 +26,10 @@ from steadlib.errors import SteadError
 from steadlib.linux import procfs
 from supervisor.api.commands.table import HANDLERS
 from supervisor.base.control.client import UnavailableError
-from tests import forked
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.waiting import DEADLINE_S
+from tests.support import forked
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -19,11 +19,11 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
 from steadlib.errors import ServiceError
-from tests.builder.test_applications import APPLICATIONS
-from tests.e2e.fleet import GROUP, Fleet, fleet
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import Supervised, supervised
-from tests.waiting import DEADLINE_S
+from tests.support.builder.application_commands import APPLICATIONS
+from tests.support.fleet.fleet import GROUP, Fleet, fleet
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import Supervised, supervised
+from tests.support.waiting import DEADLINE_S
 
 # the first build of an interpreter fetches patchelf
 pytestmark = [pytest.mark.slow, pytest.mark.network]

@@ -18,7 +18,7 @@ import pytest
 
 from hart.root import Root
 from steadlib.linux import procfs
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = pytest.mark.slow
 

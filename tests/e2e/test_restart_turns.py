@@ -6,13 +6,13 @@ from contextlib import ExitStack
 import pytest
 
 from hart.root import Root
-from tests.e2e.balancer import Traffic
-from tests.e2e.fleet import GROUP, fleet
-from tests.e2e.web import TEMPLATE
-from tests.ports import free_port
-from tests.released.releases import STEAD, code_of, python_for
-from tests.supervisor.real_command import stead
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.fleet.balancer import Traffic
+from tests.support.fleet.fleet import GROUP, fleet
+from tests.support.fleet.web_service import TEMPLATE
+from tests.support.ports import free_port
+from tests.support.released.releases import STEAD, code_of, python_for
+from tests.support.supervisor.real_command import stead
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = pytest.mark.slow
 

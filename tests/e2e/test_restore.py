@@ -11,12 +11,12 @@ from playwright.async_api import expect
 
 from hart.root import Root
 from supervisor.base import clock
-from tests.browser import browser_page, needs_chromium
-from tests.e2e.restored_fleet import changed_fleet
-from tests.ports import free_port
-from tests.supervisor.api.restore.scene import ident, lay
-from tests.supervisor.real_supervisor import supervised
-from tests.supervisor.test_fleet_pages import press
+from tests.support.browser import browser_page, needs_chromium
+from tests.support.fleet.restored_fleet import changed_fleet
+from tests.support.gateway.buttons import press
+from tests.support.ports import free_port
+from tests.support.rollouts.restoring_supervisor import ident, lay
+from tests.support.supervisor.real_supervisor import supervised
 
 pytestmark = pytest.mark.slow
 

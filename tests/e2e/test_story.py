@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.story import Story, running_under, stead
-from tests.paths import PROJECT
+from tests.support.fleet.demo_stages import Story, running_under, stead
+from tests.support.paths import PROJECT
 
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(600)]
 

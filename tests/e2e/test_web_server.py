@@ -35,9 +35,9 @@ from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.monitoring.metrics.counters import read_request_counts
 from supervisor.service.request_counters import REQUEST_COUNTERS_DIR
-from tests.ports import free_port
-from tests.release_builds import build_proxy
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.ports import free_port
+from tests.support.release_builds import build_proxy
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 

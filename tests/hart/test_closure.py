@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from hart.closure import environment, merge_tdeps, runtime_environment, runtime_path, transitive
 from hart.ident import Ident
-from tests.hart.building import ident, metadata
+from tests.support.packages.building import ident, metadata
 
 A, B, C, D = (ident(name) for name in "abcd")
 

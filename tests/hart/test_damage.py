@@ -22,7 +22,7 @@ from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import SteadError
 from steadlib.limits import MIB
-from tests.hart.building import KEY, ident, metadata, trust, write_tree
+from tests.support.packages.building import KEY, ident, metadata, trust, write_tree
 
 LONG = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(1400)]
 FILES: dict[str, bytes | str] = {

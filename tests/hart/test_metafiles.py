@@ -17,7 +17,7 @@ from hart.root import Root
 from hart.target import Target
 from steadlib import limits
 from steadlib.errors import FormatError, LimitError, NotFoundError
-from tests.hart.building import names
+from tests.support.packages.building import names
 
 WEB = Ident("acme", "web", "1.0", "20260102030405")
 LIB = Ident("acme", "lib", "2", "20260102030405")

@@ -8,8 +8,8 @@ import pytest
 
 from hart.package import read_artifact
 from steadlib.errors import FormatError, NotFoundError
-from tests.hart.building import KEY, ident, make_artifact, metadata
-from tests.paths import VECTORS
+from tests.support.packages.building import KEY, ident, make_artifact, metadata
+from tests.support.paths import VECTORS
 
 HARTS = VECTORS / "hart"
 

@@ -13,7 +13,7 @@ from hart import artifact
 from hart.ident import Ident
 from hart.keys.cache import KeyCache, SecretBoxKey, SecretSigningKey, parse_key
 from steadlib.errors import FormatError, TrustError
-from tests.paths import VECTORS
+from tests.support.paths import VECTORS
 
 GOOD = sorted((VECTORS / "hart").glob("neurosis-*.hart")) + sorted(
     (VECTORS / "hart").glob("happyhumans-*.hart")

@@ -31,8 +31,8 @@ from stead.project.ssh_transport.connection import Agent
 from stead.project.steps.build import Builder, PlanChoice
 from steadlib.errors import BuildError, FormatError, PlanError, UnavailableError, UsageError
 from supervisor.model.template_rendering.release import parse_signal
-from tests.builder.workshop import Workshop
-from tests.oci_archive import (
+from tests.support.builder.workshop import Workshop
+from tests.support.packages.oci_archive import (
     PLATFORM,
     Layout,
     directory,
@@ -42,7 +42,7 @@ from tests.oci_archive import (
     make_layer,
     symlink,
 )
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.slow,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
 import os
 import pwd
 import random
@@ -23,37 +22,30 @@ from hart.ident import Ident
 from hart.image.owners import get_range_start
 from hart.image.rules import Volumes
 from hart.image.settings import SIGNAL_MARKER
-from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import ErrorCode, ServiceError, SteadError
 from steadlib.linux import procfs
 from steadlib.linux.service_user import list_service_users
-from tests.images.application import write_application
-from tests.isolation import loopback_only
-from tests.released import releases
-from tests.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
-from tests.waiting import until
+from tests.support.network_isolation import loopback_only
+from tests.support.packages.image_application import write_application
+from tests.support.packages.image_services import (
+    BLOG,
+    PORTS,
+    SHOP,
+    build,
+    build_and_install,
+    get,
+    stead,
+)
+from tests.support.released import releases
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.network,
     pytest.mark.skipif(os.geteuid() != 0, reason="running an image requires root"),
 ]
-# The users are real, so their names must not collide with those of another test process.
-SHOP, BLOG = (f"{name}{os.getpid()}" for name in ("shop", "blog"))
-PORTS = {SHOP: 8080, BLOG: 8081}
-PLAN = """
-[package]
-origin = "t"
-name = "{name}"
-version = "{version}"
-[exports]
-port = "port"
-[service]
-overlap = true
-[image]
-archive = "image.tar"
-"""
 COMPOSE = """
 services:
   web:
@@ -68,32 +60,6 @@ services:
     environment: {QUEUE: mail}
     command: sh -c 'cat /data/schema >/data/$$QUEUE; exec sleep 600'
 """
-
-
-def stead(root: Root, *words: str, **options) -> subprocess.CompletedProcess[str]:
-    env = os.environ | {"STEAD_ROOT": str(root.path)}
-    options = {"input": "", "timeout": 200, **options}
-    return subprocess.run(
-        [*STEAD, *words], env=env, capture_output=True, text=True, check=False, **options
-    )
-
-
-def build(root: Root, version: int, plan: str = "", name: str = SHOP, members=(), **config) -> str:
-    directory = root.path.with_name("plan")
-    directory.mkdir(exist_ok=True)
-    write_application(directory / "image.tar", str(version), *members, **config)
-    (directory / "plan.toml").write_text(PLAN.format(name=name, version=version) + plan)
-    (directory / "default.toml").write_text(f"port = {PORTS[name]}\n[env]\n")
-    build_and_install(root, directory)
-    return str(InstalledTree(root).get(Ident.parse(f"t/{name}/{version}")).ident)
-
-
-def build_and_install(root: Root, directory: Path) -> None:
-    shutil.rmtree(directory / "results", ignore_errors=True)
-    result = stead(root, "pkg", "build", cwd=directory)
-    assert result.returncode == 0, result.stderr
-    result = stead(root, "pkg", "install", *map(str, directory.glob("results/*.hart")))
-    assert result.returncode == 0, result.stderr
 
 
 @pytest.fixture(scope="module")
@@ -124,17 +90,6 @@ def root(root_with_runtime: Root) -> Iterator[Root]:
 def host(root: Root) -> Iterator[Supervised]:
     with supervised(root) as host:
         yield host
-
-
-def get(port: int = PORTS[SHOP], path: str = "/", address: str = "127.0.0.1") -> str:
-    connection = http.client.HTTPConnection(address, port, timeout=30)
-    try:
-        connection.request("GET", path)
-        return connection.getresponse().read().decode()
-    except (OSError, http.client.HTTPException) as error:
-        return type(error).__name__
-    finally:
-        connection.close()
 
 
 def run_in(root: Root, script: str, name: str = SHOP) -> str:

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests import release_builds
-from tests.build_cache import build_once
-from tests.isolation import loopback_only
-from tests.machines.guest import Guest, find_obstacle
-from tests.machines.image import Platform, build_image
-from tests.paths import PROJECT
+from tests.support import release_builds
+from tests.support.build_cache import build_once
+from tests.support.machines.guest import Guest, find_obstacle
+from tests.support.machines.image import Platform, build_image
+from tests.support.network_isolation import loopback_only
+from tests.support.paths import PROJECT
 
 
 def build_release(architecture: str) -> Path:

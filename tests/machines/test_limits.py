@@ -12,21 +12,15 @@ from typing import Any
 import pytest
 
 from hart.target import Target
-from tests.builder.workshop import Workshop
-from tests.machines.applications import fetch, write_plan
-from tests.machines.guest import DEADLINE_S, Guest
-from tests.machines.image import Platform
-from tests.waiting import until
+from tests.support.builder.workshop import Workshop
+from tests.support.machines.applications import fetch, write_plan
+from tests.support.machines.guest import DEADLINE_S, Guest
+from tests.support.machines.host_setup import SET_UP_HOST, STEAD
+from tests.support.machines.image import Platform
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 URL = "http://127.0.0.1:8000"
-STEAD = "/hab/bin/stead"
-SET_UP_HOST = f"""
-useradd --system --user-group hab
-{STEAD} sup unit > /etc/systemd/system/stead.service
-systemctl enable --now stead
-{STEAD} sup status --wait 120
-"""
 
 
 def load_limited_service(guest: Guest, archive: Path, directory: Path) -> int:

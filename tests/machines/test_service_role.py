@@ -8,12 +8,9 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.machines.guest import Guest
-from tests.machines.image import Platform
-from tests.machines.test_limits import SET_UP_HOST, STEAD
-from tests.supervisor.clouds.aws.conftest import aws
-from tests.supervisor.clouds.aws.front import Front, moto, serving
-from tests.supervisor.clouds.aws.test_service_role import (
+from tests.support.aws.fake_aws import Front, moto, serving
+from tests.support.aws.fixtures import aws
+from tests.support.aws.service_role import (
     APPLICATION,
     SLEEPER,
     assert_has_only_own_role,
@@ -21,7 +18,10 @@ from tests.supervisor.clouds.aws.test_service_role import (
     get_role_arn,
     host_env,
 )
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.machines.guest import Guest
+from tests.support.machines.host_setup import SET_UP_HOST, STEAD
+from tests.support.machines.image import Platform
+from tests.support.supervisor.real_supervisor import lay_package
 
 __all__ = ["aws", "host_env"]
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]

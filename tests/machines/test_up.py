@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests import forked
-from tests.machines.applications import fetch, write_plan
-from tests.machines.guest import DEADLINE_S, HOST, Guest
-from tests.machines.image import Platform
-from tests.waiting import until
+from tests.support import forked
+from tests.support.machines.applications import fetch, write_plan
+from tests.support.machines.guest import DEADLINE_S, HOST, Guest
+from tests.support.machines.image import Platform
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 PROJECT_FILE = """

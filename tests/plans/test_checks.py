@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from builder.cli.plan_test import plan_test
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 
 @pytest.mark.parametrize(

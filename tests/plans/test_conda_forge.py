@@ -12,7 +12,7 @@ from hart.archive.package_format import PackageFormat
 from hart.installed.tree import InstalledTree
 from hart.package import read_artifact
 from hart.root import Root
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 pytestmark = [
     pytest.mark.network,

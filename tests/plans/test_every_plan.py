@@ -20,10 +20,10 @@ from typing import Any
 import pytest
 
 from builder.plan_test.suites import read_suites
-from tests.e2e.story import STEAD, stead
-from tests.paths import PROJECT
-from tests.plans.another_user import another_user
-from tests.waiting import until
+from tests.support.fleet.demo_stages import STEAD, stead
+from tests.support.paths import PROJECT
+from tests.support.plans.another_user import another_user
+from tests.support.waiting import until
 
 SMALLEST = "node-users"  # has no sources, and nothing to compile
 FIRST, SECOND = "20260102030405", "20990102030405"

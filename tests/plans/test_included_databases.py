@@ -16,13 +16,13 @@ from hart.installed.tree import InstalledTree
 from stead.project.agent import databases
 from stead.project.agent.database_backups import postgresql, redis, versions
 from stead.project.agent.programs import DiskGuard, ProgramRunner
-from tests.builder.workshop import Workshop
-from tests.e2e.story import stead
-from tests.paths import PROJECT
-from tests.plans.another_user import another_user
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import supervised
-from tests.waiting import until
+from tests.support.builder.workshop import Workshop
+from tests.support.fleet.demo_stages import stead
+from tests.support.paths import PROJECT
+from tests.support.plans.another_user import another_user
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import supervised
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.network,

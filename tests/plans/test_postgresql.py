@@ -22,12 +22,12 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from hart.toml import dumps
-from tests.builder.workshop import Workshop
-from tests.e2e.story import stead
-from tests.paths import PROJECT
-from tests.plans.another_user import another_user
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import Supervised, supervised
+from tests.support.builder.workshop import Workshop
+from tests.support.fleet.demo_stages import stead
+from tests.support.paths import PROJECT
+from tests.support.plans.another_user import another_user
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import Supervised, supervised
 
 PROGRAMS = Path(min(Path("/usr/lib/postgresql").glob("*/bin"), default="/nowhere"))
 GROUP = "postgresql.default"

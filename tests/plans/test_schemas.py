@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from hart.config.schema import Schema
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAINW7co3h1uIDVstEp4nwgXO99SLcE0BsmSM/RTrBNmav"
 PRIVATE = (

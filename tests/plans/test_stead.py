@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 
-from tests.builder.outputs.export.containers import Container, impossible
-from tests.builder.outputs.export.exports import WEB
-from tests.ports import free_port
-from tests.waiting import until
+from tests.support.builder.containers import Container, impossible
+from tests.support.builder.exports import WEB
+from tests.support.ports import free_port
+from tests.support.waiting import until
 
 PROJECT = Path(__file__).parents[2]
 FIRST, SECOND = "20260102030405", "20260102030406"

@@ -6,7 +6,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 PLAN = PROJECT / "plans" / "stead"
 

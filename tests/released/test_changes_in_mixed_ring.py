@@ -10,9 +10,9 @@ import pytest
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.errors import ServiceError, UnavailableError
-from tests.ports import free_port
-from tests.released import releases
-from tests.supervisor.real_supervisor import DEFAULT, STEAD, config, lay_package, supervised
+from tests.support.ports import free_port
+from tests.support.released import releases
+from tests.support.supervisor.real_supervisor import DEFAULT, STEAD, config, lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -12,11 +12,11 @@ import pytest
 from hart.ident import Ident
 from hart.root import Root
 from steadlib.linux import procfs
-from tests.paths import PROJECT
-from tests.ports import free_port
-from tests.released.releases import STEAD, code_of, python_for
-from tests.supervisor.real_supervisor import Supervised, supervised
-from tests.supervisor.test_overlap import LISTEN, clients, is_free, listeners, release
+from tests.support.paths import PROJECT
+from tests.support.ports import free_port
+from tests.support.released.releases import STEAD, code_of, python_for
+from tests.support.supervisor.overlap_clients import LISTEN, clients, is_free, listeners, release
+from tests.support.supervisor.real_supervisor import Supervised, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

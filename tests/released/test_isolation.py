@@ -10,11 +10,11 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConflictError
-from tests.paths import PROJECT
-from tests.released.releases import STEAD, code_of, python_for
-from tests.supervisor import real_supervisor
-from tests.supervisor.real_supervisor import lay_package, supervised
-from tests.supervisor.test_isolation import BANK, get_owner, lay, root  # noqa: F401  A fixture.
+from tests.support.paths import PROJECT
+from tests.support.released.releases import STEAD, code_of, python_for
+from tests.support.supervisor import real_supervisor
+from tests.support.supervisor.isolation import BANK, get_owner, lay, root  # noqa: F401  A fixture.
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

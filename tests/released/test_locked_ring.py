@@ -7,8 +7,8 @@ import pytest
 
 from steadlib.errors import DeniedError, FormatError, ServiceError, UnavailableError
 from supervisor.holder.state_format import get_marker_path
-from tests.released.locked_hosts import PRESENT, PREVIOUS, Installations, Machine
-from tests.supervisor.ring.lock.keys import People
+from tests.support.released.locked_hosts import PRESENT, PREVIOUS, Installations, Machine
+from tests.support.ring.operator_keys import People
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

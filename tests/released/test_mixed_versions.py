@@ -13,14 +13,14 @@ import pytest
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.errors import ConflictError
-from tests.ports import free_port
-from tests.released.releases import RELEASES as VERSIONS
+from tests.support.aws.fake_aws import Front
+from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
+from tests.support.ports import free_port
+from tests.support.released.releases import RELEASES as VERSIONS
 
 # the fixture
-from tests.released.releases import STEAD, code_of, first_release, python_for  # noqa: F401
-from tests.supervisor.clouds.aws.conftest import aws, front  # noqa: F401  fixtures
-from tests.supervisor.clouds.aws.front import Front
-from tests.supervisor.real_supervisor import RUN, Supervised, lay_package, supervised
+from tests.support.released.releases import STEAD, code_of, first_release, python_for  # noqa: F401
+from tests.support.supervisor.real_supervisor import RUN, Supervised, lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -19,11 +19,11 @@ from hart.ident import Ident
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from hart.target import host_target
-from tests.ports import free_port
-from tests.released.releases import STEAD, first_release, python_for  # noqa: F401  the fixture
-from tests.supervisor.real_depot import KEY, depot
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.waiting import until
+from tests.support.ports import free_port
+from tests.support.released.releases import STEAD, first_release, python_for  # noqa: F401  the fixture
+from tests.support.supervisor.real_depot import KEY, depot
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.released.observe import missing, observe
-from tests.released.releases import RELEASES
-from tests.released.stored import StoredData, matches
-from tests.released.surface import Row, broken_call, faults, stable_modules, surface
+from tests.support.released.observe import missing, observe
+from tests.support.released.releases import RELEASES
+from tests.support.released.stored import StoredData, matches
+from tests.support.released.surface import Row, broken_call, faults, stable_modules, surface
 
 HERE = Path(__file__).parent
 

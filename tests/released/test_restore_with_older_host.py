@@ -8,9 +8,9 @@ import pytest
 
 from hart.root import Root
 from supervisor.base import clock
-from tests.ports import free_port
-from tests.released.releases import STEAD, first_release, python_for  # noqa: F401  the fixture
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.ports import free_port
+from tests.support.released.releases import STEAD, first_release, python_for  # noqa: F401  the fixture
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -6,7 +6,6 @@ import json
 import shutil
 import sqlite3
 from contextlib import closing
-from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
@@ -24,61 +23,9 @@ from supervisor.model.projects.record import Record
 from supervisor.monitoring.metrics.core.series import METRICS
 from supervisor.monitoring.metrics.core.spans import HOUR
 from supervisor.monitoring.metrics.store import read_cells
-from tests.released.releases import HERE
-from tests.released.stored import extract, matches
-
-
-@dataclass(frozen=True, kw_only=True)
-class Recording:
-    """The expected values that differ between the recorded projects."""
-
-    certificate_authority: str
-    backup_ids: list[str]
-    metrics_at: str
-    metrics: dict[str, float]
-
-
-RECORDINGS = {
-    "ef783e63": Recording(
-        certificate_authority="https://ca.test:11748/dir",
-        backup_ids=["c34e7870", "74584c0b"],
-        metrics_at="2026-12-26T21:39:00Z",
-        metrics={
-            "processor": 0.002166847,
-            "memory": 8146944,
-            "restarts": 5,
-            "requests": 0.3666972,
-            "errors": 0,
-            "latency": 0.0008049091,
-        },
-    ),
-    "d3c39a4f": Recording(
-        certificate_authority="https://ca.test:16932/dir",
-        backup_ids=["b2f195c4", "5905899d"],
-        metrics_at="2026-12-29T07:54:00Z",
-        metrics={
-            "processor": 0.001500256,
-            "memory": 8355840,
-            "restarts": 4,
-            "requests": 0.1833646,
-            "errors": 0,
-            "latency": 0.00075,
-        },
-    ),
-    "89ebd8b4": Recording(
-        certificate_authority="https://ca.test:22393/dir",
-        backup_ids=["59325680", "f56f93f5", "4e300361"],
-        metrics_at="2026-12-31T15:48:00Z",
-        metrics={
-            "processor": 0.001999989,
-            "memory": 8298496,
-            "restarts": 4,
-            "requests": 0.1999989,
-            "errors": 0,
-            "latency": 0.0008370834,
-        },
-    ),
-}
+from tests.support.released.recordings import RECORDINGS
+from tests.support.released.releases import HERE
+from tests.support.released.stored import extract, matches
 
 
 @pytest.fixture(scope="module", params=RECORDINGS)

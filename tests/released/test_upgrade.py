@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.paths import PROJECT
-from tests.ports import free_port
-from tests.released.releases import RELEASES, STEAD, code_of, python_for
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.paths import PROJECT
+from tests.support.ports import free_port
+from tests.support.released.releases import RELEASES, STEAD, code_of, python_for
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

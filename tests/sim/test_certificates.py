@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from supervisor.cluster.certificates.core.schedule import CLAIM_S, Stage, rank_hosts
-from tests.sim.certificate_world import DAY, HOUR, World, stage_of
+from tests.support.sim.certificates import DAY, HOUR, World, stage_of
 
 pytestmark = pytest.mark.simulation
 WWW = "www.example.com"

@@ -4,9 +4,9 @@ detection of every deliberate bug.
 
 import pytest
 
-from tests.marks import mark_long_after_first
-from tests.sim.change_planted import BUGS, found, planted
-from tests.sim.change_seeds import run_seed
+from tests.support.marks import mark_long_after_first
+from tests.support.sim.rollouts.planted_bugs import BUGS, found, planted
+from tests.support.sim.rollouts.seeds import run_seed
 
 pytestmark = pytest.mark.simulation
 

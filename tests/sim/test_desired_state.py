@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.fleet import Fleet, simulated_fleet
-from tests.sim.fleet_host import FleetHost
-from tests.sim.fleet_service import CRASHES
-from tests.supervisor.simulated_programs import Program
+from tests.support.sim.fleet.fleet import Fleet, simulated_fleet
+from tests.support.sim.fleet.host import FleetHost
+from tests.support.sim.fleet.service import CRASHES
+from tests.support.supervisor.simulated_programs import Program
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
 

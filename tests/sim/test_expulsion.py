@@ -7,8 +7,8 @@ import pytest
 from steadlib.errors import ConflictError
 from supervisor.api.snapshot.content import decrypt
 from supervisor.model.secrets import sealed
-from tests.sim.fleet import simulated_fleet
-from tests.sim.test_concurrent_changes import GROUP, configure, list_readers, run, set_password
+from tests.support.sim.fleet.commands import GROUP, configure, list_readers, run, set_password
+from tests.support.sim.fleet.fleet import simulated_fleet
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 

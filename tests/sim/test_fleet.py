@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.fleet import BALANCER, simulated_fleet
-from tests.sim.fleet_aws import SECRET_RULES
+from tests.support.sim.fleet.aws import SECRET_RULES
+from tests.support.sim.fleet.fleet import BALANCER, simulated_fleet
 
 pytestmark = pytest.mark.simulation
 

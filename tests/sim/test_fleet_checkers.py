@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.fleet import BALANCER, Fleet, simulated_fleet
-from tests.sim.fleet_checkers import (
+from tests.support.sim.fleet.checkers import (
     BudgetChecker,
     PackageChecker,
     RegressionChecker,
@@ -15,7 +14,8 @@ from tests.sim.fleet_checkers import (
     await_convergence,
     find_obstacle,
 )
-from tests.sim.fleet_operator import FleetOperator
+from tests.support.sim.fleet.fleet import BALANCER, Fleet, simulated_fleet
+from tests.support.sim.fleet.operator import FleetOperator
 
 pytestmark = pytest.mark.simulation
 

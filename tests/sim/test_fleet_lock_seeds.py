@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.sim.fleet_lock_scenario import Admission
-from tests.sim.fleet_seeds import run_seed
+from tests.support.sim.fleet.lock_scenario import Admission
+from tests.support.sim.fleet.seeds import run_seed
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 

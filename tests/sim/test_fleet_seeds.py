@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.fleet_seeds import run_seed
+from tests.support.sim.fleet.seeds import run_seed
 
 pytestmark = pytest.mark.simulation
 

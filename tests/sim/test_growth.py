@@ -33,10 +33,10 @@ from supervisor.ring import absent_members, member
 from supervisor.ring.admission import secret_permits
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 from supervisor.ring.lock.sessions import Challenges, acting_as
-from tests.sim.fleet import simulated_fleet
-from tests.sim.test_concurrent_changes import GROUP, set_password, start_web
-from tests.sim.test_ring_lock import allow_new_hosts, lock
-from tests.supervisor.ring.lock.keys import People
+from tests.support.ring.operator_keys import People
+from tests.support.sim.fleet.commands import GROUP, set_password, start_web
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.locked_ring import allow_new_hosts, lock
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long, pytest.mark.timeout(1800)]
 REPLACEMENTS = 2000

@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_service import PACKAGE
-from tests.supervisor.simulated_programs import fails
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.service import PACKAGE
+from tests.support.supervisor.simulated_programs import fails
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
 PERIOD_S = 120

@@ -5,8 +5,8 @@ benchmarks/large/rollout.py has the figures.
 import pytest
 
 from supervisor.cluster.rollout.core import decide
-from tests.sim.checkers import Broken
-from tests.sim.large_fleet import roll_out
+from tests.support.sim.gossip.checkers import Broken
+from tests.support.sim.rollouts.large_fleet import roll_out
 
 pytestmark = pytest.mark.simulation
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.marks import mark_long_after_first
-from tests.sim.lease_planted import BUGS, found
-from tests.sim.lease_seeds import run_seed
+from tests.support.marks import mark_long_after_first
+from tests.support.sim.lease_bugs import BUGS, found
+from tests.support.sim.lease_seeds import run_seed
 
 pytestmark = pytest.mark.simulation
 

@@ -3,7 +3,7 @@
 import pytest
 
 from supervisor.ring.disk_queue import Backlog
-from tests.sim.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet import simulated_fleet
 
 pytestmark = [pytest.mark.simulation]
 

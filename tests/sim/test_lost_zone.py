@@ -14,9 +14,9 @@ from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberId
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount, Policy
-from tests.sim.change_checkers import Safety
-from tests.sim.change_world import Fleet, Host, release
-from tests.sim.lease_seeds import END_S, Electors
+from tests.support.sim.lease_seeds import END_S, Electors
+from tests.support.sim.rollouts.checkers import Safety
+from tests.support.sim.rollouts.world import Fleet, Host, release
 
 pytestmark = pytest.mark.simulation
 

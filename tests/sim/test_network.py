@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from supervisor.gossip.messages import Address
-from tests.sim.network import GIVE_UP_S, End, Network
-from tests.sim.world import World
+from tests.support.sim.network import GIVE_UP_S, End, Network
+from tests.support.sim.world import World
 
 ONE: Address = ("10.0.0.1", 9638)
 OTHER: Address = ("10.0.0.2", 9638)

@@ -8,7 +8,7 @@ import pytest
 from supervisor.cluster.rollout.core import document
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.disk_queue import Backlog
-from tests.sim.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet import simulated_fleet
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.sim.planted import BUGS, Bug, found_by_seed, found_by_story, planted
-from tests.sim.seeds import run_seed
+from tests.support.sim.gossip.planted_bugs import BUGS, Bug, found_by_seed, found_by_story, planted
+from tests.support.sim.gossip.seeds import run_seed
 
 pytestmark = pytest.mark.simulation
 

@@ -7,8 +7,8 @@ import pytest
 
 from steadlib.errors import ConflictError
 from supervisor.service.turn import RESERVATION_S
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_host import FleetHost
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.host import FleetHost
 
 pytestmark = pytest.mark.simulation
 

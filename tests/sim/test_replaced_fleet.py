@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.fleet import Fleet, simulated_fleet
-from tests.sim.fleet_checkers import BOOT_S
+from tests.support.sim.fleet.checkers import BOOT_S
+from tests.support.sim.fleet.fleet import Fleet, simulated_fleet
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
 

@@ -8,8 +8,8 @@ from steadlib.errors import ConflictError, DeniedError, StorageError
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.ring.lock import files
 from supervisor.ring.lock.core.authority import read_authority
-from tests.sim.test_concurrent_changes import GROUP, list_incidents, run, set_password, start_web
-from tests.sim.test_ring_lock import (
+from tests.support.sim.fleet.commands import GROUP, list_incidents, run, set_password, start_web
+from tests.support.sim.fleet.locked_ring import (
     allow_new_hosts,
     fleet,
     list_documents,

@@ -15,10 +15,8 @@ from supervisor.model.secrets import sealed
 from supervisor.ring.lock import files
 from supervisor.ring.lock.core import progress
 from supervisor.ring.lock.core.proofs import Proof, get_subject, parse_canonical
-from tests.sim.fleet import RING, simulated_fleet
-from tests.sim.fleet_aws import SECRET_RULES
-from tests.sim.fleet_service import CRASHES, PACKAGE
-from tests.sim.test_concurrent_changes import (
+from tests.support.ring.stolen_host import StolenHost
+from tests.support.sim.fleet.commands import (
     GROUP,
     configure,
     list_conflicts,
@@ -27,48 +25,26 @@ from tests.sim.test_concurrent_changes import (
     set_password,
     start_web,
 )
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.ring.lock.keys import People
-from tests.supervisor.ring.lock.stolen_host import StolenHost
+from tests.support.sim.fleet.fleet import RING, simulated_fleet
+from tests.support.sim.fleet.locked_ring import (
+    allow_new_hosts,
+    fleet,
+    list_documents,
+    list_members,
+    lock,
+    people,
+)
+from tests.support.sim.fleet.service import CRASHES, PACKAGE
+from tests.support.supervisor.real_supervisor import lay_package
+
+__all__ = ["fleet", "people"]  # Fixtures.
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 DENIED = DeniedError.exit_code
 
 
-@pytest.fixture
-def people(tmp_path, monkeypatch):
-    return People(tmp_path / "people", monkeypatch)
-
-
-@pytest.fixture
-def fleet(tmp_path, people):
-    with simulated_fleet(tmp_path) as fleet:
-        yield fleet
-
-
-def lock(host, people, *names, **settings):
-    """Set the operators. The first list accepts that Auto Scaling's hosts need a permit."""
-    host.wait(2)
-    if not host.inside.ring.lock.is_locked:
-        settings.setdefault("extra", "permitted-hosts *")
-    run(host, "ring", "lock", people.write_file(*(names or ["ann"]), **settings))
-
-
 def apply(host, text, group=GROUP):
     return host.stead("config", "apply", group, "-", "--no-wait", stdin=text)
-
-
-def list_documents(host):
-    return {record for record in host.inside.records.iter_all() if record.key[:7] != "member/"}
-
-
-def list_members(host, group=GROUP):
-    return sorted(member.sys.hostname for member in host.inside.census.reachable_members(group))
-
-
-def allow_new_hosts(host, tmp_path):
-    (tmp_path / "rules").write_text(SECRET_RULES)
-    run(host, "config", "secret-readers", GROUP, "--rules", str(tmp_path / "rules"))
 
 
 def test_locking_disturbs_nothing_and_changes_then_need_a_key(fleet, people):

@@ -10,8 +10,8 @@ from supervisor.api.lock.keeper import LockKeeper
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.ring import lock_notices
 from supervisor.ring.lock import files
-from tests.sim.test_concurrent_changes import GROUP, list_incidents, run, set_password, start_web
-from tests.sim.test_ring_lock import fleet, lock, people
+from tests.support.sim.fleet.commands import GROUP, list_incidents, run, set_password, start_web
+from tests.support.sim.fleet.locked_ring import fleet, lock, people
 
 __all__ = ["fleet", "people"]
 pytestmark = [pytest.mark.simulation, pytest.mark.long]

@@ -8,10 +8,10 @@ import sys
 
 import pytest
 
-from tests.marks import mark_long_after_first
-from tests.paths import PROJECT
-from tests.sim.faults import Faults, drawn
-from tests.sim.seeds import Failed, altered, main, run_seed
+from tests.support.marks import mark_long_after_first
+from tests.support.paths import PROJECT
+from tests.support.sim.gossip.faults import Faults, drawn
+from tests.support.sim.gossip.seeds import Failed, altered, main, run_seed
 
 pytestmark = pytest.mark.simulation
 
@@ -29,7 +29,7 @@ def test_rings_are_safe_under_random_faults(first: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("first", mark_long_after_first(range(SLOW.start, SLOW.stop, 10)))
 def test_rings_are_safe_with_many_seeds(first: int) -> None:
-    """The same with more seeds; tests/sim/seeds.py runs tens of thousands."""
+    """The same with more seeds; tests/support/sim/gossip/seeds.py runs tens of thousands."""
     for seed in range(first, first + 10):
         run_seed(seed)
 
@@ -52,7 +52,7 @@ def test_different_seeds_give_different_traces() -> None:
 
 def test_the_same_seed_gives_the_same_trace_in_processes_that_hash_differently() -> None:
     """PYTHONHASHSEED changes the order of sets of str and bytes; it must not change a run."""
-    code = "from tests.sim.seeds import run_seed; print([run_seed(seed).trace for seed in (6, 7)])"
+    code = "from tests.support.sim.gossip.seeds import run_seed; print([run_seed(seed).trace for seed in (6, 7)])"
     traces = set()
     for hashes in ("0", "4242"):
         environment = {**os.environ, "PYTHONHASHSEED": hashes, "PYTHONPATH": str(PROJECT)}
@@ -71,15 +71,17 @@ def test_the_same_seed_gives_the_same_trace_in_processes_that_hash_differently()
 
 def test_a_failure_has_the_command_to_repeat_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seed, faults in full, the command, the last events."""
-    monkeypatch.setattr("tests.sim.seeds.HEALED_PERIODS", -1)
-    monkeypatch.setattr("tests.sim.seeds.differences", lambda ring: ["nobody agrees"])
+    monkeypatch.setattr("tests.support.sim.gossip.seeds.HEALED_PERIODS", -1)
+    monkeypatch.setattr(
+        "tests.support.sim.gossip.seeds.differences", lambda ring: ["nobody agrees"]
+    )
     with pytest.raises(Failed) as failed:
         run_seed(7)
     text = str(failed.value)
     assert failed.value.rule == "liveness after healing"
     assert "nobody agrees" in text
     assert f"faults: {drawn(7)}" in text
-    assert "replay: python -m tests.sim.seeds --seed 7\n" in text
+    assert "replay: python -m tests.support.sim.gossip.seeds --seed 7\n" in text
     with pytest.raises(Failed) as failed:
         run_seed(7, altered(7, {"loss": "0.5", "pause": "2"}))
     assert "pause=2" in str(failed.value).split("replay: ")[1].splitlines()[0]

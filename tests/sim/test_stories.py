@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.scenario import FOLDER, play
-from tests.sim.storyfile import main
+from tests.support.sim.gossip.scenario import FOLDER, play
+from tests.support.sim.scenario_file import main
 
 pytestmark = pytest.mark.simulation
 
@@ -14,7 +14,7 @@ STORIES = sorted(path.name for path in FOLDER.glob("*.txt"))
 
 @pytest.mark.parametrize("name", STORIES)
 def test_the_scenario_leaves_the_expected_trace(name: str) -> None:
-    """`python -m tests.sim.scenario --rewrite` updates the traces."""
+    """`python -m tests.support.sim.gossip.scenario --rewrite` updates the traces."""
     text = (FOLDER / name).read_text()
     assert "\nNOT " not in text, "a story is not written down with a condition that was not met"
     assert play(text) == text

@@ -5,11 +5,11 @@ import pytest
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.secrets import sealed
 from supervisor.ring.lock.core.authority import read_authority
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_service import WRONG_PASSWORD
-from tests.sim.test_concurrent_changes import GROUP, list_conflicts, run, set_password, start_web
-from tests.sim.test_ring_lock import allow_new_hosts, lock
-from tests.supervisor.ring.lock.keys import People
+from tests.support.ring.operator_keys import People
+from tests.support.sim.fleet.commands import GROUP, list_conflicts, run, set_password, start_web
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.locked_ring import allow_new_hosts, lock
+from tests.support.sim.fleet.service import WRONG_PASSWORD
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 

@@ -4,12 +4,9 @@ The steps of `stead up` run against a simulated ring. Unless a test says otherwi
 `shop` is isolated and runs on h1 and h2, and `blog` is not isolated and runs on h2 and h3.
 """
 
-import asyncio
 import json
 import tomllib
-from contextlib import asynccontextmanager
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -20,28 +17,23 @@ from stead.project.snapshot import Snapshots
 from stead.project.steps import authority, operators, removal, settings, tls_keys
 from stead.project.steps.authority import PROXY_GROUP
 from steadlib.errors import ConflictError, DeniedError
-from steadlib.messages import from_plain
-from supervisor.base import clock
 from supervisor.cluster.certificates import replacement
-from supervisor.cluster.certificates.core.order_messages import OrderEvent
 from supervisor.cluster.certificates.keeper import CertificateKeeper
 from supervisor.cluster.certificates.pem import new_key
 from supervisor.model.groups import facts
 from supervisor.model.messages.host_file import GetGroupVersions
 from supervisor.model.projects.record import Member, Record
-from supervisor.model.secrets import sealed
 from supervisor.monitoring.incidents.finding_watch import check_certificates
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_aws import SECRET_RULES
-from tests.sim.fleet_service import PACKAGE
-from tests.sim.test_concurrent_changes import run
-from tests.supervisor.cluster.certificates.pairs import certificate_for
-from tests.supervisor.ring.lock.keys import People
+from tests.support.certificates.self_signed import certificate_for
+from tests.support.ring.operator_keys import People
+from tests.support.sim.fleet.aws import SECRET_RULES
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.service import PACKAGE
+from tests.support.sim.fleet.tls_ring import CA, Ring
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 SHOP, BLOG = "www.shop.test", "www.blog.test"
-CA = "https://ca.test/directory"
-TOKEN = "abcdefghijklmnopqrstuvwxyz"
 
 
 class ProjectHost(Host):
@@ -62,70 +54,6 @@ class ProjectHost(Host):
             return tomllib.loads(self.host.stead("config", "show", operation.group).stdout)
         assert isinstance(operation, Forward)
         return self.host.ask(operation.command, **operation.fields)
-
-
-class Ring:
-    """The fleet and its CA. `orders` holds the host and the domain of each order."""
-
-    def __init__(self, fleet):
-        self.fleet, self.orders, self.lifetime_s = fleet, [], 90 * 86_400
-        self.challenged = {}  # The hosts that served the challenge of each domain's last order.
-
-    @asynccontextmanager
-    async def begin_order(self, request, _):
-        if request.renewal_of:
-            events = [{"renewal": {"at": 0, "retry_s": 0}}]
-        else:
-            self.orders.append((asyncio.get_running_loop().machine.name, request.name))
-            certificate = {
-                "chain": f"chain {len(self.orders)}",
-                "key": f"key {len(self.orders)}",
-                "begins": clock.wall(),
-                "ends": clock.wall() + self.lifetime_s,
-                "issuer": request.directory,
-            }
-            events = [{"answers": {TOKEN: request.name}}, {"certificate": certificate}]
-
-        async def get_next():
-            return from_plain(events.pop(0), OrderEvent, thing="event")
-
-        async def confirm():
-            self.challenged[request.name] = self.list_hosts_with(f"challenges/{TOKEN}")
-
-        yield SimpleNamespace(next=get_next, confirm_challenges=confirm)
-
-    def list_hosts_with(self, path):
-        return [
-            host.name
-            for host in self.fleet.hosts
-            if (host.root.service("web-server") / "data" / path).exists()
-        ]
-
-    def list_readers(self, key):
-        """Return the hosts that can decrypt a secret of the reverse proxy."""
-        names = []
-        for host in self.fleet.hosts:
-            try:
-                sealed.read(
-                    host.inside.records, host.inside.ring.identity.key, f"{PROXY_GROUP}/{key}"
-                )
-            except DeniedError:
-                continue
-            names.append(host.name)
-        return names
-
-    def expect(self, domain, *hosts):
-        """Assert that exactly these hosts have a domain's key, and that no host has a problem."""
-        self.fleet.wait(25)
-        name, names = domain.replace("*", "_"), [host.name for host in hosts]
-        assert self.list_readers(f"certificate.{name}") == names
-        assert self.list_hosts_with(f"certificates/{name}/privkey.pem") == names
-        for host in self.fleet.hosts:
-            assert not list(check_certificates(host.inside))
-            assert not any(row["warning"] for row in host.ask("certificate list")["rows"])
-
-    def list_orders(self, domain):
-        return [host for host, name in self.orders if name == domain]
 
 
 def connect(name, configured, *, leaving=(), yes=True, **options):

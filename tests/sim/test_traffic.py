@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.traffic import (
+from tests.support.sim.traffic import (
     COMBINATIONS,
     Site,
     disturb,

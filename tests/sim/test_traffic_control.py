@@ -3,7 +3,7 @@
 import pytest
 
 from supervisor.cluster.rollout import traffic_gate
-from tests.sim.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet import simulated_fleet
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.long]
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.sim.fleet import BALANCER, simulated_fleet
-from tests.sim.fleet_service import CONFIG, CRASH
+from tests.support.sim.fleet.fleet import BALANCER, simulated_fleet
+from tests.support.sim.fleet.service import CONFIG, CRASH
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 BIND = {"binds": ["db:db.default"]}

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.sim.virtual_loop import FIRST_S, VirtualClock, VirtualLoop
+from tests.support.sim.virtual_loop import FIRST_S, VirtualClock, VirtualLoop
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 back.
 """
 
-from tests.sim.world import Trace, World
+from tests.support.sim.world import Trace, World
 
 
 def test_events_run_by_time_and_then_in_the_order_of_scheduling() -> None:

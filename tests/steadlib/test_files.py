@@ -21,7 +21,7 @@ from steadlib.files import (
     write_atomic,
 )
 from steadlib.limits import COPY_CHUNK_SIZE
-from tests.disks import small_disk
+from tests.support.disks import small_disk
 
 
 def mode(path: Path) -> int:

@@ -9,7 +9,7 @@ import sys
 from hart.former_paths import resolve_moved_module
 
 from steadlib.moved_modules import MOVED, MOVED_PACKAGES
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 
 def test_a_former_path_gives_the_module_itself():

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import DEFAULT, lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB, WEB_2, OTHER = (
     "t/web/1.0/20260101000000",

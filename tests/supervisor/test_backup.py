@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_command import stead
-from tests.supervisor.real_supervisor import DEFAULT, config, lay_package, supervised
+from tests.support.supervisor.real_command import stead
+from tests.support.supervisor.real_supervisor import DEFAULT, config, lay_package, supervised
 
 pytestmark = pytest.mark.slow
 

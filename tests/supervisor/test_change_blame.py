@@ -12,12 +12,8 @@ from supervisor.cli.backup import transfer
 from supervisor.cli.backup.entries import EntryId, EntryKind
 from supervisor.model.secrets import sealed
 from supervisor.service.quarantine import list_quarantines
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_operator import SECRET_RULES
-from tests.sim.fleet_service import CRASHES, PACKAGE
-from tests.supervisor.ring.lock.keys import People
-from tests.supervisor.simulated_programs import Program, fails
-from tests.supervisor.test_change_outcomes import (
+from tests.support.ring.operator_keys import People
+from tests.support.sim.fleet.change_outcomes import (
     GROUP,
     PICKY,
     get_error_code,
@@ -26,6 +22,10 @@ from tests.supervisor.test_change_outcomes import (
     start_group,
     upload,
 )
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.operator import SECRET_RULES
+from tests.support.sim.fleet.service import CRASHES, PACKAGE
+from tests.support.supervisor.simulated_programs import Program, fails
 
 pytestmark = pytest.mark.simulation
 

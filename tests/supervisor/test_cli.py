@@ -13,8 +13,8 @@ import pytest
 
 from hart.root import Root
 from steadlib.linux.account import can_switch_user, find_missing_account_error
-from tests.supervisor.real_command import STEAD, stead
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_command import STEAD, stead
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
 WEB = "t/web/1.0/20260101000000"
 

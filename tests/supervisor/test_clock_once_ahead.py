@@ -15,7 +15,7 @@ from supervisor.service.jobs.job import JOB_HISTORIES_KEPT
 from supervisor.service.logs import compress
 from supervisor.service.logs.query import LogReader
 from supervisor.service.logs.reader import read_last_output
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.simulated_supervisor import simulated
 
 DAY_S = 86_400
 AHEAD_S = 200 * DAY_S

@@ -11,10 +11,10 @@ from supervisor.cluster.rollout.core.document import key_of
 from supervisor.gossip.records.records import content_hash
 from supervisor.model.groups.config import ConfigDocument, make_config_key, parse_record
 from supervisor.model.spec.spec import ServiceGroup
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_operator import format_now
-from tests.sim.test_concurrent_changes import GROUP, configure, list_conflicts, run, start_web
-from tests.sim.test_ring_lock import lock, people
+from tests.support.sim.fleet.commands import GROUP, configure, list_conflicts, run, start_web
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.locked_ring import lock, people
+from tests.support.sim.fleet.operator import format_now
 
 __all__ = ["people"]
 pytestmark = pytest.mark.simulation

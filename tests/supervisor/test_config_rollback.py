@@ -10,8 +10,8 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ServiceError
-from tests.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 IDENT, GROUP = "t/web/1.0/20260101000000", "web.default"
 

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import Supervised, lay_package
-from tests.waiting import DEADLINE_S, until
+from tests.support.supervisor.real_supervisor import Supervised, lay_package
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

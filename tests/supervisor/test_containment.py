@@ -13,7 +13,7 @@ from hart.root import Root
 from steadlib.errors import FormatError
 from steadlib.limits import MIB
 from supervisor.model.spec.spec import ServiceSpec
-from tests.supervisor.real_supervisor import SERVICE_TOML, lay_package, supervised
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package, supervised
 
 pytestmark = pytest.mark.slow
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.operator import Operator
-from tests.supervisor.real_supervisor import SERVICE_TOML, lay_package
-from tests.supervisor.ring.test_member import APP, rack, until_together
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.ring.real_ring import APP, rack, until_together
+from tests.support.supervisor.operator import Operator
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
 ASKED = (

@@ -10,9 +10,10 @@ import aiohttp
 import pytest
 from playwright.async_api import Page, expect
 
-from tests.browser import browser_page, needs_chromium
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.test_remote_control import Fleet, fleet
+from tests.support.browser import browser_page, needs_chromium
+from tests.support.gateway.buttons import press
+from tests.support.gateway.remote_control import Fleet, fleet
+from tests.support.supervisor.real_supervisor import lay_package
 
 __all__ = ["fleet"]  # a fixture
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio, needs_chromium]
@@ -31,16 +32,6 @@ async def signed_in(
         await page.get_by_role("button", name="Sign in").click()
         await expect(page.get_by_role("button", name="Sign out")).to_be_visible()
         yield page
-
-
-async def press(page: Page, label: str, question: str) -> None:
-    """Open a button's question, and answer it."""
-    asked = page.locator("details.confirm").filter(
-        has=page.locator("summary").get_by_text(label, exact=True)
-    )
-    await asked.locator("summary").click()
-    await expect(asked.get_by_text(question)).to_be_visible()
-    await asked.get_by_role("button", name=label, exact=True).click()
 
 
 async def test_every_host_and_service_is_found_from_the_first_page(fleet: Fleet) -> None:

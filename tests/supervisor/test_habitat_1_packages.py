@@ -4,8 +4,8 @@ import pytest
 
 from hart.root import Root
 from supervisor.model.template_rendering import other_version, templates
-from tests.supervisor.real_supervisor import DEFAULT, lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 pytestmark = pytest.mark.slow
 JOINED = "# A comment.\n{{~#if cfg.word}}\nrequirepass x\n{{~/if}}\n"

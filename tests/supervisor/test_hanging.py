@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_programs import HANGS, Program
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_programs import HANGS, Program
+from tests.support.supervisor.simulated_supervisor import simulated
 
 HEALTH = "[health]\nexec = 'ask'\ninterval_s = 10\ntimeout_s = 2\nfailures = 2\n"
 

@@ -34,14 +34,14 @@ from supervisor.monitoring.timeline_recorder import Recorder
 from supervisor.ring import netlink
 from supervisor.ring.admission.secret_permits import SecretPermits
 from supervisor.service.firewall import driver
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_host import FleetHost
-from tests.sim.fleet_service import PACKAGE
-from tests.sim.test_concurrent_changes import run
-from tests.sim.test_tls_keys import CA, Ring
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_depot import SimulatedDepot
-from tests.supervisor.simulated_supervisor import Parts, Simulated, simulated
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.host import FleetHost
+from tests.support.sim.fleet.service import PACKAGE
+from tests.support.sim.fleet.tls_ring import CA, Ring
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_depot import SimulatedDepot
+from tests.support.supervisor.simulated_supervisor import Parts, Simulated, simulated
 
 PARTS: Parts = (
     CertificateKeeper,

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
 # Moves rows until it is told that there are no more, and marks the end: a second one would find the

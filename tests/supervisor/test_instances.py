@@ -11,8 +11,8 @@ from hart.file_list import files_list
 from hart.ident import Ident
 from hart.root import Root
 from steadlib.errors import ConflictError, FormatError, NotFoundError
-from tests.supervisor.real_supervisor import SERVICE_TOML, config, lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, config, lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
 GATE = 'test -e "{{pkg.svc_data_path}}/open" && ' + SERVICE_TOML.split("'")[1]

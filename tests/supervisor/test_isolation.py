@@ -3,40 +3,32 @@
 from __future__ import annotations
 
 import os
-import pwd
 import re
 import signal
 import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 
 from hart.root import Root
-from hart.runtime.private_view import find_view_obstacle
 from hart.runtime.processes import get_hook_name
 from steadlib.errors import ConfigError, ServiceError
 from steadlib.linux import procfs
-from steadlib.linux.service_user import derive_user_name, has_service_user, list_service_users
+from steadlib.linux.service_user import derive_user_name, has_service_user
 from supervisor.cli.backup.this_host import build_account_commands, read_users
 from supervisor.service.firewall.table import Table, find_nft
-from tests.supervisor.real_supervisor import STEAD, lay_package, supervised
-from tests.waiting import until
+from tests.support.supervisor.isolation import BANK, BLOG, RUN, get_owner, lay, root
+from tests.support.supervisor.real_supervisor import STEAD, supervised
+from tests.support.waiting import until
+
+__all__ = ["root"]  # Fixtures.
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(os.geteuid() != 0, reason="creating users requires root"),
 ]
 
-# The users are real, so their names must not collide with those of another test process.
-BANK, BLOG = (f"{name}{os.getpid()}" for name in ("bank", "blog"))
-RUN = """#!/bin/sh
-export API_KEY=secret-{{pkg.name}}
-[ -e data/note ] || echo secret-data > data/note
-echo secret-tmp > /tmp/note-{{pkg.name}}
-exec sleep 600
-"""
 SLEEP = "#!/bin/sh\nexec sleep 600\n"
 PRIVATE_SYSTEM = """
 ip link set lo up
@@ -51,18 +43,6 @@ exec cat
 
 
 @pytest.fixture
-def root() -> Iterator[Root]:
-    if obstacle := find_view_obstacle():
-        pytest.skip(obstacle)
-    with TemporaryDirectory() as directory:  # Other users cannot enter pytest's directories.
-        Path(directory).chmod(0o711)
-        root = Root(Path(directory, "root"))
-        yield root
-        for user in list_service_users(root.path / "svc"):
-            subprocess.run(["userdel", user], check=True)
-
-
-@pytest.fixture
 def private_system() -> Iterator[Sequence[str]]:
     """Yield a command prefix that enters namespaces with their own users, units and firewall."""
     if not find_nft():
@@ -73,21 +53,9 @@ def private_system() -> Iterator[Sequence[str]]:
         yield "nsenter", f"--target={process.pid}", "--mount", "--net"
 
 
-def lay(root: Root, name: str, settings: str = "", files=None, version: int = 1, **metafiles):
-    ready = "[ready]\nexec = 'test -e /tmp/note-{{pkg.name}}'\ninterval_s = 0.05\n"
-    content = {"hooks/run": RUN, "service.toml": settings + ready, **(files or {})}
-    return lay_package(
-        root, f"t/{name}/{version}/20260101000000", files=content, metafiles=metafiles
-    )
-
-
 def run_in(root: Root, name: str, script: str) -> subprocess.CompletedProcess[str]:
     command = [*STEAD, "svc", "exec", f"--root={root.path}", name, "sh", "-c", script]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-
-
-def get_owner(path: Path) -> str:
-    return pwd.getpwuid(path.stat().st_uid).pw_name
 
 
 def test_a_service_sees_nothing_of_its_neighbor_or_of_stead(root: Root) -> None:

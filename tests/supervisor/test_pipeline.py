@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from tests import forked
-from tests.supervisor.real_depot import TestDepot, depot
-from tests.supervisor.real_supervisor import supervised
-from tests.supervisor.ring_helpers import OWN_PORTS, journal
+from tests.support import forked
+from tests.support.ring.queries import OWN_PORTS, journal
+from tests.support.supervisor.real_depot import TestDepot, depot
+from tests.support.supervisor.real_supervisor import supervised
 
 pytestmark = pytest.mark.slow
 OLD, NEW = "t/web/1.0.0/20260101000000", "t/web/1.1.0/20260102000000"

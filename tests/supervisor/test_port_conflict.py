@@ -9,8 +9,8 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ServiceError
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
 pytestmark = pytest.mark.slow
 

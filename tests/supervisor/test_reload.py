@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
 SCHEMA = """{"type": "object", "properties": {

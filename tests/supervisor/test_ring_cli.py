@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests import forked
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.supervisor.ring_helpers import OWN_PORTS, WEB, journal, status
+from tests.support import forked
+from tests.support.ports import free_port
+from tests.support.ring.queries import OWN_PORTS, WEB, journal, status
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
 pytestmark = pytest.mark.slow
 STEAD = str(Path(sys.executable).with_name("stead"))

@@ -13,8 +13,8 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConflictError, NotFoundError, ServiceError
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import (
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import (
     RECONFIGURE,
     SERVICE_TOML,
     Supervised,

@@ -34,7 +34,7 @@ from supervisor.model.settings import RingSettings, Settings, format_listen_addr
 from supervisor.ring import member
 from supervisor.ring.disk_queue import Backlog
 from supervisor.ring.member import Ring
-from tests.waiting import DEADLINE_S, until_async
+from tests.support.waiting import DEADLINE_S, until_async
 
 KEY = b"k" * 32
 

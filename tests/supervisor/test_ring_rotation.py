@@ -16,8 +16,8 @@ from hart.keys.cache import KeyCache, KeyKind, generate_ring_key
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.gossip.keys.keyring import key_id
 from supervisor.ring.keyfiles import load_cached_keys
-from tests.supervisor.real_supervisor import Supervised, lay_package
-from tests.supervisor.ring.test_member import DB, KEY, Rack, healths, rack, until_together
+from tests.support.ring.real_ring import DB, KEY, Rack, healths, rack, until_together
+from tests.support.supervisor.real_supervisor import Supervised, lay_package
 
 pytestmark = pytest.mark.slow
 

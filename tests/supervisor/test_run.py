@@ -16,8 +16,14 @@ import pytest
 from hart.root import Root
 from steadlib.errors import ConflictError, NotFoundError
 from steadlib.linux.account import can_switch_user, get_current_account
-from tests import forked
-from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, STEAD, lay_package, supervised
+from tests.support import forked
+from tests.support.supervisor.real_supervisor import (
+    DEFAULT,
+    SERVICE_TOML,
+    STEAD,
+    lay_package,
+    supervised,
+)
 
 pytestmark = pytest.mark.slow
 

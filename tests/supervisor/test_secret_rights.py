@@ -4,7 +4,6 @@ configuration, and reads none in logs.
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,35 +12,13 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import DeniedError
-from steadlib.messages import to_plain
-from supervisor.model.messages.logs import LogQuery
-from tests.supervisor.real_supervisor import RUN, lay_package
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import RUN, lay_package
+from tests.support.supervisor.secret_operator import Operator
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 WEB = "t/web/1.0/20260101000000"
 PLANTED = "planted-in-the-environment"
 SHOWN, HIDDEN = b'word = { secret = "env:PLANTED" }\n', b'other = { secret = "env:PLANTED" }\n'
-
-
-class Operator:
-    """Commands of an operator, which the supervisor carries out itself."""
-
-    def __init__(self, host: Simulated, role: str) -> None:
-        self._host, self._token = host, host.ask("sup token create", name=role, role=role)["token"]
-
-    def ask(self, command: str, **fields: Any) -> Any:
-        return self._host.ask("remote", call=self._call(command, fields))
-
-    def logs(self, name: str) -> str:
-        parts = self.ask("logs", name=name, query=to_plain(LogQuery()))
-        return b"".join(raw for part in parts for _, _, raw in part).decode()
-
-    def _call(self, command: str, fields: dict[str, Any]) -> dict[str, Any]:
-        return {
-            "token": self._token,
-            "id": secrets.token_hex(16),
-            "request": {"command": command, **fields},
-        }
 
 
 @pytest.fixture

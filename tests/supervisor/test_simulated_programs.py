@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.supervisor.simulated_programs import Shell
+from tests.support.supervisor.simulated_programs import Shell
 
 
 @pytest.mark.parametrize(

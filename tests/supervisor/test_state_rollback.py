@@ -14,9 +14,9 @@ import pytest
 from hart.ident import Ident
 from hart.root import Root
 from steadlib.errors import ServiceError
-from tests.supervisor.operator import Operator
-from tests.supervisor.real_supervisor import RUN, Supervised, lay_package, supervised
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.operator import Operator
+from tests.support.supervisor.real_supervisor import RUN, Supervised, lay_package, supervised
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 GOOD, BAD, WORSE = (f"t/web/1.{number}/2026010{number + 1}000000" for number in range(3))
 CRASHES = {"hooks/run": "#!/bin/sh\necho 'no module named flask' >&2\nexit 9\n"}

@@ -8,8 +8,8 @@ import pytest
 
 from hart.root import Root
 from supervisor.cli.svc_exec.command import rewrite_run_hook
-from tests import forked
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support import forked
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 UNUSED = {"config/service.json": "", "service.toml": ""}
 

@@ -17,9 +17,9 @@ from hart.root import Root
 from steadlib.errors import ServiceError
 from steadlib.version import VERSION
 from supervisor.holder.client.connection import HolderClient
-from tests.ports import free_port
-from tests.supervisor.holder.test_upgrade import other_version
-from tests.supervisor.real_supervisor import STEAD, lay_package, supervised
+from tests.support.ports import free_port
+from tests.support.supervisor.other_version import other_version
+from tests.support.supervisor.real_supervisor import STEAD, lay_package, supervised
 
 pytestmark = pytest.mark.slow
 

@@ -15,9 +15,9 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from hart.target import host_target
-from tests.supervisor.real_command import stead
-from tests.supervisor.real_depot import KEY
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_command import stead
+from tests.support.supervisor.real_depot import KEY
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = pytest.mark.slow
 

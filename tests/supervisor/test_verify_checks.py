@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import (
+from tests.support.supervisor.real_supervisor import (
     DEFAULT,
     SERVICE_TOML,
     STEAD,

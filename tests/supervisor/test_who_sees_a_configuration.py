@@ -33,7 +33,8 @@ from supervisor.api.gateway.paths import ROUTES
 from supervisor.base.control import client
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.messages.logs import LogQuery
-from tests.supervisor.real_supervisor import (
+from tests.support.ring.queries import OWN_PORTS, journal, status
+from tests.support.supervisor.real_supervisor import (
     DEFAULT,
     RUN,
     SERVICE_TOML,
@@ -41,7 +42,6 @@ from tests.supervisor.real_supervisor import (
     lay_package,
     supervised,
 )
-from tests.supervisor.ring_helpers import OWN_PORTS, journal, status
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

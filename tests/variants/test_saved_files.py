@@ -21,8 +21,9 @@ from hart.root import Root
 from hart.toml import loads
 from steadlib.errors import FormatError, SteadError
 from steadlib.limits import PLAN_MAX
-from tests.variants.forms import Writer, forms, names
-from tests.variants.saved_file import Answer, SavedFile
+from tests.support.variants.forms import Writer, forms, names
+from tests.support.variants.refusals import REFUSED
+from tests.support.variants.saved_file import Answer, SavedFile
 
 PLAN: Final = (
     '[package]\nname = "web"  # für alle\nversion = "1.0"\n\n[steps]\ninstall = "touch $out/x"\n'
@@ -203,13 +204,6 @@ FILES: Final = (
     of_lock("go.sum", "acme.org/x v1.0.0 h1:a=\nacme.org/für v1.0.0 h1:a=\n"),
     of_lock("Gemfile.lock", "GEM\n  specs:\n    rack (1.0)\n\nfür: alle\n"),
 )
-REFUSED: Final = {
-    "UTF-16": "UTF-16",
-    "UTF-16 without a mark": "UTF-16",
-    "Latin-1": "Latin-1",
-    "typographic quotation marks": "typographic",
-    "no-break spaces": "non-breaking",
-}
 BY_NAME: Final = {file.name: file for file in FILES}
 
 

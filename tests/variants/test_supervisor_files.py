@@ -41,9 +41,9 @@ from supervisor.gossip.discovery.watchfile import PeerFileSource, parse_lines
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.ring.admission.core.rules import read_rules
 from supervisor.ring.admission.core.tokens import JoinToken
-from tests.variants.forms import forms
-from tests.variants.saved_file import Answer, SavedFile
-from tests.variants.test_saved_files import REFUSED
+from tests.support.variants.forms import forms
+from tests.support.variants.refusals import REFUSED
+from tests.support.variants.saved_file import Answer, SavedFile
 
 
 def config(folder: Path) -> Answer:

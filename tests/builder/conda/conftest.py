@@ -1,6 +1,6 @@
 import pytest
 
-from tests.builder.conda.mirror import PLACEHOLDER, Mirror
+from tests.support.builder.conda_mirror import PLACEHOLDER, Mirror
 
 
 @pytest.fixture

@@ -11,11 +11,9 @@ from builder.conda.lock import read_lock
 from builder.execution.deps import read_signer
 from builder.outputs.attestations.core.advisory import parse_purl
 from builder.outputs.export.packages import select_packages
-from builder.steps.pin import pin
 from hart.evidence.bundle import beside
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import generate_signing_pair
-from hart.package import read_artifact
 from hart.root import Root
 from hart.target import host_target
 from steadlib.errors import (
@@ -27,26 +25,15 @@ from steadlib.errors import (
     UnavailableError,
     UsageError,
 )
-from tests.builder.conda.mirror import NATIVE, render_plan
-from tests.depot.simulator import Simulator, key_of
+from tests.support.builder.conda_mirror import NATIVE, render_plan
+from tests.support.builder.conda_plans import OTHER_TARGET, build_environment, pin_plan
+from tests.support.depot.simulator import Simulator, key_of
 
 pytestmark = pytest.mark.slow
-(OTHER_TARGET,) = SUBDIRS.keys() - {host_target()}
-
-
-def build_environment(workshop, plan, **changes):
-    (ident,) = read_artifact(workshop.build(plan, **changes).path).metadata.deps
-    return InstalledTree(workshop.root, changes.get("target")).get(ident)
 
 
 def get_artifact(workshop, package):
     return workshop.root.artifacts / package.ident.archive_name(package.metadata.target)
-
-
-def pin_plan(workshop, plan, **options):
-    environ = workshop.options.environ
-    cache = workshop.root.sources
-    return pin(plan, cache=cache, environ=environ, allow_private=False, say=print, **options)
 
 
 @pytest.fixture

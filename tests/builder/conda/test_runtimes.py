@@ -16,8 +16,8 @@ from hart.root import Root
 from stead.project.agent.included_packages import find_conda_packages
 from stead.project.agent.workers.build import check_conda_lock
 from stead.project.agent_protocol.operations import CheckPackages
-from tests.builder.conda.mirror import render_plan
-from tests.builder.conda.test_dependencies import OTHER_TARGET, build_environment, pin_plan
+from tests.support.builder.conda_mirror import render_plan
+from tests.support.builder.conda_plans import OTHER_TARGET, build_environment, pin_plan
 
 pytestmark = pytest.mark.slow
 SOURCE = '[[source]]\nlock = "package-lock.json"\n'

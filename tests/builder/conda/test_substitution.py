@@ -5,8 +5,8 @@ import pytest
 from builder.conda.lock import read_lock
 from builder.steps.pin import pin
 from steadlib.errors import NotFoundError, UnavailableError
-from tests.builder.conda.mirror import render_plan
-from tests.depot.simulator import Simulator, key_of
+from tests.support.builder.conda_mirror import render_plan
+from tests.support.depot.simulator import Simulator, key_of
 
 pytestmark = pytest.mark.slow
 PLAN_SH = """\

@@ -8,7 +8,7 @@ from builder.outputs.metadata import render_service_toml
 from builder.plan.plan_toml import read_plan
 from hart.runtime.assets import parse_assets
 from hart.toml import loads
-from tests.builder.detect.sample_applications import EXPRESS, plan_of
+from tests.support.builder.sample_applications import EXPRESS, plan_of
 
 NEXT = (
     '{"name": "shop", "scripts": {"build": "next build", "start": "next start"}, "dependencies": '

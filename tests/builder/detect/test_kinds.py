@@ -14,7 +14,7 @@ from builder.detect.kinds import detect, reject_unrecognized
 from builder.detect.plan_text import GeneratedPlan, render_plan
 from hart.toml import loads
 from steadlib.errors import InputError, PlanError
-from tests.builder.detect.sample_applications import EXPRESS, FASTAPI, application, plan_of
+from tests.support.builder.sample_applications import EXPRESS, FASTAPI, application, plan_of
 
 FLASK = "from flask import Flask\n\napp = Flask(__name__)\n"
 GO = "package main\n\nfunc main() {\n"

@@ -8,7 +8,7 @@ from builder.detect.monorepo.former_plan import FormerPlan
 from builder.plan.plan_toml import read_plan
 from builder.source import folder
 from hart.toml import loads
-from tests.builder.detect.sample_applications import EXPRESS, plan_of
+from tests.support.builder.sample_applications import EXPRESS, plan_of
 
 NODE = {"package.json": "{}", "server.js": f"{EXPRESS}process.env.DB_FILE", "job.js": ""}
 PYTHON = {"app.py": 'HTTPServer(("", os.environ["PORT"]), os.environ["KEY"]).serve_forever()'}

@@ -11,7 +11,7 @@ from pip._vendor.distlib.scripts import ScriptMaker
 
 from builder.detect.languages import python
 from builder.source.lock_files.python import PYTHON_SHEBANG
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 
 def step(out: Path) -> int:

@@ -12,8 +12,8 @@ from urllib.request import urlopen
 import pytest
 
 from builder.detect.languages import php
-from tests.ports import free_port
-from tests.waiting import DEADLINE_S
+from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 FILES = {
     "index.php": "<?php echo 'index';",

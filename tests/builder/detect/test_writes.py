@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from builder.detect.writes import DataPath, find_written_paths, merge_observed_paths
-from tests.builder.detect.sample_applications import application
+from tests.support.builder.sample_applications import application
 
 FIRST = DataPath("data", is_directory=True, has_initial_content=True)
 CASES: dict[str, tuple[dict[str, str], list[str | DataPath]]] = {  # a name alone is a new folder

@@ -14,8 +14,8 @@ import pytest
 from builder.execution.builddir import TRASH_DIR
 from hart.ident import Ident
 from steadlib.errors import ConflictError
-from tests.builder.workshop import RELEASE, Workshop
-from tests.waiting import until
+from tests.support.builder.workshop import RELEASE, Workshop
+from tests.support.waiting import until
 
 TINY = """
     [package]
@@ -97,7 +97,7 @@ def test_steps_of_a_killed_build_never_write_into_the_next_one(workshop: Worksho
     lines = (
         "import sys",
         "from pathlib import Path",
-        "from tests.builder.workshop import Workshop",
+        "from tests.support.builder.workshop import Workshop",
         "Workshop(Path(sys.argv[1])).build(Path(sys.argv[2]), sandbox=False)",
     )
     first = subprocess.Popen(

@@ -14,8 +14,8 @@ from builder.execution.deps import resolve
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from steadlib.errors import NotFoundError
-from tests.builder.workshop import Workshop
-from tests.depot.simulator import TARGET, Simulator, ident, make_package, trusting
+from tests.support.builder.workshop import Workshop
+from tests.support.depot.simulator import TARGET, Simulator, ident, make_package, trusting
 
 OLD, NEW = ident("acme/lib/1"), ident("acme/lib/2")
 

@@ -12,7 +12,7 @@ import pytest
 from builder.execution.deps import resolve
 from hart.ident import Ident
 from steadlib.errors import ConflictError, PlanError, SteadError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 
 def test_two_releases_of_one_package_in_a_run_closure_are_refused(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from hart.metafiles import Metadata
 from hart.target import Target
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 
 def package(text: str, place: str, **metadata: Any) -> InstalledPackage:

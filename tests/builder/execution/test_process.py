@@ -13,8 +13,8 @@ from builder.execution.orphan_reaper import list_children
 from builder.execution.process import Log, tail
 from steadlib.errors import BuildError
 from steadlib.linux.child_process import ExitStatus
-from tests import deadlines
-from tests.waiting import until
+from tests.support import deadlines
+from tests.support.waiting import until
 
 
 def run(

@@ -7,8 +7,8 @@ from builder.image.core.documents import Healthcheck, RunConfig
 from builder.image.engine import find_engine
 from builder.plan.plan_toml import read_plan
 from steadlib.errors import NotFoundError, PlanError
-from tests.builder.image.test_flatten import merge
-from tests.oci_archive import file, symlink
+from tests.support.builder.image_layers import merge
+from tests.support.packages.oci_archive import file, symlink
 
 PLAN = '[package]\nname = "a"\nversion = "1"\n[exports]\nport = "port"\n[image]\narchive = "a"\n'
 

@@ -15,7 +15,8 @@ from builder.image.layout import open_image
 from builder.outputs.attestations.image_contents import list_components
 from hart.archive.zstd import compress
 from steadlib.errors import FormatError, TrustError
-from tests.oci_archive import (
+from tests.support.builder.image_layers import merge
+from tests.support.packages.oci_archive import (
     PLATFORM,
     Layout,
     compute_digest,
@@ -27,10 +28,6 @@ from tests.oci_archive import (
 )
 
 LAYER = make_layer(file("a", b"one"))
-
-
-def merge(*layers) -> FlatImage:
-    return FlatImage(io.BytesIO(make_layer(*members)) for members in layers)
 
 
 def list_members(image: FlatImage) -> dict[str, tarfile.TarInfo]:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from builder.build import build, key_of, load, resolve_deps
+from builder.build import build, resolve_deps
 from builder.execution.reporter import Reporter
 from builder.inputs.describe import BuildInputs
 from builder.plan.folder import locate
@@ -15,12 +15,9 @@ from builder.plan.plan_toml import read_plan
 from hart.keys.cache import generate_signing_pair
 from steadlib.cli.console import collect_warnings
 from steadlib.errors import NotFoundError, PlanError
-from tests.builder.inputs.repository import Repository
-from tests.builder.workshop import HOST, Workshop
-
-TOML = "[package]\nname = 'app'\nversion = '1'\n"
-FOLDER = f"{TOML}[[source]]\nfolder = 'src'\n"
-SHELL = "pkg_name=app\npkg_version=1\ndo_build() { :; }\ndo_install() { :; }\n"
+from tests.support.builder.input_keys import FOLDER, SHELL, TOML, compute_key, write_plan
+from tests.support.builder.repository import Repository
+from tests.support.builder.workshop import HOST, Workshop
 
 
 @pytest.fixture
@@ -30,25 +27,6 @@ def repository(tmp_path: Path) -> Repository:
         repository.write(name, "# first\n")
     repository.write(".gitignore", "*.ignored\n")
     return repository
-
-
-def write_plan(repository: Repository, head: str, script: str = "true") -> Path:
-    if head == SHELL:
-        repository.write("app/habitat/plan.sh", f"{head}do_prepare() {{\n{script}\n}}\n")
-    else:
-        repository.write("app/habitat/plan.toml", f"{head}[steps]\ninstall = '''{script}\n'''\n")
-    return repository.top / "app"
-
-
-def compute_key(repository: Repository, **changes: object) -> str | None:
-    options = replace(repository.options, **changes)  # type: ignore[arg-type]
-    target = options.target
-    place = locate(repository.top / "app", target)
-    plan, _, _ = load(
-        place, origin="acme", release="20260101000000", target=target, options=options
-    )
-    plan = replace(plan, origin="acme")
-    return key_of(place, plan, resolve_deps(plan, options, target, Reporter()), options, target)
 
 
 @pytest.mark.slow

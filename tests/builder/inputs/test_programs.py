@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.builder.inputs.repository import Repository
-from tests.builder.inputs.test_describe import FOLDER, SHELL, TOML, compute_key, write_plan
+from tests.support.builder.input_keys import FOLDER, SHELL, TOML, compute_key, write_plan
+from tests.support.builder.repository import Repository
 
 STRICT = f"{FOLDER}[build]\nnetwork = false\n"
 

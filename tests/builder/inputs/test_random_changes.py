@@ -12,8 +12,8 @@ from builder.build import Built
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
-from tests.builder.inputs.repository import Repository
-from tests.builder.workshop import HOST
+from tests.support.builder.repository import Repository
+from tests.support.builder.workshop import HOST
 
 PLANS = {
     "app/habitat/plan.toml": """

@@ -10,8 +10,8 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import NotFoundError, TrustError, UsageError
-from tests.builder.workshop import Workshop
-from tests.hart.building import KEY, OTHER, ident, make_artifact, metadata
+from tests.support.builder.workshop import Workshop
+from tests.support.packages.building import KEY, OTHER, ident, make_artifact, metadata
 
 LINKED = """
 [package]

@@ -14,7 +14,7 @@ from hart.archive import block_writer
 from hart.archive.pack import pack_blocks
 from hart.file_list import hash_file, regular_files
 from steadlib.linux.elf import ELF64_PREFIX, SHT_GNU_VERNEED
-from tests.hart.building import ident
+from tests.support.packages.building import ident
 
 PATH = b"/r/pkgs/"
 MACHINE = 62

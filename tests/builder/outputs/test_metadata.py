@@ -16,7 +16,7 @@ from hart.metafiles import Metadata
 from hart.runtime.probes import ProbeKind
 from hart.target import Target
 from hart.toml import loads
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 ENVIRON = {"CFLAGS": "-I/x", "CPPFLAGS": "", "CXXFLAGS": "", "LDFLAGS": "", "LD_RUN_PATH": ""}
 

@@ -14,7 +14,7 @@ from builder.plan.hooks import prepare_for_packaging
 from builder.plan.model import Plan, Service
 from builder.plan.template import starter
 from hart.template.habitat import restore
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 PLAN = Plan(origin="acme", name="web", version="1", service=Service(run="web {{sh cfg.port}}"))
 NOTHING = Folder(

@@ -10,7 +10,7 @@ from hart.ident import Ident
 from hart.template.engine import compile_template
 from supervisor.model.groups.census import build_census
 from supervisor.model.template_rendering.core.context import build_template_context
-from tests.supervisor.model.groups.test_census import member, place
+from tests.support.ring.census import member, place
 
 PLAN = Plan(
     origin="t",

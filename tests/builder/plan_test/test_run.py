@@ -13,7 +13,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from tests.e2e.story import Done, running_under, stead
+from tests.support.fleet.demo_stages import Done, running_under, stead
 
 pytestmark = pytest.mark.slow
 

@@ -17,7 +17,7 @@ from builder.source.folder import (
 )
 from stead.project.steps.build import list_source_files
 from steadlib.errors import NotFoundError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 pytestmark = pytest.mark.slow
 

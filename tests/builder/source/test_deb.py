@@ -12,7 +12,7 @@ from builder.source.cache import sha256_of
 from builder.source.deb import extract_package, write_archive, write_pinned_archive
 from builder.source.unpack import unpack
 from steadlib.errors import FormatError
-from tests.builder.source.test_unpack import member, tar
+from tests.support.builder.tar_files import member, tar
 
 pytestmark = [
     pytest.mark.slow,

@@ -22,7 +22,7 @@ from builder.source.folder import (
 )
 from hart.target import Target
 from steadlib.errors import NotFoundError, PlanError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import pytest
 from builder.source.unpack import unpack
 from steadlib.errors import BuildError, FormatError
 from steadlib.files import walk
-from tests.builder.source.test_unpack import member, tar
+from tests.support.builder.tar_files import member, tar
 
 NAMES = ("a", "b", "canary")
 ZIP_MODES = {tarfile.REGTYPE: 0o100644, tarfile.DIRTYPE: 0o40755, tarfile.SYMTYPE: 0o120777}

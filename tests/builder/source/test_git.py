@@ -13,8 +13,8 @@ from builder.source.fetch import fetch_source
 from builder.source.scheme import FetchContext
 from builder.source.unpack import unpack
 from steadlib.errors import DeniedError, NotFoundError, PlanError, SteadError, UnavailableError
-from tests.builder.workshop import Workshop
-from tests.steadlib.http.forward_proxy import forward_proxy
+from tests.support.builder.workshop import Workshop
+from tests.support.forward_proxy import forward_proxy
 
 AUTHOR = {
     f"GIT_{role}_{what}": value

@@ -15,7 +15,7 @@ import pytest
 from builder.plan.source import filename_of
 from builder.source.https import download
 from steadlib.errors import DeniedError, NotFoundError, SteadError, UnavailableError
-from tests.steadlib.http.forward_proxy import forward_proxy
+from tests.support.forward_proxy import forward_proxy
 
 LONG = bytes(range(60))
 # the mark of the file's content

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import os
 import tarfile
 import zipfile
@@ -15,27 +14,7 @@ from hypothesis import strategies as st
 
 from builder.source.unpack import unpack
 from steadlib.errors import BuildError, FormatError, InputError, LimitError
-
-
-def member(
-    name: str,
-    *,
-    data: bytes = b"",
-    kind: bytes = tarfile.REGTYPE,
-    link: str = "",
-    mode: int = 0o644,
-) -> tarfile.TarInfo:
-    info = tarfile.TarInfo(name)
-    info.type, info.linkname, info.mode, info.size = kind, link, mode, len(data)
-    return info
-
-
-def tar(path: Path, members: list[tuple[tarfile.TarInfo, bytes]], mode: str = "w:gz") -> Path:
-    with tarfile.open(path, mode) as archive:  # type: ignore[call-overload]
-        for info, data in members:
-            info.size = len(data)
-            archive.addfile(info, io.BytesIO(data))
-    return path
+from tests.support.builder.tar_files import member, tar
 
 
 @pytest.mark.parametrize(

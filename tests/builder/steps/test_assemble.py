@@ -19,8 +19,8 @@ from hart.archive.members import ArchiveCaps
 from hart.archive.package_format import PackageFormat
 from hart.installed.tree import InstalledTree
 from steadlib.errors import BuildError, ConflictError, FormatError, LimitError, StorageError
-from tests.builder.workshop import Workshop
-from tests.disks import small_disk
+from tests.support.builder.workshop import Workshop
+from tests.support.disks import small_disk
 
 PLAN = """
     [package]

@@ -13,7 +13,7 @@ from builder.execution.reporter import Reporter
 from hart.archive.package_format import PackageFormat
 from hart.root import Root
 from steadlib.errors import ConflictError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 TINY = """
     [package]

@@ -9,9 +9,9 @@ import pytest
 
 from builder.steps.pin import pin
 from steadlib.errors import NotFoundError, PlanError
-from tests.builder.conda.mirror import Mirror
-from tests.builder.source.lock_files.test_python import pip, wheel
-from tests.builder.workshop import Workshop
+from tests.support.builder.conda_mirror import Mirror
+from tests.support.builder.python_project import pip, wheel
+from tests.support.builder.workshop import Workshop
 
 PLAN = """
     [package]

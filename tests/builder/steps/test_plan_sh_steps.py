@@ -12,9 +12,9 @@ import pytest
 from builder.plan.folder import locate
 from builder.steps.plan_sh_steps import evaluate
 from steadlib.errors import BuildError, NotFoundError, PlanError, SteadError
-from tests.builder.test_build import c_project
-from tests.builder.workshop import HOST, RELEASE, Workshop
-from tests.waiting import until
+from tests.support.builder.sample_projects import c_project
+from tests.support.builder.workshop import HOST, RELEASE, Workshop
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from steadlib.errors import BuildError, FormatError
-from tests.builder.source.test_unpack import member, tar
-from tests.builder.workshop import Workshop
+from tests.support.builder.tar_files import member, tar
+from tests.support.builder.workshop import Workshop
 
 pytestmark = pytest.mark.slow
 HEAD = "[package]\nname = 'app'\nversion = '1'\n"

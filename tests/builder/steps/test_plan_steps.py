@@ -14,7 +14,7 @@ from builder.source.fetch import CachedSource
 from builder.source.tool import extract_error
 from builder.steps.plan_sources import verify
 from steadlib.errors import BuildError, TrustError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 
 def test_a_source_that_changed_in_the_cache_since_it_was_fetched_is_refused(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ import pytest
 from builder.source.scheme import FetchContext
 from builder.steps.pin import create_lock
 from steadlib.errors import BuildError
-from tests.builder.workshop import RELEASE, Workshop
+from tests.support.builder.workshop import RELEASE, Workshop
 
 
 class Project:

@@ -13,8 +13,8 @@ import pytest
 
 from builder.workspace.cluster import list_trusted_keys
 from hart.keys.cache import KeyCache, generate_signing_pair
-from tests.builder.workspace.workspace import STEAD, Workspace
-from tests.waiting import until
+from tests.support.builder.workspace import STEAD, Workspace
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 CLUSTER = """

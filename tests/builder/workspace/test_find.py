@@ -12,7 +12,7 @@ import pytest
 from builder.workspace.find import find_plans
 from hart.target import Target
 from steadlib.errors import NotFoundError, PlanError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.builder.workspace.workspace import Workspace
+from tests.support.builder.workspace import Workspace
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from depot.cli import account
 from depot.cli.tokens import token_create, token_list
 from depot.server.store import open_store
 from steadlib.errors import NotFoundError
-from tests.depot.cli.test_server import run
+from tests.support.depot.server_commands import run
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from click.testing import CliRunner
 import stead
 from depot.client.advice import suggest_approval_steps
 from steadlib.errors import ConflictError, ErrorCode, SteadError, UsageError
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.running_depot import running_depot
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.running_depot import running_depot
 
 pytestmark = pytest.mark.asyncio
 

@@ -11,9 +11,9 @@ import pytest
 
 from depot import routes
 from steadlib.errors import ConflictError
-from tests.depot.cli.test_channel import facts, run
-from tests.depot.conformance.artifacts import KEY, RELEASE, artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import KEY, RELEASE, artifact, ident
+from tests.support.depot.channel_commands import facts, run
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 pytestmark = pytest.mark.asyncio
 NEW = f"acme/web/2.0/{RELEASE}"

@@ -12,7 +12,7 @@ from depot.cli.binlink import binlink
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import ConflictError, NotFoundError, StorageError
-from tests.hart.building import ident, make_artifact, metadata, trust
+from tests.support.packages.building import ident, make_artifact, metadata, trust
 
 WEB = ident("web")
 

@@ -2,39 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
 
-import stead
 from steadlib.errors import DeniedError, NotFoundError
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.running_depot import running_depot
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.channel_commands import run
+from tests.support.depot.running_depot import running_depot
 
 pytestmark = pytest.mark.asyncio
-
-
-async def invoke(url: str, token: str, command: str, *args: str) -> Result:
-    call = [*args, "--url", url, "--auth", token]
-    done = await asyncio.to_thread(
-        CliRunner().invoke, stead.load(command), call, catch_exceptions=False
-    )
-    assert done.exit_code == 0, done.output
-    return done
-
-
-async def run(url: str, token: str, command: str, *args: str) -> str:
-    """What `stead COMMAND` prints; its error is raised."""
-    return (await invoke(url, token, command, *args)).output
-
-
-async def facts(url: str, token: str, command: str, *args: str) -> Any:
-    """Likewise with `--json`, without the log of the depot in this process."""
-    return json.loads((await invoke(url, token, command, *args, "--json")).stdout)
 
 
 async def test_a_channel_is_listed_until_it_is_deleted_and_its_releases_stay(

@@ -19,9 +19,9 @@ from depot.cli import copy
 from depot.client.transfer_file import Transfer
 from hart.keys.cache import KeyCache
 from steadlib.errors import DeniedError, TrustError
-from tests.depot.cli.test_trust import Computer
-from tests.depot.conformance.artifacts import KEY, STRANGER, Artifact, artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import KEY, STRANGER, Artifact, artifact, ident
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.trust import Computer
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,7 @@ from depot.cli.download import download
 from depot.cli.install import install
 from hart.keys.cache import KeyCache
 from steadlib.errors import FormatError, NotFoundError, SteadError, TrustError, UsageError
-from tests.depot.simulator import RELEASE, TARGET, Simulator, ident, key_of, make_package
+from tests.support.depot.simulator import RELEASE, TARGET, Simulator, ident, key_of, make_package
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
 

@@ -4,7 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.depot.simulator import ident, make_package, trusting
+from tests.support.depot.simulator import ident, make_package, trusting
 
 PROGRAM = """
 import sys, stead

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 import stead
 from steadlib.errors import ConflictError, DeniedError, NotFoundError
-from tests.depot.conformance.running_depot import running_depot
+from tests.support.depot.running_depot import running_depot
 
 pytestmark = pytest.mark.asyncio
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from tests import forked
-from tests.depot.conformance.artifacts import KEY, RELEASE, artifact, ident
-from tests.depot.conformance.process import served, token
+from tests.support import forked
+from tests.support.depot.artifacts import KEY, RELEASE, artifact, ident
+from tests.support.depot.process import served, token
 
 pytestmark = pytest.mark.slow
 Run = Callable[..., Any]

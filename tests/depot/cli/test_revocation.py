@@ -20,14 +20,12 @@ from hart.evidence.envelope import compact, seal, unseal
 from hart.keys.cache import KeyName, generate_signing_pair
 from hart.target import host_target
 from steadlib.errors import NotFoundError, TrustError
-from tests.depot.cli.test_trust import NEW, OLD, Company, Computer, company
-from tests.depot.conformance.artifacts import RELEASE, ident
+from tests.support.depot.artifacts import RELEASE
+from tests.support.depot.revocation import FRESH, GOOD, PLANTED, TRUST, fetch_state
+from tests.support.depot.trust import NEW, OLD, Company, Computer, company
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 CHANNELS = ("next", "stable")
-FRESH = generate_signing_pair("acme", "20980101000000", bytes(32))
-TRUST = {key.key: key.public for key in (OLD, NEW, FRESH)}.__getitem__
-GOOD, PLANTED = ident(version="1.0"), ident(version="6.6")
 
 
 class KilledError(Exception):
@@ -44,11 +42,6 @@ async def signed_with_old_key(tmp_path: Path) -> AsyncIterator[Company]:
             await acme.laptop.run("origin sign", "acme", channel)
         acme.laptop.keys.store(NEW)
         yield acme
-
-
-async def fetch_state(acme: Company, channel: str = "stable") -> ChannelState:
-    response = await acme.depot.ask(routes.CHANNEL_STATE, origin="acme", channel=channel)
-    return channel_state.read(response.data, "acme", channel, TRUST)
 
 
 async def plant_state(acme: Company, state: ChannelState) -> None:

@@ -9,9 +9,7 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
-import click
 import pytest
 from click.testing import CliRunner
 
@@ -33,14 +31,9 @@ from steadlib.errors import (
     UnavailableError,
     UsageError,
 )
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.running_depot import parts, running_depot
-
-
-def run(command: click.Command, *args: str) -> Any:
-    """A command's JSON; its errors come out as they are."""
-    done = CliRunner().invoke(command, [*args, "--json"], catch_exceptions=False)
-    return json.loads(done.stdout)
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.server_commands import run
 
 
 @pytest.fixture

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from depot import routes
-from tests import forked
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.running_depot import running_depot
+from tests.support import forked
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.running_depot import running_depot
 
 SERVER = 65534  # the depot's user
 

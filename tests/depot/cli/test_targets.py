@@ -12,12 +12,12 @@ import pytest
 from depot import routes
 from depot.server.request import RequestContext
 from hart.target import Target, host_target
-from tests.depot.cli.test_revocation import fetch_state
-from tests.depot.cli.test_trust import Company, company
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.running_depot import parts
-from tests.depot.server.mirror.test_upstream import newest
-from tests.depot.server.web.test_actions import send
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.mirrors import newest
+from tests.support.depot.revocation import fetch_state
+from tests.support.depot.running_depot import parts
+from tests.support.depot.trust import Company, company
+from tests.support.depot.web_forms import send
 
 pytestmark = pytest.mark.asyncio
 WEB, OWN, OTHER = ident(), host_target(), Target.AARCH64_WINDOWS

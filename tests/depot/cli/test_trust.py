@@ -2,108 +2,26 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-import stead
 from depot import routes
 from depot.channel_state import read, sign
 from depot.client.signed_channels.follower import wall_us
 from hart.ident import Ident
-from hart.keys.cache import KeyCache, generate_signing_pair
+from hart.keys.cache import generate_signing_pair
 from hart.target import host_target
 from steadlib.errors import NotFoundError, SteadError, TrustError
-from tests.depot.conformance.artifacts import KEY, RELEASE, STRANGER, Artifact, artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import RELEASE, artifact, ident
+from tests.support.depot.running_depot import parts
+from tests.support.depot.trust import NEW, OLD, Computer, company
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
-OLD, NEW = KEY, STRANGER  # by their revisions
-
-
-class Computer:
-    """With a root of its own."""
-
-    def __init__(self, root: Path, url: str, token: str = "") -> None:
-        self.root, self.keys = root, KeyCache(root / "cache/keys")
-        self.env = {
-            "STEAD_ROOT": str(root),
-            "STEAD_DEPOT_URL": url,
-            "STEAD_TOKEN": token,
-            "STEAD_CHANNEL": "",
-        }
-
-    async def run(self, command: str, *args: object, stdin: str | None = None) -> str:
-        """What `stead COMMAND` prints; its error is raised."""
-        call = [command, list(map(str, args))]
-        runner = CliRunner(env=self.env)
-        done = await asyncio.to_thread(
-            runner.invoke, stead.load(call[0]), call[1], input=stdin, catch_exceptions=False
-        )
-        assert done.exit_code == 0, done.output
-        return done.output
-
-    async def newest(self, channel: str = "stable") -> str:
-        """The version that it installs."""
-        await self.run(
-            "pkg install",
-            "acme/web",
-            "--channel",
-            channel,
-            "--fetch-keys",
-            "--ignore-local",
-            "--json",
-        )
-        return max(path.name for path in (self.root / "pkgs/acme/web").iterdir())
-
-
-class Company:
-    """The origin acme in a depot, and the computer that has its keys."""
-
-    def __init__(self, folder: Path, depot: RunningDepot, token: str) -> None:
-        self.folder, self.depot, self.token = folder, depot, token
-        self.laptop = self.computer("laptop")
-        for key in (OLD, NEW):
-            self.laptop.keys.store_pair(key)
-
-    def computer(self, name: str) -> Computer:
-        return Computer(self.folder / name, self.depot.url, self.token if name == "laptop" else "")
-
-    async def publish(
-        self, version: str, *, name: str = "web", channel: str | None = "stable", **fields: object
-    ) -> Artifact:
-        made = artifact(
-            self.folder / "w",
-            ident(name, version),
-            target=host_target(),
-            relocatable=True,
-            **fields,
-        )  # type: ignore[arg-type]
-        assert (await self.depot.upload(made, self.token)).status == 201
-        if channel:
-            await self.laptop.run("pkg promote", made.ident, channel)
-        return made
 
 
 def files(folder: Path, pattern: str) -> list[Path]:
     return sorted(folder.glob(pattern))
-
-
-@asynccontextmanager
-async def company(tmp_path: Path) -> AsyncIterator[Company]:
-    async with running_depot(tmp_path / "depot") as depot:
-        token = await depot.acme()
-        text, revision = NEW.public.text(), NEW.key.revision
-        assert (
-            await depot.ask(
-                routes.KEY_UPLOAD, token=token, data=text, origin="acme", revision=revision
-            )
-        ).status == 201
-        yield Company(tmp_path, depot, token)
 
 
 ASKED = {

@@ -15,8 +15,8 @@ from depot.cli.uninstall import uninstall
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError
-from tests.hart.building import ident, make_artifact, metadata, trust
-from tests.temporary_files import let_others_reach
+from tests.support.packages.building import ident, make_artifact, metadata, trust
+from tests.support.temporary_files import let_others_reach
 
 OLD, WEB, LIB = ident("web", "1.0"), ident("web", "2.0"), ident("lib")
 

@@ -34,7 +34,7 @@ from steadlib.errors import (
     UnavailableError,
     UsageError,
 )
-from tests.depot.simulator import RELEASE, TARGET, Simulator, ident, key_of, make_package
+from tests.support.depot.simulator import RELEASE, TARGET, Simulator, ident, key_of, make_package
 
 BRISK = ClientSettings(
     connect_s=2,

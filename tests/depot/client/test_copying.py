@@ -14,8 +14,8 @@ from depot.client.transfer_file import Transfer
 from hart.ident import Ident
 from hart.keys.cache import KeyCache
 from steadlib.errors import FormatError, NotFoundError, TrustError
-from tests.depot.conformance.artifacts import KEY, RELEASE, STRANGER, artifact
-from tests.depot.conformance.running_depot import parts, running_depot
+from tests.support.depot.artifacts import KEY, RELEASE, STRANGER, artifact
+from tests.support.depot.running_depot import parts, running_depot
 
 TARGET = "x86_64-linux"
 WEB, LIB = (Ident("acme", name, "1.0", RELEASE) for name in ("web", "lib"))

@@ -13,8 +13,8 @@ import pytest
 from depot.client import artifacts, install
 from depot.client.early_install import GrowingFile
 from steadlib.errors import TrustError, UnavailableError
-from tests.depot.client.test_install import APP, Host, simulator
-from tests.depot.simulator import Simulator
+from tests.support.depot.install_host import APP, Host, simulator
+from tests.support.depot.simulator import Simulator
 
 __all__ = ["simulator"]
 

@@ -12,10 +12,10 @@ from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.root import Root
 from steadlib.errors import ConfigError, InputError, ServiceError, StorageError
 from steadlib.linux import procfs
-from tests import deadlines
-from tests.depot.simulator import ident, key_of, make_package
-from tests.temporary_files import let_others_reach
-from tests.waiting import until
+from tests.support import deadlines
+from tests.support.depot.simulator import ident, key_of, make_package
+from tests.support.temporary_files import let_others_reach
+from tests.support.waiting import until
 
 APP = ident("acme/app")
 CLEAN = {"PATH": "/usr/bin:/bin"}

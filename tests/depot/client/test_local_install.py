@@ -10,7 +10,7 @@ import pytest
 from depot.client.local_install import check_downloaded_revocations
 from hart.keys.cache import KeyCache
 from steadlib.errors import TrustError
-from tests.hart.building import KEY, unprivileged
+from tests.support.packages.building import KEY, unprivileged
 
 
 def test_a_key_that_the_download_knew_as_revoked_is_refused(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from depot.client.requests import ClientSettings
 from depot.client.retry import Backoff
 from depot.client.transport import store_url
 from steadlib.errors import TrustError
-from tests.depot.simulator import TARGET, Simulator, Stored, make_package
+from tests.support.depot.simulator import TARGET, Simulator, Stored, make_package
 
 SIGNED = "/packages/blobs/aa?X-Amz-Credential=key%2F20260102%2Fs3&X-Amz-Signature=0a1b"
 

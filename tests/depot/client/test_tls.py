@@ -4,66 +4,15 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
-import ssl
 import subprocess
 import sys
-from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from threading import Thread
 
 import pytest
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(shutil.which("openssl") is None, reason="needs the openssl program"),
-]
+from tests.support.depot.tls_server import certificate, pytestmark, url
 
-MAKE_CERTIFICATE = (
-    "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -addext "
-    "subjectAltName=IP:127.0.0.1"
-)
-
-
-class NoDepot(BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        self.send_error(404)
-
-    # the name that http.server uses
-    def log_message(self, format: str, *args: object) -> None:  # noqa: A002
-        pass
-
-
-@pytest.fixture
-def certificate(tmp_path: Path) -> str:
-    words = [
-        *MAKE_CERTIFICATE.split(),
-        "-keyout",
-        "key.pem",
-        "-out",
-        "cert.pem",
-        "-subj",
-        "/CN=depot",
-    ]
-    subprocess.run(words, cwd=tmp_path, check=True, capture_output=True)
-    return str(tmp_path / "cert.pem")
-
-
-@pytest.fixture
-def url(certificate: str, tmp_path: Path) -> Iterator[str]:
-    server = ThreadingHTTPServer(("127.0.0.1", 0), NoDepot)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(certificate, tmp_path / "key.pem")
-    server.socket = context.wrap_socket(
-        server.socket, server_side=True, do_handshake_on_connect=False
-    )
-    thread = Thread(target=server.serve_forever)
-    thread.start()
-    yield f"https://127.0.0.1:{server.server_address[1]}"
-    server.shutdown()
-    thread.join()
-    server.server_close()
+__all__ = ["certificate", "pytestmark", "url"]  # Fixtures.
 
 
 def stead(*words: str, url: str, trusted: str, home: Path) -> subprocess.CompletedProcess[str]:

@@ -22,10 +22,10 @@ from depot.server import tokens
 from hart.ident import Ident
 from steadlib.errors import DeniedError, FormatError, LimitError, SteadError, UnavailableError
 from steadlib.recovery import Recovery, classify_error
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.running_depot import running_depot
-from tests.depot.simulator import TARGET, Simulator, make_package
-from tests.steadlib.http.forward_proxy import forward_proxy
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.running_depot import running_depot
+from tests.support.depot.simulator import TARGET, Simulator, make_package
+from tests.support.forward_proxy import forward_proxy
 
 pytestmark = pytest.mark.asyncio
 BRISK = ClientSettings(

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from depot import routes
-from tests.depot.conformance.builder_api import accounts, channels, lists, own, packages
-from tests.depot.conformance.builder_api.row import Row
-from tests.depot.conformance.builder_api.world import world
+from tests.support.depot.api_table import accounts, channels, extensions, lists, packages
+from tests.support.depot.api_table.row import Row
+from tests.support.depot.api_table.world import world
 
 TABLE = {
     "accounts": accounts.ACCOUNTS,
@@ -24,7 +24,7 @@ TABLE = {
     "keys": channels.KEYS,
     "lists": lists.LISTS,
     "twice": lists.TWICE,
-    "own": own.OWN,
+    "own": extensions.OWN,
 }
 
 

@@ -17,8 +17,8 @@ from depot.server.app import HANDLERS, HEAD_ROUTES
 from depot.server.request import check_transfer_rate
 from steadlib import limits
 from steadlib.errors import UnavailableError
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 pytestmark = pytest.mark.asyncio
 

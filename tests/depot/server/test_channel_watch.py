@@ -10,9 +10,9 @@ import aiohttp
 import pytest
 
 from depot import routes
-from tests.depot.conformance.artifacts import Artifact, artifact, ident
-from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
-from tests.waiting import until_async
+from tests.support.depot.artifacts import Artifact, artifact, ident
+from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.postgres import Database
-from tests.depot.conformance.running_depot import running_depot
-from tests.depot.conftest import in_postgres
-from tests.depot.server.storage.test_failure import in_object_store
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.postgres import Database
+from tests.support.depot.running_depot import running_depot
+from tests.support.depot.storage_failures import in_object_store
+from tests.support.depot.storage_fixtures import in_postgres
 
 pytestmark = pytest.mark.asyncio
 

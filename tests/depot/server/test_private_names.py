@@ -2,178 +2,23 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
 
 import pytest
 
 from depot import routes
-from depot.server.accounts_and_login import openid_routes, session_routes
-from depot.server.web import account, actions, members, pages
-from hart.ident import Ident
-from hart.keys.cache import generate_signing_pair
 from hart.target import Target
-from tests.depot.conformance.artifacts import RELEASE, Artifact, artifact, ident
-from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.private_packages import (
+    PRIVATE_VERSION,
+    QUERY,
+    Company,
+    table,
+    words,
+)
+from tests.support.depot.running_depot import parts, running_depot
 
 pytestmark = pytest.mark.asyncio
-
-CORP: Final = generate_signing_pair("corp", RELEASE, seed=bytes([3]) * 32)
-HTML: Final = {"Accept": "text/html"}
-PRIVATE_VERSION: Final = "7.7-beta"  # no time has this text
-EXPLAINED: Final = {"Accept": routes.PROBLEM_JSON}
-PARTS: Final = {
-    "origin": "acme",
-    "name": "lib",
-    "version": "1.0",
-    "release": RELEASE,
-    "channel": "stable",
-    "query": "a",
-    "visibility": "private",
-    "revision": RELEASE,
-    "user": "carl",
-    "account": "carl",
-    "token": "x",
-    "code": "x",
-    "integration": "docker",
-    "invitation": "1",
-    "member": "0" * 32,
-    "group": "ops",
-}
-QUERY: Final = {
-    "target": "x86_64-linux",
-    "from_date": "2020-1-1",
-    "to_date": "2100-1-1",
-    "channel": "stable",
-    "keep": "1",
-    "age": "0",
-    "dry_run": "true",
-    "since": f"1.0/{RELEASE}",
-    "q": "a",
-    "role": "member",
-}
-
-Table = Iterator[tuple[str, str, dict[str, str]]]  # method, path, headers
-
-
-def table(prefix: str) -> Table:
-    """All routes of the API and all pages, with braces for the variable parts."""
-    for route in routes.ROUTES:
-        yield route.method, prefix + route.pattern, EXPLAINED
-        yield route.method, prefix + route.pattern, HTML
-    for pattern in pages.PAGES:
-        yield "GET", pattern, HTML
-    for method, pattern in (
-        session_routes.PAGES
-        | openid_routes.PAGES
-        | actions.ACTIONS
-        | members.ACTIONS
-        | account.ACTIONS
-    ):
-        yield method, pattern, HTML
-
-
-class Company:
-    """alice owns acme: lib is public, billing is private, and so is one web. carl owns corp, where
-    all is private and needs acme/lib.
-    """
-
-    def __init__(self, depot: RunningDepot, folder: Path) -> None:
-        self.depot, self.folder = depot, folder
-
-    async def publish(self, of: Ident, token: str, **fields: object) -> Artifact:
-        made = artifact(self.folder, of, **fields)  # type: ignore[arg-type]
-        assert (await self.depot.upload(made, token)).status == 201
-        assert (await self.depot.promote(made, "stable", token)).status == 200
-        return made
-
-    async def found(self) -> tuple[str, str]:
-        """The tokens of alice and carl."""
-        depot, alice, carl = self.depot, await self.depot.acme(), await self.depot.token("carl")
-        await depot.ask(
-            routes.ORIGIN_CREATE,
-            token=carl,
-            json={"name": "corp", "default_package_visibility": "private"},
-        )
-        await depot.ask(
-            routes.KEY_UPLOAD, token=carl, data=CORP.public.text(), origin="corp", revision=RELEASE
-        )
-        lib = await self.publish(ident("lib"), alice)
-        await self.publish(ident("web"), alice)
-        for of in (ident("web", PRIVATE_VERSION), ident("billing")):
-            made = await self.publish(of, alice, deps=(lib.ident,), tdeps=(lib.ident,))
-            assert (
-                await depot.ask(
-                    routes.VISIBILITY, token=alice, visibility="private", **parts(made.ident)
-                )
-            ).status == 200
-        secret = await self.publish(
-            Ident("corp", "payroll", "1.0", RELEASE),
-            carl,
-            key=CORP,
-            deps=(lib.ident,),
-            tdeps=(lib.ident,),
-        )
-        for of, token in ((lib.ident, alice), (secret.ident, carl)):
-            notice = {"reason": "old", "successor": "acme/billing" if token == alice else None}
-            put = await depot.ask(
-                routes.PACKAGE_NOTICE, token=token, json=notice, origin=of.origin, name=of.name
-            )
-            assert put.status == 204
-        return alice, carl
-
-    async def former(self, alice: str) -> str:
-        """The token of an account that has promoted a private package, and is no longer a
-        member.
-        """
-        depot, mia = self.depot, await self.depot.token("mia")
-        made = await depot.ask(
-            routes.INVITE, token=alice, origin="acme", user="mia", query={"role": "maintainer"}
-        )
-        assert (
-            await depot.ask(
-                routes.INVITATION_ACCEPT, token=mia, origin="acme", invitation=made.json["id"]
-            )
-        ).status == 204
-        for route in (routes.DEMOTE, routes.PROMOTE):
-            moved = await depot.ask(
-                route,
-                token=mia,
-                query={"target": "x86_64-linux"},
-                channel="stable",
-                **parts(ident("billing")),
-            )
-            assert moved.status == 200
-        assert (
-            await depot.ask(routes.USER_REMOVE, token=alice, origin="acme", user="mia")
-        ).status == 204
-        return mia
-
-    async def ask(
-        self,
-        method: str,
-        path: str,
-        headers: dict[str, str],
-        token: str | None,
-        asked: dict[str, str] = QUERY,
-        **more: str,
-    ) -> Answer:
-        own = {"Authorization": f"Bearer {token}"} if token else {}
-        values = PARTS | more
-        query = asked | {"ident": f"{values['origin']}/{values['name']}"}
-        url = self.depot.url + path.format_map(values)
-        body = {} if method != "GET" else None
-        async with self.depot.session.request(
-            method, url, headers=headers | own, params=query, json=body, allow_redirects=False
-        ) as response:
-            return Answer(response.status, response.headers, await response.read())
-
-
-def words(answer: Answer) -> str:
-    headers = {name: text for name, text in answer.headers.items() if name != "Date"}
-    return json.dumps(headers) + answer.data.decode(errors="replace")
 
 
 @pytest.mark.slow

@@ -9,8 +9,8 @@ import pytest
 
 from depot import routes
 from hart.artifact import BLOCK_FORMAT
-from tests.depot.conformance.artifacts import Artifact, artifact
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import Artifact, artifact
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 LINUX = {"target": "x86_64-linux"}
 READS_STEAD = LINUX | routes.READS_STEAD

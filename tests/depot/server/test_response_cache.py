@@ -17,8 +17,8 @@ from depot.routes import Route
 from depot.server.response_cache import ENTRY_OVERHEAD_BYTES, ResponseCache
 from hart.ident import Ident
 from steadlib import limits
-from tests.depot.conformance.artifacts import Artifact, artifact
-from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import Artifact, artifact
+from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
 
 RESPONSE = b"HTTP/1.1 200 OK\r\nDate: Sun, 20 Dec 2026 12:00:00 GMT\r\nServer: stead\r\n\r\nbody"
 

@@ -14,10 +14,10 @@ from depot.client import team
 from depot.client.api import Depot
 from depot.server.access import Verb
 from hart.ident import Ident
-from tests.depot.conformance.artifacts import ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
-from tests.depot.server.test_private_names import PRIVATE_VERSION, Company, table, words
-from tests.paths import PROJECT
+from tests.support.depot.artifacts import ident
+from tests.support.depot.private_packages import PRIVATE_VERSION, Company, table, words
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.paths import PROJECT
 
 pytestmark = pytest.mark.asyncio
 

@@ -11,9 +11,9 @@ from urllib.parse import urlsplit
 import aiohttp
 import pytest
 
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, running_depot
-from tests.steadlib.server.certificates import needs_openssl, replace_files, self_signed
+from tests.support.certificates.loopback import needs_openssl, replace_files, self_signed
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = [pytest.mark.asyncio, needs_openssl]
 

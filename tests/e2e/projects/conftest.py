@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests import debian, release_builds
-from tests.stead.project.lab import PACKAGES, Lab, impossible, lab
-from tests.stead.project.laptop import Laptop
-from tests.supervisor.cluster.certificates import pebble
+from tests.support import debian, release_builds
+from tests.support.certificates import pebble
+from tests.support.lab.lab import PACKAGES, Lab, find_skip_reason, lab
+from tests.support.lab.laptop import Laptop
 
 
 @pytest.fixture(scope="session")
@@ -26,7 +26,7 @@ def old_release() -> Path:
 
 @pytest.fixture(scope="session")
 def system() -> Path:
-    if reason := impossible():
+    if reason := find_skip_reason():
         pytest.skip(reason)
     root = debian.minimal_system(*PACKAGES)
     pebble.programs()  # The lab's network cannot reach Go's module proxy.

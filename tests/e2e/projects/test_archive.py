@@ -5,10 +5,10 @@ import re
 
 import pytest
 
-from tests.e2e.projects.test_upgrade import OldLaptop, run_sql
-from tests.release_builds import build_released
-from tests.stead.project.laptop import naming
-from tests.waiting import until
+from tests.support.lab.laptop import naming
+from tests.support.lab.old_release import OldLaptop, run_sql
+from tests.support.release_builds import build_released
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 ARCHIVER = "greeter-archiver"

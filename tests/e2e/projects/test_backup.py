@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from supervisor.monitoring.incidents.core.verdict import CAUSE_WAIT_S
-from tests.e2e.projects.test_up import deployed
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
-from tests.waiting import until
+from tests.support.lab.deployments import deployed
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 QUICK = 'healthy-for = "1s"\n'

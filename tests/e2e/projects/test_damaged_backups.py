@@ -10,15 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.projects.test_recovery import read_note, write_note
-from tests.e2e.projects.test_restore import DATA, create, query
-from tests.paths import PROJECT
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
+from tests.support.lab.backup_damage import CORRUPT_PACK, LARGEST_PACK
+from tests.support.lab.databases import DATA, create, query
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.notes import read_note, write_note
+from tests.support.paths import PROJECT
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-LARGEST_PACK = '"$(ls -S /var/backups/stead/greeter/data/*/* | head -1)"'
-CORRUPT_PACK = f"dd if=/dev/zero bs=512 seek=2000 count=1 conv=notrunc of={LARGEST_PACK}"
 PGDATA = "/hab/svc/greeter-postgresql/data/pgdata"
 
 

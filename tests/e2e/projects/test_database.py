@@ -14,9 +14,9 @@ import psycopg
 import pytest
 
 from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceError, UsageError
-from tests.scramble import unscramble
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.scramble import unscramble
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
 FOREIGN_DUMP = """\

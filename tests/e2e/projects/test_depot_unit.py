@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from supervisor.cli.systemd_unit import render_unit
-from tests.stead.project.lab import Lab
+from tests.support.lab.lab import Lab
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 DATA = "--data /var/lib/stead-depot"

@@ -15,11 +15,11 @@ import pytest
 from stead.project.preflight import PROGRAM, SURVEY_SCRIPT, Survey
 from steadlib.linux.needrestart import NEEDRESTART_PATH
 from supervisor.cli.systemd_unit import adapt_to_selinux
-from tests import debian
-from tests.e2e.projects.test_existing import services
-from tests.e2e.projects.test_up import DOMAIN, SECRET, deployed, pages
-from tests.stead.project.lab import PACKAGES, Lab
-from tests.stead.project.laptop import Laptop
+from tests.support import debian
+from tests.support.lab.deployments import DOMAIN, SECRET, deployed, pages
+from tests.support.lab.lab import PACKAGES, Lab
+from tests.support.lab.laptop import Laptop
+from tests.support.lab.status import services
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 UNIT = "/etc/systemd/system/stead.service"
@@ -71,7 +71,7 @@ def send_requests(lab: Lab, hosts: list[str]) -> Iterator[list[str]]:
     def run_client(first: int) -> None:
         addresses = ",".join(map(lab.address, hosts[first:] + hosts[:first]))
         argv = [
-            *(*lab.inside, "curl", "-sS", "--noproxy", "*", "--cacert", lab.folder / "root.pem"),
+            *(*lab.nsenter, "curl", "-sS", "--noproxy", "*", "--cacert", lab.folder / "root.pem"),
             *("--connect-timeout", "12", "--max-time", "60"),
             *("--resolve", f"{DOMAIN}:443:{addresses}", f"https://{DOMAIN}/"),
         ]

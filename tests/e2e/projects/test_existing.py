@@ -12,11 +12,12 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests import forked, release_builds
-from tests.e2e.projects.test_up import DOMAIN, QUICK, deployed, pages
-from tests.stead.project.lab import ROUTER, Lab
-from tests.stead.project.laptop import Laptop, naming
-from tests.supervisor.real_supervisor import lay_package
+from tests.support import forked, release_builds
+from tests.support.lab.deployments import DOMAIN, QUICK, deployed, pages
+from tests.support.lab.lab import ROUTER, Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.status import services
+from tests.support.supervisor.real_supervisor import lay_package
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 AS_THE_MANUAL = """
@@ -27,12 +28,6 @@ systemctl daemon-reload
 systemctl enable --now stead
 stead sup status --wait 60
 """
-
-
-def services(lab: Lab, host: str) -> dict[str, dict]:
-    return {
-        row["service"]: row for row in json.loads(lab.run(host, "stead svc status --json").stdout)
-    }
 
 
 @pytest.fixture

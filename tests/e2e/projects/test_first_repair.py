@@ -7,10 +7,10 @@ import signal
 
 import pytest
 
-from tests.e2e.projects.test_up import DOMAIN, read_until
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
-from tests.waiting import until
+from tests.support.lab.deployments import DOMAIN, read_until
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 FAULTS = (

@@ -5,27 +5,18 @@ import re
 import signal
 import subprocess
 import time
-from contextlib import contextmanager
 from urllib.parse import urlencode
 
 import pytest
 
-from tests.e2e.projects.test_restore import create
-from tests.e2e.projects.test_up import DOMAIN, pages
-from tests.stead.project.laptop import naming
-from tests.waiting import until
+from tests.support.lab.databases import create
+from tests.support.lab.deployments import DOMAIN, pages
+from tests.support.lab.laptop import naming
+from tests.support.lab.status import break_server, load, read_status
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 PLAIN = 'healthy-for = "3s"\nbackup-at = "never"\n'
-READ_REQUEST = "while (my $line = <$client>)"
-FAILS = r"""my $request = <$client> // "";
-    if (CONDITION) {
-        while (<$client>) { last if $_ eq "\r\n" }
-        print $client "HTTP/1.1 STATUS No\r\nConnection: close\r\n\r\nbroken";
-        close $client;
-        next;
-    }
-    """
 
 
 def deploy(ann, count, more=PLAIN):
@@ -36,41 +27,6 @@ def deploy(ann, count, more=PLAIN):
     ann.stead("up", *naming(hosts), f"--domain={DOMAIN}")
     ann.commit()
     return hosts
-
-
-def break_server(ann, condition, status=500):
-    code = FAILS.replace("STATUS", str(status)).replace("CONDITION", condition)
-    ann.commit("server.pl", READ_REQUEST, code + READ_REQUEST)
-
-
-@contextmanager
-def load(lab, hosts, rate):
-    """Request /cart from each host `rate` times per second, and collect the status codes."""
-    codes, clients = [], []
-    for host in hosts:
-        command = [
-            *("curl", "-s", "--noproxy", "*", "--cacert", lab.folder / "root.pem"),
-            *("--resolve", f"{DOMAIN}:443:{lab.address(host)}", "--rate", f"{rate * 60:.0f}/m"),
-            *("-w", "%{stderr}%{http_code}\n", f"https://{DOMAIN}/cart?[1-{rate * 900:.0f}]"),
-        ]
-        log = (lab.folder / f"{host}.codes").open("w+")
-        client = subprocess.Popen([*lab.inside, *command], stdout=subprocess.DEVNULL, stderr=log)
-        clients.append((client, log))
-    try:
-        yield codes
-    finally:
-        for client, log in clients:
-            client.terminate()
-            client.wait()
-            with log:
-                log.seek(0)
-                codes += log.read().split()
-
-
-def read_status(ann):
-    process = ann.start("status")
-    output, _ = process.communicate()
-    return process.returncode, output
 
 
 def await_first_problem(ann):
@@ -200,7 +156,7 @@ def test_staging_takes_nothing_from_production_and_can_be_protected(ann, hosts):
     password = ann.json("password", "--env=staging")["password"]
     request = f"curl -sk -u any:{password} --resolve {staging}:443:{hosts.address(host)}"
     response = subprocess.run(
-        [*hosts.inside, *request.split(), "--noproxy", "*", f"https://{staging}/"],
+        [*hosts.nsenter, *request.split(), "--noproxy", "*", f"https://{staging}/"],
         capture_output=True,
         text=True,
         check=True,
@@ -229,7 +185,7 @@ def test_a_project_is_operated_from_its_directory(ann, hosts):
     def get(url, *options):
         jar = ann.home / "cookies"
         command = ["curl", "-sL", "--noproxy", "*", "-b", jar, "-c", jar, *options, url]
-        return subprocess.check_output([*hosts.inside, *command], text=True)
+        return subprocess.check_output([*hosts.nsenter, *command], text=True)
 
     with ann.reach_the_lab().start("open", "--no-browser") as process:
         try:

@@ -6,10 +6,10 @@ from random import Random
 
 import pytest
 
-from tests.e2e.projects.test_restore import create
-from tests.e2e.projects.test_up import DOMAIN
-from tests.stead.project.laptop import naming
-from tests.waiting import until
+from tests.support.lab.databases import create
+from tests.support.lab.deployments import DOMAIN
+from tests.support.lab.laptop import naming
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 OK, NOT_FOUND, CONFLICT = 0, 5, 6

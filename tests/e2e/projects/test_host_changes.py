@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.projects.test_up import DOMAIN, QUICK, SECRET, deployed
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop
+from tests.support.lab.deployments import DOMAIN, QUICK, SECRET, deployed
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 DATA = "/hab/svc/greeter/data"

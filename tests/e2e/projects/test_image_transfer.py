@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from tests.images.application import CONFIG, SERVER
-from tests.oci_archive import file, host_programs, make_layer, write_image
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop
+from tests.support.packages.image_application import CONFIG, SERVER
+from tests.support.packages.oci_archive import file, host_programs, make_layer, write_image
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 SIZE = 30_000_000

@@ -1,27 +1,20 @@
 """Projects whose application is an image."""
 
-import shutil
 import sqlite3
 from contextlib import closing
 
 import pytest
 
 from steadlib.errors import ServiceError
-from tests.e2e.projects.test_isolation import CONNECT, DATABASE, SEARCH, list_listeners, run_as
-from tests.e2e.projects.test_up import DOMAIN, QUICK, pages
-from tests.images.application import write_application
-from tests.oci_archive import Member, file
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
+from tests.support.lab.deployments import DOMAIN, pages
+from tests.support.lab.image_project import create_project
+from tests.support.lab.isolation import CONNECT, DATABASE, SEARCH, list_listeners, run_as
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.packages.image_application import write_application
+from tests.support.packages.oci_archive import file
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-
-
-def create_project(laptop: Laptop, settings: str = "", *members: Member, **config) -> None:
-    laptop.create("greeter", QUICK + settings)
-    shutil.rmtree(laptop.folder / "habitat")
-    write_application(laptop.folder / "image.tar", "one", *members, **config)
-    laptop.commit()
 
 
 def test_undeclared_data_survives_an_update_and_a_restore(ann: Laptop, hosts: Lab) -> None:

@@ -1,49 +1,24 @@
 """Projects whose services are isolated from each other."""
 
-import json
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.projects.test_up import DOMAIN, QUICK, pages
-from tests.e2e.projects.test_upgrade import OldLaptop, read_data, run_sql
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
-from tests.waiting import until
+from tests.support.lab.deployments import DOMAIN, QUICK, pages
+from tests.support.lab.isolation import (
+    CONNECT,
+    DATABASE,
+    SEARCH,
+    deploy_released,
+    list_listeners,
+    run_as,
+)
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.old_release import read_data
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-DATABASE = 'database = "postgresql"\n'
-# This prints the arguments of the form ADDRESS:PORT that accept a connection.
-CONNECT = (
-    'for target; do (timeout 3 bash -c ": </dev/tcp/${target/://}" && echo $target) & done; wait'
-)
-# This prints the services whose directories, the users whose processes, and the secrets it finds.
-SEARCH = r"""
-ls /hab/svc
-stat -c %U /proc/[0-9]* 2>/dev/null | sed s/^hab-//
-grep -rhoas 'secret-o[f]-[a-z-]*\|PRIVATE KE[Y]' /hab/svc /hab/sup /hab/projects /tmp \
-  /proc/[0-9]*/environ /proc/[0-9]*/cmdline
-"""
-
-
-def run_as(lab: Lab, host: str, service: str, script: str, *arguments: str) -> list[str]:
-    command = f"stead svc exec --plain {service} bash -s {' '.join(arguments)}"
-    return lab.run(host, command, script).stdout.split()
-
-
-def list_listeners(lab: Lab, host: str) -> dict[str, str]:
-    """Return the owner of each listening TCP socket of a host, by ADDRESS:PORT."""
-    users = dict(
-        line.split(":")[2::-2] for line in lab.run(host, "cat /etc/passwd").stdout.splitlines()
-    )
-    sockets = map(str.split, lab.run(host, "cat /proc/net/tcp /proc/net/tcp6").stdout.splitlines())
-    tunnel = json.loads(lab.run(host, "stead svc status greeter --json").stdout)[0]["address"]
-    return {
-        f"{address}:{int(fields[1].partition(':')[2], 16)}": users[fields[7]]
-        for fields in sockets
-        if fields[3] == "0A"
-        for address in (lab.address(host), tunnel)
-    }
 
 
 def test_only_declared_connections_succeed(ann: Laptop, hosts: Lab, release: Path) -> None:
@@ -101,25 +76,6 @@ def test_only_declared_connections_succeed(ann: Laptop, hosts: Lab, release: Pat
     hosts.switch_on(first)
     assert hosts.run(first, "stead svc status greeter --wait 120").returncode == 0
     assert scan() == {22, 80, 443, 9638}
-
-
-def deploy_released(ann: Laptop, old_release: Path, members: list[str]) -> OldLaptop:
-    """Deploy a project with a secret, a file and a row, and share its directory with `ann`."""
-    ann.lab.point(DOMAIN, *members)
-    settings = QUICK + ("separate-data = true\n" if members[1:] else "")
-    old = OldLaptop(ann.lab, old_release, ann.home).create("greeter", settings)
-    old.commit("habitat/plan.toml", "overlap = true", 'overlap = true\ndata = ["app/uploads/"]')
-    old.stead("up", *naming(members), f"--domain={DOMAIN}", "--database=postgresql")
-    old.commit()
-    old.stead("set", "API_TOKEN", given="hunter2\n")
-    old.stead("run", "sh", "-c", "echo picture > uploads/a.png")
-    run_sql(
-        old,
-        members[0],
-        "CREATE TABLE orders (id serial, item text); INSERT INTO orders VALUES (1, 'tea')",
-    )
-    ann.folder = old.folder
-    return old
 
 
 def test_a_released_project_is_converted_and_moved(

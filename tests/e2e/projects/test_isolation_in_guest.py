@@ -10,17 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.projects.test_images import create_project
-from tests.e2e.projects.test_isolation import CONNECT, DATABASE, SEARCH, deploy_released, run_as
-from tests.e2e.projects.test_private_network import ip, list_clients, list_tunnel_addresses
-from tests.e2e.projects.test_up import DOMAIN, QUICK, pages
-from tests.e2e.projects.test_upgrade import read_data, read_processes
-from tests.isolation import capture, entered
-from tests.machines.guest import DEADLINE_S, LAB_TAP, Guest, find_obstacle
-from tests.machines.image import Platform, build_image
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
-from tests.waiting import until
+from tests.support.lab.deployments import DOMAIN, QUICK, pages
+from tests.support.lab.image_project import create_project
+from tests.support.lab.isolation import CONNECT, DATABASE, SEARCH, deploy_released, run_as
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.old_release import read_data, read_processes
+from tests.support.lab.tunnels import ip, list_clients, list_tunnel_addresses
+from tests.support.machines.guest import DEADLINE_S, LAB_TAP, Guest, find_obstacle
+from tests.support.machines.image import Platform, build_image
+from tests.support.network_isolation import capture, entered
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2800)]
 ECHO_PORT = 7000
@@ -137,7 +137,7 @@ def test_a_released_project_with_its_database_on_a_guest_is_converted(
     (tunnel,) = list_tunnel_addresses(hosts, second)
     assert tunnel in list_clients(hosts, first)
     ip(hosts, second, "link set eth0 gso_max_segs 1")
-    subprocess.run([*hosts.inside, "ip", "link", "set", "web1", "mtu", "1280"], check=True)
+    subprocess.run([*hosts.nsenter, "ip", "link", "set", "web1", "mtu", "1280"], check=True)
     data = random.Random(1).randbytes(100_000_000)
     assert sha256(echo(hosts, second, tunnel, first, data)).digest() == sha256(data).digest()
 

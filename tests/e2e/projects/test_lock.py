@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.e2e.projects.test_up import DOMAIN, SECRET, deployed, pages
-from tests.supervisor.ring.lock.keys import write_key
+from tests.support.lab.deployments import DOMAIN, SECRET, deployed, pages
+from tests.support.ring.operator_keys import write_key
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 

@@ -7,12 +7,12 @@ import time
 
 import pytest
 
-from tests import debian
-from tests.e2e.projects.test_health import break_server, load
-from tests.e2e.projects.test_up import DOMAIN
-from tests.stead.project.lab import PACKAGES, lab
-from tests.stead.project.laptop import naming
-from tests.waiting import until
+from tests.support import debian
+from tests.support.lab.deployments import DOMAIN
+from tests.support.lab.lab import PACKAGES, lab
+from tests.support.lab.laptop import naming
+from tests.support.lab.status import break_server, load
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
 REDIS_IS_DOWN = "!IO::Socket::INET->new(PeerAddr => $ENV{REDIS}, Timeout => 0.3)"

@@ -6,16 +6,16 @@ from pathlib import Path
 import pytest
 
 from stead.bundle.release_number import find_own_release
-from tests import release_builds
-from tests.paths import PROJECT
-from tests.released.releases import STEAD, code_of, python_for
-from tests.stead.project.build_host import seed_build_cache
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
+from tests.support import release_builds
+from tests.support.lab.build_host import seed_build_cache
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.paths import PROJECT
+from tests.support.released.releases import STEAD, code_of, python_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
 
-MACOS = (sys.executable, "-P", str(PROJECT / "tests/macos.py"))
+MACOS = (sys.executable, "-P", str(PROJECT / "tests/support/macos.py"))
 
 
 def forget_release(laptop: Laptop) -> Laptop:

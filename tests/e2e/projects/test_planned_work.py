@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from tests.e2e.projects.test_restore import create
-from tests.e2e.projects.test_up import DOMAIN, QUICK
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop
-from tests.waiting import until
+from tests.support.lab.databases import create
+from tests.support.lab.deployments import DOMAIN, QUICK
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 JOB = """

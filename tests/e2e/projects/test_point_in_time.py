@@ -17,12 +17,12 @@ import pytest
 
 from stead.project.restoring.moments import format_at
 from supervisor.base import clock
-from tests.e2e.projects.test_restore import DATA, POSTGRESQL, await_archive, create, query
-from tests.e2e.projects.test_up import DOMAIN
-from tests.scramble import unscramble
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
-from tests.waiting import until
+from tests.support.lab.databases import DATA, POSTGRESQL, await_archive, create, query
+from tests.support.lab.deployments import DOMAIN
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.scramble import unscramble
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 RESTORE_COUNT = 10

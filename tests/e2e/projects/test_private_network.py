@@ -1,7 +1,6 @@
 """A running project moves into the private network, changes its hosts, and moves out again."""
 
 import json
-import subprocess
 
 import pytest
 
@@ -10,11 +9,12 @@ from supervisor.monitoring.incidents.core.network_problems import (
     ADDRESS_FALLBACK_TOPIC,
     REJECTED_CLIENT_TOPIC,
 )
-from tests.e2e.projects.test_up import DOMAIN, deployed, pages
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop
-from tests.supervisor.ring.lock.keys import write_key
-from tests.waiting import until
+from tests.support.lab.deployments import DOMAIN, deployed, pages
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop
+from tests.support.lab.tunnels import ip, list_clients, list_tunnel_addresses
+from tests.support.ring.operator_keys import write_key
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2800)]
 
@@ -28,21 +28,6 @@ CONNECT = r"""
     } else { $word = "unreachable" }
     print $client"""
 SERVED = {"R fine"}
-
-
-def ip(lab: Lab, host: str, command: str) -> str:
-    argv = ["nsenter", f"--net={lab.get_namespace(host)}", "ip", *command.split()]
-    return subprocess.check_output(argv, text=True)
-
-
-def list_clients(lab: Lab, host: str) -> set[str]:
-    rules = lab.run(host, "cat /hab/svc/greeter-postgresql/config/pg_hba.conf").stdout
-    addresses = {line.split()[3] for line in rules.splitlines() if line.startswith("host")}
-    return {address.removesuffix("/32") for address in addresses} - {"127.0.0.1"}
-
-
-def list_tunnel_addresses(lab: Lab, *hosts: str) -> set[str]:
-    return {ip(lab, host, "-br -4 address show stead0").split()[2].split("/")[0] for host in hosts}
 
 
 def list_endpoints(lab: Lab, host: str) -> list[str]:

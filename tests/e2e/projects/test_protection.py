@@ -4,10 +4,10 @@ import subprocess
 
 import pytest
 
-from tests.e2e.projects.test_up import DOMAIN, QUICK
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop
-from tests.waiting import until
+from tests.support.lab.deployments import DOMAIN, QUICK
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
@@ -21,7 +21,7 @@ def test_a_password_is_enforced_or_refused_or_reported(ann: Laptop, hosts: Lab) 
 
     def is_port_open() -> bool:
         request = ["curl", "-sm3", "--noproxy", "*", f"http://{hosts.address(host)}:8000/"]
-        return subprocess.run([*hosts.inside, *request], check=False).returncode == 0
+        return subprocess.run([*hosts.nsenter, *request], check=False).returncode == 0
 
     hosts.feed(host, "mv /srv/mirror/nftables.deb /srv", b"")
     ann.stead("up", f"--host={host}", f"--domain={DOMAIN}", code=6)

@@ -7,21 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.projects.test_restore import DATA, await_settled, create, read, write
-from tests.e2e.projects.test_up import DOMAIN, cut, read_until
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
-from tests.waiting import until
+from tests.support.lab.databases import DATA, await_settled, create, read, write
+from tests.support.lab.deployments import DOMAIN, cut, read_until
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.lab.notes import read_note, write_note
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-
-
-def read_note(lab: Lab, host: str) -> str:
-    return lab.run(host, f"cat {DATA}/note").stdout
-
-
-def write_note(lab: Lab, host: str, note: str) -> None:
-    lab.feed(host, f"cat > {DATA}/note; chmod 666 {DATA}/note", note.encode())
 
 
 def test_moving_back_to_a_repaired_host_brings_the_current_data(

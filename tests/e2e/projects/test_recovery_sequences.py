@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.projects.test_damaged_backups import CORRUPT_PACK, LARGEST_PACK
-from tests.e2e.projects.test_recovery import write_note
-from tests.e2e.projects.test_restore import DATA, await_settled, create
-from tests.e2e.projects.test_up import DOMAIN, cut
-from tests.scramble import unscramble
-from tests.stead.project.backups.recovery_model import HOSTS, Step, World, generate_steps
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop
-from tests.waiting import until
+from tests.support.lab.backup_damage import CORRUPT_PACK, LARGEST_PACK
+from tests.support.lab.databases import DATA, await_settled, create
+from tests.support.lab.deployments import DOMAIN, cut
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop
+from tests.support.lab.notes import write_note
+from tests.support.projects.recovery_model import HOSTS, Step, World, generate_steps
+from tests.support.scramble import unscramble
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 KILL_MESSAGES = {"before": "switching to the restored data", "after": "the data is restored"}

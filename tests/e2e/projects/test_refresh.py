@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 # Runs `stead` as if the packages and the last check were more than a day old.

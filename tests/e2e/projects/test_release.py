@@ -12,29 +12,17 @@ from pathlib import Path
 
 import pytest
 
-from tests import debian, release_builds
-from tests.e2e.test_tutorials import WITH_HOSTS, blocks, type_page
-from tests.paths import PROJECT
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import APPLICATIONS
-from tests.supervisor.clouds.aws.front import serving
+from tests.support import debian, release_builds
+from tests.support.aws.fake_aws import serving
+from tests.support.lab.installer import install
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import APPLICATIONS
+from tests.support.paths import PROJECT
+from tests.support.tutorials import WITH_HOSTS, blocks, type_page
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 
 MINIMAL_LAPTOP = ("git", "make", "gcc", "python3-venv", "pipx", "openssh-client", "apt")
-
-
-def install(source: str | Path, script: Path, prefix: Path) -> subprocess.CompletedProcess[str]:
-    """As from a pipe."""
-    env = {**os.environ, "PREFIX": str(prefix), "no_proxy": "127.0.0.1"}
-    return subprocess.run(
-        ["sh", "-s", source],
-        input=script.read_text(),
-        env=env,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
 
 
 def test_the_script_installs_only_what_the_first_key_has_signed(
@@ -133,7 +121,7 @@ def test_the_tutorial_works_on_debian_with_its_own_python(
         f"{hosts.address('deploy@web2.test')})"
     )
     curl = (
-        f'curl() {{ {" ".join(hosts.inside)} curl -k --noproxy "*" --resolve '
+        f'curl() {{ {" ".join(hosts.nsenter)} curl -k --noproxy "*" --resolve '
         f'hello.example.org:443:{address} "$@"; }}'
     )
     path = f"{hosts.folder}/bin:{os.environ['PATH']}"
@@ -167,7 +155,9 @@ def test_the_tutorial_works_on_debian_with_its_own_python(
         "https://shop.test/",
     ]
     assert (
-        subprocess.run([*hosts.inside, *request], capture_output=True, text=True, check=True).stdout
+        subprocess.run(
+            [*hosts.nsenter, *request], capture_output=True, text=True, check=True
+        ).stdout
         == "shop 1 - users=0\n"
     )
 
@@ -219,7 +209,7 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
     run(*up, cwd=home / "hello")
     address = f"hello.test:443:{hosts.address(host)}"
     request = ["curl", "-sk", "--noproxy", "*", "--resolve", address, "https://hello.test/"]
-    assert subprocess.check_output([*hosts.inside, *request], text=True) == "Hello, world\n"
+    assert subprocess.check_output([*hosts.nsenter, *request], text=True) == "Hello, world\n"
     assert hosts.run(host, "cat /hab/projects/.release").stdout == "20260203040506\n"
 
     # The bundled Python trusts the host's CA certificates, in Red Hat's and Debian's locations.

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.e2e.projects.test_health import break_server, load, read_status
-from tests.e2e.projects.test_up import DOMAIN
-from tests.stead.project.laptop import naming
-from tests.waiting import until
+from tests.support.lab.deployments import DOMAIN
+from tests.support.lab.laptop import naming
+from tests.support.lab.status import break_server, load, read_status
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 EVERY_FIFTH = "$request =~ /cart/ && ++$::count % 5 == 0"

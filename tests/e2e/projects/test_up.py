@@ -6,52 +6,15 @@ import os
 import signal
 import subprocess
 import time
-from contextlib import suppress
 
 import pytest
 
-from tests.scramble import unscramble
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop, naming
-from tests.waiting import until
+from tests.support.lab.deployments import DOMAIN, QUICK, SECRET, cut, deployed, pages, read_until
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
-DOMAIN, QUICK = "greeter.test", 'healthy-for = "1s"\n'
-SECRET = "hunter2-of-the-project"
-
-
-def deployed(ann: Laptop, count: int, more: str = "") -> list[str]:
-    hosts = ann.lab.boot(count)
-    ann.lab.point(DOMAIN, *hosts)
-    said = ann.create("greeter", QUICK + more).stead("up", *naming(hosts), f"--domain={DOMAIN}")
-    assert said.splitlines()[-1].startswith(
-        f"https://{DOMAIN} serves greeter 1.0.0 on {count} host{'s' * (count > 1)} (commit "
-    )
-    ann.commit()
-    return hosts
-
-
-def pages(lab: Lab, hosts: list[str], domain: str = DOMAIN) -> set[str]:
-    return {lab.get(host, domain) for host in hosts}
-
-
-def cut(process: subprocess.Popen[str]) -> None:
-    """The command, and its connections."""
-    with suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
-    process.wait()
-    assert process.stdout is not None
-    process.stdout.close()
-
-
-def read_until(process: subprocess.Popen[str], text: str) -> None:
-    assert process.stdout is not None
-    lines = []
-    for line in process.stdout:
-        if text in unscramble(line):
-            return
-        lines.append(line)
-    raise AssertionError(f"no {text!r} in {''.join(lines)}")
 
 
 def test_the_next_command_completes_one_that_was_cut_at_any_step(ann: Laptop, hosts: Lab) -> None:

@@ -4,7 +4,6 @@ restore.
 
 from __future__ import annotations
 
-import json
 import re
 import sqlite3
 import subprocess
@@ -15,50 +14,17 @@ from pathlib import Path
 import pytest
 
 from builder.plan.runtime_series import DEFAULT_SERIES
-from tests.e2e.projects.test_release import install
-from tests.e2e.projects.test_restore import MARIADB, REDIS, create
-from tests.release_builds import build_released
-from tests.released.releases import HERE
-from tests.released.stored import extract
-from tests.released.test_stored_project import RECORDINGS
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop
+from tests.support.lab.databases import MARIADB, REDIS, create
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop
+from tests.support.lab.old_release import OldLaptop, read_data, read_processes, run_sql
+from tests.support.release_builds import build_released
+from tests.support.released.recordings import RECORDINGS
+from tests.support.released.releases import HERE
+from tests.support.released.stored import extract
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 DOMAIN = "greeter.test"
-
-
-class OldLaptop(Laptop):
-    """A laptop on which the old release is installed."""
-
-    def __init__(self, lab: Lab, release: Path, home: Path) -> None:
-        super().__init__(lab, release, home)
-        installation = install(release, release / "install.sh", home / "old")
-        assert installation.returncode == 0, installation.stderr
-        self._program = [str(home / "old/bin/stead")]
-
-
-def run_sql(laptop: Laptop, host: str, statements: str) -> list[str]:
-    """Run SQL with the application's DATABASE_URL, and return the rows."""
-    url = laptop.run("run", "printenv", "DATABASE_URL").stdout.strip()
-    result = laptop.lab.run(
-        host, f"stead pkg exec greeter/postgresql psql -XqAt -v ON_ERROR_STOP=1 '{url}'", statements
-    )
-    assert result.returncode == 0, result.stderr
-    return result.stdout.splitlines()
-
-
-def read_data(laptop: Laptop, host: str) -> list[str]:
-    """Return the secret, the uploaded file and the orders, as the application sees them."""
-    lines = laptop.run("run", "sh", "-c", "echo $API_TOKEN; cat uploads/a.png").stdout.splitlines()
-    return lines + run_sql(laptop, host, "SELECT item FROM orders ORDER BY id")
-
-
-def read_processes(lab: Lab, host: str) -> dict[str, tuple[int, str, int]]:
-    """Return the pid, release and configuration version of the application and its database."""
-    rows = json.loads(lab.run(host, "stead svc status --json").stdout)
-    processes = {row["service"]: (row["pid"], row["release"], row["config"]) for row in rows}
-    return {name: processes[name] for name in ("greeter", "greeter-postgresql")}
 
 
 def deploy_and_roll_back(laptop: Laptop, host: str) -> None:

@@ -12,9 +12,9 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from stead.project.configuration.variables import SET_VARIABLES_MAX
-from tests import forked
-from tests.stead.project.lab import Lab
-from tests.stead.project.laptop import Laptop
+from tests.support import forked
+from tests.support.lab.lab import Lab
+from tests.support.lab.laptop import Laptop
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 FRAGMENTS = [

@@ -18,7 +18,7 @@ from hart.archive.extract import extract
 from hart.archive.members import MemberKind, TarMember
 from hart.archive.zstd import compress
 from steadlib.errors import FormatError, LimitError, TrustError
-from tests.hart.hostile import HERE, IDENT
+from tests.support.packages.hostile_archives import HERE, IDENT
 
 Entry = tuple[TarMember, bytes]
 

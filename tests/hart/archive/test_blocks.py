@@ -22,7 +22,16 @@ from hart.package import read_artifact
 from hart.root import Root
 from steadlib.errors import FormatError, LimitError, SteadError, TrustError
 from steadlib.limits import GIB, MIB
-from tests.hart.building import KEY, OTHER, ident, make_artifact, metadata, trust, write_tree
+from tests.support.packages.building import (
+    KEY,
+    OTHER,
+    ident,
+    make_artifact,
+    metadata,
+    trust,
+    write_tree,
+)
+from tests.support.packages.tree_listing import listing
 
 RANDOM = random.Random(1)
 FILES: dict[str, bytes | str] = {
@@ -52,17 +61,6 @@ def packed(path: Path, files=FILES, *, key=KEY, level=6) -> Path:
     assert said == ""
     sign_blocks(index, blocks, out, key)
     return out
-
-
-def listing(top: Path) -> dict[str, object]:
-    return {
-        str(path.relative_to(top)): (
-            path.lstat().st_mode,
-            int(path.lstat().st_mtime) if path.is_file() and not path.is_symlink() else 0,
-            path.readlink() if path.is_symlink() else path.read_bytes() if path.is_file() else None,
-        )
-        for path in sorted(top.rglob("*"))
-    }
 
 
 def test_it_installs_as_a_tar_does(tmp_path):

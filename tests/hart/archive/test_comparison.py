@@ -14,7 +14,7 @@ from hart.archive.extract import open_archive
 from hart.archive.members import DEFAULT
 from hart.archive.pack import pack_blocks
 from hart.ident import Ident
-from tests.stored import pack_stored
+from tests.support.packages.uncompressed import pack_stored
 
 IDENT = Ident.parse("acme/web/1.0/20260102030405")
 

@@ -22,9 +22,9 @@ from hart.archive.tar_reader import MARK, MARK_AT
 from hart.metafiles import INDEXED, parse
 from steadlib import limits
 from steadlib.errors import ConflictError, FormatError, InputError, LimitError, SteadError
-from tests.hart import hostile
-from tests.hart.building import metadata, payload_of, write_tree
-from tests.hart.hostile import (
+from tests.support.packages import hostile_archives
+from tests.support.packages.building import metadata, payload_of, write_tree
+from tests.support.packages.hostile_archives import (
     HERE,
     IDENT,
     POSIX,
@@ -39,8 +39,8 @@ from tests.hart.hostile import (
     pax,
     symlink,
 )
-from tests.paths import VECTORS
-from tests.stored import pack_stored
+from tests.support.packages.uncompressed import pack_stored
+from tests.support.paths import VECTORS
 
 HARTS = VECTORS / "hart"
 
@@ -57,10 +57,12 @@ def canary(tmp_path: Path) -> Iterator[Canary]:
         guard.add(tmp_path / name)
     (tmp_path / "into").mkdir()
     guard.before = guard.look()
-    names = hostile.everything_below(tmp_path)
+    names = hostile_archives.everything_below(tmp_path)
     yield guard
     assert guard.look() == guard.before
-    outside = {name for name in hostile.everything_below(tmp_path) if not name.startswith("into/")}
+    outside = {
+        name for name in hostile_archives.everything_below(tmp_path) if not name.startswith("into/")
+    }
     assert outside == names
 
 
@@ -117,7 +119,7 @@ def test_parents_of_the_release_and_a_leading_slash_are_tolerated(unpack: Unpack
             file("/" + HERE + "f", b"1"),
         )
     )
-    assert hostile.everything_below(top) == {"f"}
+    assert hostile_archives.everything_below(top) == {"f"}
 
 
 def test_ustar_prefix_gnu_long_names_and_pax_paths_are_read(unpack: Unpack) -> None:
@@ -131,7 +133,12 @@ def test_ustar_prefix_gnu_long_names_and_pax_paths_are_read(unpack: Unpack) -> N
             + file("short", b"3"),
         )
     )
-    assert hostile.everything_below(top) == {"f1", "d" * 120, "d" * 120 + "/f2", "d" * 120 + "/f3"}
+    assert hostile_archives.everything_below(top) == {
+        "f1",
+        "d" * 120,
+        "d" * 120 + "/f2",
+        "d" * 120 + "/f3",
+    }
     assert (top / ("d" * 120) / "f3").stat().st_mtime == 17
 
 
@@ -295,7 +302,7 @@ def test_a_directory_above_the_release_is_nothing_else(unpack: Unpack, kind: byt
     """hab/pkgs as a link would redirect everything that follows."""
     payload = archive(block("hab/pkgs/acme", kind, link="/tmp"), file(HERE + "f"))
     if kind == b"5":
-        assert hostile.everything_below(unpack(payload)) == {"f"}
+        assert hostile_archives.everything_below(unpack(payload)) == {"f"}
     else:
         refuses(unpack, payload, "instead of a directory")
 
@@ -599,7 +606,7 @@ def test_a_pax_size_is_the_size(unpack: Unpack) -> None:
     inner = file(HERE + "smuggled")
     payload = archive(pax({"size": str(len(inner))}), block(HERE + "f", size=0), inner)
     top = unpack(payload)
-    assert hostile.everything_below(top) == {"f"}
+    assert hostile_archives.everything_below(top) == {"f"}
     assert (top / "f").read_bytes() == inner
 
 
@@ -645,14 +652,16 @@ def test_xattrs_capabilities_and_sparse_maps_are_refused(unpack: Unpack, key: st
 )
 def test_malformed_pax_records_are_refused(unpack: Unpack, data: bytes) -> None:
     """Exact lengths, one `=`, one newline, each key once."""
-    payload = archive(block("x", b"x", size=len(data)) + hostile.padded(data), file(HERE + "f"))
+    payload = archive(
+        block("x", b"x", size=len(data)) + hostile_archives.padded(data), file(HERE + "f")
+    )
     refuses(unpack, payload, "malformed record|are not supported")
 
 
 def test_global_headers_may_comment_but_not_rename(unpack: Unpack) -> None:
     """git puts a commit id into one."""
     refuses(unpack, archive(pax({"path": HERE + "g"}, b"g"), file(HERE + "f")), "rename members")
-    assert hostile.everything_below(
+    assert hostile_archives.everything_below(
         unpack(archive(pax({"comment": "c0ffee"}, b"g"), file(HERE + "f")))
     ) == {"f"}
 
@@ -957,7 +966,7 @@ def test_habitats_own_packages_are_read(path: Path, tmp_path: Path) -> None:
         stream.seek(offset)
         extract(stream, tmp_path, meta.ident)
     assert (tmp_path / "IDENT").read_text().strip() == str(meta.ident)
-    assert "IDENT" in hostile.everything_below(tmp_path)
+    assert "IDENT" in hostile_archives.everything_below(tmp_path)
 
 
 # --- properties

@@ -22,7 +22,7 @@ from hart.archive.pack import pack
 from hart.archive.tar_writer import header
 from steadlib import limits
 from steadlib.errors import FormatError, LimitError, NotFoundError, SteadError, UsageError
-from tests.hart.building import ident, metadata, payload_of, write_tree
+from tests.support.packages.building import ident, metadata, payload_of, write_tree
 
 WEB = ident()
 CHANGED = (

@@ -23,8 +23,8 @@ from hart.package_patch import generate_patch, restore_package
 from hart.root import Root
 from steadlib.errors import FormatError, SteadError
 from steadlib.limits import MIB
-from tests.hart.archive.test_blocks import listing
-from tests.hart.building import KEY, ident, metadata, trust, write_tree
+from tests.support.packages.building import KEY, ident, metadata, trust, write_tree
+from tests.support.packages.tree_listing import listing
 
 OLD, NEW = ident(release="20260102030405"), ident(version="1.1", release="20260102030406")
 

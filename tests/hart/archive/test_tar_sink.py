@@ -7,16 +7,10 @@ import pytest
 
 from hart.archive.tar_sink import open_tar_sink
 from steadlib.errors import FormatError, UnavailableError
-from tests.builder.source.test_unpack import member, tar
+from tests.support.builder.tar_files import member, tar
+from tests.support.packages.extraction import extract
 
 LARGE = bytes(range(256)) * 2000  # This exceeds the capacity of a pipe.
-
-
-def extract(data: bytes, root: Path) -> None:
-    root.mkdir()
-    with open_tar_sink(root, thing="archive") as sink:
-        for start in range(0, len(data), 999):
-            sink(data[start : start + 999])
 
 
 def test_private_modes_times_and_links_are_kept(tmp_path: Path) -> None:

@@ -25,8 +25,8 @@ from steadlib.errors import (
     TrustError,
     UsageError,
 )
-from tests.hart.building import KEY, OTHER, ident, make_artifact, metadata
-from tests.paths import VECTORS
+from tests.support.packages.building import KEY, OTHER, ident, make_artifact, metadata
+from tests.support.paths import VECTORS
 
 HAPPY = VECTORS / "hart" / "happyhumans-possums-8.1.4-20160427165340-x86_64-linux.hart"
 

@@ -15,7 +15,7 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import FormatError, NotFoundError, SteadError, UsageError
-from tests.hart.building import KEY, ident, make_artifact, metadata, trust
+from tests.support.packages.building import KEY, ident, make_artifact, metadata, trust
 
 OLD, WEB, LIB = ident("web", "1.0"), ident("web", "2.0"), ident("lib")
 

@@ -9,9 +9,8 @@ import pytest
 
 from hart.image import volume_setup
 from hart.image.rules import Volumes
-from hart.image.store import ImageStore, LayerRecord
 from hart.image.volume_setup import VolumeSetup
-from hart.image.volumes import identify_volume_list
+from tests.support.packages.image_volumes import create_service, run_instance, write
 
 pytestmark = pytest.mark.slow
 OWNER = os.getuid(), os.getgid()
@@ -23,35 +22,9 @@ def skip_flushes(monkeypatch) -> None:
     monkeypatch.setattr(volume_setup, "sync_file_system", lambda _: None)
 
 
-def write(directory: Path, files: dict[str, str]) -> None:
-    directory.mkdir(parents=True, exist_ok=True)
-    for name, text in files.items():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(text)
-
-
 def read(directory: Path, pattern: str = "**/*") -> dict[str, str]:
     paths = filter(Path.is_file, directory.glob(pattern))
     return {str(path.relative_to(directory)): path.read_text() for path in paths}
-
-
-def create_service(path: Path, image=None, data=None) -> Path:
-    write(ImageStore(path).get_root("a"), image or {})
-    write(path / "data", data or {})
-    return path
-
-
-def run_instance(service: Path, files: dict[str, str], process: str = "run", inputs="") -> Path:
-    record = LayerRecord(
-        root_digest="a",
-        process=process,
-        instance=process,
-        inputs=inputs,
-        volume_list=identify_volume_list(service),
-    )
-    with ImageStore(service).use_layer(record) as layer:
-        write(layer.files, files)
-        return layer.files
 
 
 def set_up(service: Path, volumes: Volumes) -> None:

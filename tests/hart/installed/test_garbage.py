@@ -13,7 +13,7 @@ from hart.installed.garbage import Needs, last_of_their_name, outdated, plan, re
 from hart.installed.pins import supervisor_pins
 from hart.root import Root
 from steadlib.errors import StorageError
-from tests.hart.building import ident
+from tests.support.packages.building import ident
 
 A, B, C, D, E = (ident(name) for name in "abcde")
 # a → b → c, a → d, e → d

@@ -14,7 +14,7 @@ from hart.installed.rename import rename_directory, sync_tree
 from hart.installed.staging import STAGED, Staging, prune, remove_tree, sweep
 from steadlib.errors import NotFoundError
 from steadlib.files import fsync_dir
-from tests.hart.building import names, unprivileged
+from tests.support.packages.building import names, unprivileged
 
 
 @pytest.fixture

@@ -36,8 +36,8 @@ from steadlib.errors import (
     TrustError,
     UsageError,
 )
-from tests.hart import hostile
-from tests.hart.building import (
+from tests.support.packages import hostile_archives
+from tests.support.packages.building import (
     KEY,
     OTHER,
     ident,
@@ -146,7 +146,9 @@ def test_a_payload_is_not_decompressed_before_it_is_verified(
     signed = sign_bytes(b"something else", KEY)
     artifact.write_bytes(
         signed[: signed.index(b"\n\n") + 2]
-        + hostile.archive(hostile.file(hostile.HERE + "z", bytes(40 * 2**20)))
+        + hostile_archives.archive(
+            hostile_archives.file(hostile_archives.HERE + "z", bytes(40 * 2**20))
+        )
     )
     with pytest.raises(TrustError):
         tree.install(artifact, trust)
@@ -183,11 +185,13 @@ def test_an_archive_of_another_release_than_its_ident_is_refused(
     tree: InstalledTree, tmp_path: Path
 ) -> None:
     """IDENT of one package, files of another."""
-    payload = hostile.archive(
-        hostile.file(hostile.HERE + "TARGET", str(host_target()).encode()),
-        hostile.file(hostile.HERE + "RELOCATABLE", b"yes"),
-        hostile.file(hostile.HERE + "IDENT", str(hostile.IDENT).encode()),
-        hostile.file("hab/pkgs/core/glibc/2/20200101000000/lib/libc.so", b"evil"),
+    payload = hostile_archives.archive(
+        hostile_archives.file(hostile_archives.HERE + "TARGET", str(host_target()).encode()),
+        hostile_archives.file(hostile_archives.HERE + "RELOCATABLE", b"yes"),
+        hostile_archives.file(
+            hostile_archives.HERE + "IDENT", str(hostile_archives.IDENT).encode()
+        ),
+        hostile_archives.file("hab/pkgs/core/glibc/2/20200101000000/lib/libc.so", b"evil"),
     )
     (tmp_path / "a.hart").write_bytes(sign_bytes(payload, KEY))
     with pytest.raises(FormatError, match="is outside"):
@@ -254,8 +258,11 @@ def test_a_foreign_archive_is_judged_by_the_same_rules(
         "RELOCATABLE": "no" if change == "root" else "yes",
         "TDEPS": str(LIB) if change == "needs" else "",
     }
-    payload = hostile.archive(
-        *[hostile.file(hostile.HERE + name, text.encode()) for name, text in files.items()]
+    payload = hostile_archives.archive(
+        *[
+            hostile_archives.file(hostile_archives.HERE + name, text.encode())
+            for name, text in files.items()
+        ]
     )
     (tmp_path / "a.hart").write_bytes(sign_bytes(payload, KEY))
     if change == "none":
@@ -276,10 +283,10 @@ def test_an_archive_without_a_release_is_refused(tree: InstalledTree, tmp_path: 
     """Empty, for macOS, or with idents that no package has."""
     for members in (
         [],
-        [hostile.file("opt/" + hostile.HERE + "IDENT")],
-        [hostile.file("hab/pkgs/acme/web/../20260102030405/x")],
+        [hostile_archives.file("opt/" + hostile_archives.HERE + "IDENT")],
+        [hostile_archives.file("hab/pkgs/acme/web/../20260102030405/x")],
     ):
-        (tmp_path / "a.hart").write_bytes(sign_bytes(hostile.archive(*members), KEY))
+        (tmp_path / "a.hart").write_bytes(sign_bytes(hostile_archives.archive(*members), KEY))
         with pytest.raises(FormatError):
             tree.install(tmp_path / "a.hart", trust)
     assert nothing_there(tree)
@@ -326,25 +333,31 @@ def test_what_is_no_file_is_refused_without_waiting(tree: InstalledTree, tmp_pat
 def test_removed_setuid_bits_are_reported(tree: InstalledTree, tmp_path: Path) -> None:
     """It explains why sudo does not work."""
     told: list[str] = []
-    payload = hostile.archive(
-        hostile.file(hostile.HERE + "IDENT", str(hostile.IDENT).encode()),
-        hostile.file(hostile.HERE + "TARGET", str(host_target()).encode()),
-        hostile.file(hostile.HERE + "RELOCATABLE", b"yes"),
-        hostile.file(hostile.HERE + "bin/sudo", mode=b"0004755\0"),
+    payload = hostile_archives.archive(
+        hostile_archives.file(
+            hostile_archives.HERE + "IDENT", str(hostile_archives.IDENT).encode()
+        ),
+        hostile_archives.file(hostile_archives.HERE + "TARGET", str(host_target()).encode()),
+        hostile_archives.file(hostile_archives.HERE + "RELOCATABLE", b"yes"),
+        hostile_archives.file(hostile_archives.HERE + "bin/sudo", mode=b"0004755\0"),
     )
     (tmp_path / "a.hart").write_bytes(sign_bytes(payload, KEY))
     tree.install(tmp_path / "a.hart", trust, report=told.append)
-    assert told == [f"{hostile.IDENT}: removed setuid, setgid and sticky bits from bin/sudo"]
+    assert told == [
+        f"{hostile_archives.IDENT}: removed setuid, setgid and sticky bits from bin/sudo"
+    ]
 
 
 def test_a_changed_mode_is_reported(tree: InstalledTree, tmp_path: Path) -> None:
     """A file that only its owner could read becomes readable."""
     told: list[str] = []
-    payload = hostile.archive(
-        hostile.file(hostile.HERE + "IDENT", str(hostile.IDENT).encode()),
-        hostile.file(hostile.HERE + "TARGET", str(host_target()).encode()),
-        hostile.file(hostile.HERE + "RELOCATABLE", b"yes"),
-        hostile.file(hostile.HERE + "etc/secret", b"x", mode=b"0000600\0"),
+    payload = hostile_archives.archive(
+        hostile_archives.file(
+            hostile_archives.HERE + "IDENT", str(hostile_archives.IDENT).encode()
+        ),
+        hostile_archives.file(hostile_archives.HERE + "TARGET", str(host_target()).encode()),
+        hostile_archives.file(hostile_archives.HERE + "RELOCATABLE", b"yes"),
+        hostile_archives.file(hostile_archives.HERE + "etc/secret", b"x", mode=b"0000600\0"),
     )
     (tmp_path / "a.hart").write_bytes(sign_bytes(payload, KEY))
     tree.install(tmp_path / "a.hart", trust, report=told.append)
@@ -437,9 +450,9 @@ def test_nothing_is_removed_while_dependencies_are_checked(
 
 def test_a_refused_install_leaves_no_empty_parents(tree: InstalledTree, tmp_path: Path) -> None:
     """Found out while unpacking, when they were made already."""
-    payload = hostile.archive(
-        hostile.file(hostile.HERE + "IDENT", b"acme/other/1/20260102030405"),
-        hostile.file("hab/pkgs/x"),
+    payload = hostile_archives.archive(
+        hostile_archives.file(hostile_archives.HERE + "IDENT", b"acme/other/1/20260102030405"),
+        hostile_archives.file("hab/pkgs/x"),
     )
     (tmp_path / "x.hart").write_bytes(sign_bytes(payload, KEY))
     with pytest.raises(FormatError, match="is outside"):
@@ -913,7 +926,7 @@ from pathlib import Path
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.root import Root
-from tests.hart.building import trust
+from tests.support.packages.building import trust
 tree = InstalledTree(Root(Path(sys.argv[1])))
 """
 
@@ -1039,7 +1052,7 @@ with open(sys.argv[3], "wb") as out:
 """,
         "sign": """
 from hart.artifact import sign_payload
-from tests.hart.building import KEY
+from tests.support.packages.building import KEY
 sign_payload(Path(sys.argv[3]), Path(sys.argv[5]), KEY)
 """,
         "verify": (

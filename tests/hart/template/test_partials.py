@@ -5,7 +5,7 @@ import pytest
 from hart.template.engine import compile_template
 from steadlib.errors import LimitError, TemplateError
 from supervisor.model.template_rendering.templates import load_templates
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 PARTIALS = {
     "port": "{{cfg.port}}",

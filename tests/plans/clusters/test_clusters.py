@@ -5,9 +5,9 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from tests.e2e.namespaces import possible
-from tests.plans.clusters.lab import start_cluster
-from tests.plans.clusters.programs import Etcd, PostgreSQL, RabbitMQ
+from tests.support.fleet.namespaces import possible
+from tests.support.plans.cluster import start_cluster
+from tests.support.plans.cluster_clients import Etcd, PostgreSQL, RabbitMQ
 
 pytestmark = [
     pytest.mark.network,

@@ -20,21 +20,14 @@ from steadlib.clouds.aws.client import with_aws
 from supervisor.cli.host_plan import DesiredHost
 from supervisor.cli.systemd.host_setup import SystemPaths
 from supervisor.model.storage.announced_services import read_announced_services
-from tests import forked
-from tests.ports import free_port
-from tests.supervisor.clouds.aws.front import json_error, query_error
-from tests.supervisor.real_supervisor import lay_package
+from tests.support import forked
+from tests.support.aws.fake_aws import json_error, query_error
+from tests.support.aws.fake_programs import SYSTEMCTL
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import lay_package
 
 pytestmark = pytest.mark.slow
 WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
-SYSTEMCTL = """#!/bin/sh
-echo "systemctl $*" >> {folder}/log
-[ "$*" = "enable --now stead" ] && [ ! -e {folder}/started ] || exit 0
-touch {folder}/started
-cp "$STEAD_ROOT/sup/default/announced" {folder}
-line() {{ sed -n "s/^$1=//p" {folder}/etc/systemd/system/stead.service; }}
-env $(line Environment) $(line ExecStart) > {folder}/sup.log 2>&1 < /dev/null &
-"""
 
 
 @pytest.fixture

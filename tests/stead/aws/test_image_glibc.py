@@ -8,7 +8,7 @@ from hart.root import Root
 from hart.target import Target, host_target
 from stead.aws import image_glibc
 from stead.aws.cli.template import template
-from tests.depot.simulator import ident, make_package
+from tests.support.depot.simulator import ident, make_package
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from stead.aws.cli import bootstrap
 from stead.aws.role_access import build_nft_commands, render_metadata_unit
 from steadlib.errors import ServiceError
 from supervisor.cli.systemd.host_setup import SystemPaths
-from tests.e2e.namespaces import possible
+from tests.support.fleet.namespaces import possible
 
 ADDRESS = "192.0.2.254"  # in a network namespace of its own, in place of the metadata service's
 ASK = """

@@ -14,7 +14,7 @@ import pytest
 from builder.conda.download import download_package, find_channel_url
 from stead.bundle import conda
 from steadlib.errors import TrustError
-from tests.supervisor.clouds.aws.front import serving
+from tests.support.aws.fake_aws import serving
 
 BUILD_PATH = "/home/conda/" + "placehold_" * 5
 

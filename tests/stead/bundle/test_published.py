@@ -13,7 +13,7 @@ from stead.project import local_state
 from stead.project.preflight import Survey
 from stead.project.steps.install import plan_installs
 from steadlib.errors import NotFoundError, TrustError
-from tests.supervisor.clouds.aws.front import serving
+from tests.support.aws.fake_aws import serving
 
 pytestmark = pytest.mark.slow
 

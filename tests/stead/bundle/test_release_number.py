@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from stead.bundle.release_number import find_own_release
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 
 def test_a_copy_without_history_has_no_release_number(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ import stead
 from stead.cli.generate import render_files, render_index
 from stead.cli.tree import get_section
 from steadlib.cli.declare import Section
-from tests import forked
+from tests.support import forked
 
 
 def test_the_generated_files_are_up_to_date():

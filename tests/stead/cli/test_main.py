@@ -15,8 +15,8 @@ import pytest
 import stead
 from steadlib.errors import EXIT_BUG, ErrorCode, NotFoundError, SteadError
 from supervisor.base.control.client import error_from_wire, error_to_wire
-from tests import forked
-from tests.paths import PROJECT
+from tests.support import forked
+from tests.support.paths import PROJECT
 
 COMPONENTS = ("builder", "depot", "supervisor")
 

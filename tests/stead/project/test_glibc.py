@@ -12,7 +12,7 @@ from stead.project.configuration.project_file import Login
 from stead.project.preflight import SURVEY_SCRIPT, Survey, check_host_requirements
 from stead.project.steps import build, connect
 from steadlib.errors import UsageError
-from tests.depot.simulator import ident, make_package
+from tests.support.depot.simulator import ident, make_package
 
 
 def make_survey(glibc: str) -> Survey:

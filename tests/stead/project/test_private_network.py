@@ -19,8 +19,8 @@ from supervisor.model.lock.ssh_keys import compute_fingerprint
 from supervisor.model.messages.lock import LockStatus, OperatorRow
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, Link
 from supervisor.ring.lock.client import KEY_VARIABLE
-from tests.stead.project.fake_ring import FakeHost, FakeRing
-from tests.supervisor.ring.lock.keys import write_key
+from tests.support.projects.fake_ring import FakeHost, FakeRing
+from tests.support.ring.operator_keys import write_key
 
 OFF = Project(name="shop", database="postgresql", isolate=False, private_network=False)
 ON = replace(OFF, private_network=True)

@@ -7,8 +7,8 @@ import pytest
 
 from stead.project.steps.build import stream_archive, update_plan_files
 from steadlib.errors import FormatError
-from tests.builder.source.test_unpack import member, tar
-from tests.hart.archive.test_tar_sink import extract
+from tests.support.builder.tar_files import member, tar
+from tests.support.packages.extraction import extract
 
 
 def receive(project: Path, files: dict[str, bytes]) -> None:

@@ -17,9 +17,9 @@ from stead.project.steps import connect
 from steadlib.errors import NotFoundError, UnavailableError
 from supervisor.base.control.client import error_to_wire
 from supervisor.model.projects.record import Record
-from tests.stead.project.fake_agent import DOMAIN, FIRST_RELEASE, FakeAgent
-from tests.stead.project.fake_ring import FakeRing
-from tests.stead.project.round_trips import ROLLOUT, trace_round_trips
+from tests.support.projects.fake_agent import DOMAIN, FIRST_RELEASE, FakeAgent
+from tests.support.projects.fake_ring import FakeRing
+from tests.support.projects.round_trips import ROLLOUT, trace_round_trips
 
 ROUND_TRIPS_MAX = 25
 SSH_COMMANDS = 3  # The fake hosts need no login, survey or start of the agent.

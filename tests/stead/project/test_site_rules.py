@@ -4,16 +4,11 @@ import pytest
 
 from stead.project import desired_state, site_rules
 from stead.project.agent_protocol.replies import SiteResponse
-from stead.project.configuration.project_file import parse
 from steadlib.errors import FormatError
 from supervisor.model.projects.record import Member, Record
+from tests.support.projects.project_files import read
 
-BASE = 'name = "shop"\nhosts = ["me@web1", "me@web2"]\ndomains = ["shop.test", "www.shop.test"]\n'
 TWO_HOSTS = {name: Member(login=f"me@{name}", member_id=f"id-{name}") for name in ("web1", "web2")}
-
-
-def read(more="", environment="production"):
-    return parse(BASE + more, environment)
 
 
 def test_a_site_that_needs_a_password_is_closed_until_it_has_one():

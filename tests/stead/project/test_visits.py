@@ -9,7 +9,7 @@ import pytest
 
 from stead.project import outside_check, visitor
 from stead.project.ssh_transport.ssh import Ssh
-from tests.stead.project.test_site_rules import read
+from tests.support.projects.project_files import read
 
 DOMAINS = {"shop.test": False, "*.shop.test": False}
 CLOSED = "127.0.0.2"

@@ -10,7 +10,7 @@ import pytest
 
 from steadlib.cli import console, live_line
 from steadlib.cli.live_line import ERASE, LiveLine, show_still_running
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 class Terminal(io.StringIO):

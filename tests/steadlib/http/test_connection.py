@@ -14,7 +14,7 @@ import pytest
 from steadlib.http.connection import create_connection
 from steadlib.http.network_error import ProxyError, describe_network_error
 from steadlib.http.proxy import parse
-from tests.steadlib.http.forward_proxy import forward_proxy
+from tests.support.forward_proxy import forward_proxy
 
 NAME = "server.invalid"  # only the proxy knows it
 MAKE_CERTIFICATE = (

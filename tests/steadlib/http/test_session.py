@@ -9,7 +9,7 @@ import pytest
 
 from steadlib.http.network_error import ProxyError, describe_network_error
 from steadlib.http.session import HttpClient
-from tests.steadlib.http.forward_proxy import forward_proxy
+from tests.support.forward_proxy import forward_proxy
 
 pytestmark = pytest.mark.asyncio
 NAME = "server.invalid"  # only the proxy knows it

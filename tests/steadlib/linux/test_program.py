@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from steadlib.linux.program import run_program
-from tests import deadlines
+from tests.support import deadlines
 
 
 def test_a_program_has_an_exit_code_and_output() -> None:

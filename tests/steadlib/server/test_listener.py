@@ -17,8 +17,8 @@ from steadlib.server.connection_slots import ConnectionSlot, ConnectionSlots, Re
 from steadlib.server.listener import Listener
 from steadlib.server.sockets import create_listening_socket
 from steadlib.server.tls import TlsFiles
-from tests.steadlib.server.certificates import needs_openssl, self_signed
-from tests.waiting import DEADLINE_S
+from tests.support.certificates.loopback import needs_openssl, self_signed
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.asyncio
 

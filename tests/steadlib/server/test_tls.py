@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from steadlib.errors import FormatError, NotFoundError, SteadError, StorageError
 from steadlib.server.tls import ReloadingTls, TlsFiles
-from tests.steadlib.server.certificates import EC, RSA, needs_openssl, replace_files, self_signed
+from tests.support.certificates.loopback import EC, RSA, needs_openssl, replace_files, self_signed
 
 pytestmark = needs_openssl
 

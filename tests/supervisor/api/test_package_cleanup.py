@@ -9,11 +9,11 @@ import pytest
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from supervisor.api.package_cleanup import POLL_S, Demand, PackageCleaner
-from tests.sim.fleet import TIMESTAMP, Fleet, simulated_fleet
-from tests.sim.fleet_checkers import PackageChecker
-from tests.sim.fleet_host import FleetHost
-from tests.sim.fleet_service import LIBRARY, PACKAGE
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.sim.fleet.checkers import PackageChecker
+from tests.support.sim.fleet.fleet import TIMESTAMP, Fleet, simulated_fleet
+from tests.support.sim.fleet.host import FleetHost
+from tests.support.sim.fleet.service import LIBRARY, PACKAGE
+from tests.support.supervisor.real_supervisor import lay_package
 
 pytestmark = pytest.mark.simulation
 

@@ -9,8 +9,8 @@ import pytest
 from hart.root import Root
 from supervisor import daemon
 from supervisor.base.part import FunctionPart, HostPart, HostParts
-from tests.supervisor.fake_host import fake_host
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.gateway.fake_host import fake_host
+from tests.support.supervisor.simulated_supervisor import simulated
 
 
 @pytest.mark.slow

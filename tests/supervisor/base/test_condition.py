@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 
 import pytest
 
@@ -16,8 +15,11 @@ from supervisor.base.condition import (
     sleep_until_tick,
     wait_for_event,
 )
-from tests.sim import virtual_loop
-from tests.waiting import DEADLINE_S
+from tests.support.sim import virtual_loop
+from tests.support.supervisor.manual_clock import Clockwork, loop
+from tests.support.waiting import DEADLINE_S
+
+__all__ = ["loop"]  # Fixtures.
 
 
 @pytest.mark.asyncio
@@ -71,39 +73,6 @@ async def test_a_cancellation_that_comes_with_the_event_is_not_lost() -> None:
     task.cancel()
     await asyncio.wait({task}, timeout=DEADLINE_S)
     assert (task.done() and task.cancelled(), rounds) == (True, 1)
-
-
-class Clockwork:
-    """An event loop's timers, without waiting."""
-
-    def __init__(self) -> None:
-        self.now, self._count = 0.0, 0
-        self._due = list[tuple[float, int, Callable[[], None]]]()
-
-    def time(self) -> float:
-        return self.now
-
-    def call_later(self, delay: float, act: Callable[[], None]) -> None:
-        self._count += 1
-        self._due.append((self.now + delay, self._count, act))
-
-    def call_soon(self, act: Callable[[], None]) -> None:
-        self.call_later(0, act)
-
-    def run(self, until: float) -> None:
-        while self._due and min(self._due)[0] <= until:
-            at, _, act = entry = min(self._due)
-            self._due.remove(entry)
-            self.now = max(self.now, at)
-            act()
-        self.now = max(self.now, until)
-
-
-@pytest.fixture
-def loop(monkeypatch: pytest.MonkeyPatch) -> Clockwork:
-    made = Clockwork()
-    monkeypatch.setattr(asyncio, "get_running_loop", lambda: made)
-    return made
 
 
 def test_many_requests_of_one_moment_are_one_run_which_sees_the_last_state(loop: Clockwork) -> None:

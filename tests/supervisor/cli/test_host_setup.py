@@ -17,7 +17,7 @@ from supervisor.cli.systemd_unit import (
     render_unit,
     replace_program,
 )
-from tests.supervisor.cli.stand_in_system import make_system, read_commands
+from tests.support.supervisor.fake_system import make_system, read_commands
 
 UNIT = render_unit(depot=False, program="/opt/a/stead", root="/hab", url="", options=["--no-mdns"])
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_command import STEAD, stead
+from tests.support.supervisor.real_command import STEAD, stead
 
 NASTY = "grün \x1b[31mred\x1b[0m \x1b]0;owned\x07 \x1b[2J\x9b1A back\rslash\r\n"
 
@@ -144,7 +144,7 @@ def test_a_missing_log_has_a_command_that_shows_another_one(tmp_path: Path) -> N
 @pytest.mark.slow
 def test_without_a_log_the_reason_of_the_failed_start_is_shown(tmp_path: Path) -> None:
     """The run hook has an interpreter that does not exist, so there is no output."""
-    from tests.supervisor.real_supervisor import lay_package, supervised
+    from tests.support.supervisor.real_supervisor import lay_package, supervised
 
     root = Root(tmp_path / "root")
     lay_package(root, "t/web/1.0/20260101000000", files={"hooks/run": "#!/opt/nothing/bin/sh\n"})

@@ -11,7 +11,7 @@ import pytest
 
 from steadlib.errors import UsageError
 from supervisor.cli.systemd_unit import PROGRAM_PLACEHOLDER, TEMPLATE_DIR, render_unit
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 PAGES = "\n".join(page.read_text() for page in sorted((PROJECT / "docs").rglob("*.md")))
 DOCUMENTED = dict(

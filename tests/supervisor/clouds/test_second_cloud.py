@@ -20,8 +20,8 @@ from supervisor.model.cloud import Clouds
 from supervisor.model.secrets.sources import Sources
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.core.stale_targets import HostTargets
-from tests.supervisor.real_supervisor import lay_package, supervised
-from tests.supervisor.ring.admission.test_joining import LOCAL, journal, member, port_of, stead
+from tests.support.ring.joining import LOCAL, journal, member, port_of, stead
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 ME, DEAD = bytes([1]) * 16, bytes([2]) * 16
 

@@ -15,7 +15,7 @@ import pytest
 from supervisor.base.condition import ChangeCondition
 from supervisor.cluster.census_sync import CensusSync
 from supervisor.model.groups.census import Census
-from tests.supervisor.base.test_condition import Clockwork, loop
+from tests.support.supervisor.manual_clock import Clockwork, loop
 
 __all__ = ["loop"]
 

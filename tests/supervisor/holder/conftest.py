@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest_asyncio
 
-from tests.supervisor.holder.stand import Stand
+from tests.support.supervisor.real_holder import Stand
 
 
 @pytest_asyncio.fixture

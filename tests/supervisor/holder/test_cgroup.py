@@ -13,7 +13,7 @@ from steadlib.limits import MIB, SERVICE_PIDS_MAX
 from supervisor.holder import cgroup, cgroup_site
 from supervisor.holder.cgroup import ControlGroup
 from supervisor.holder.cgroup_site import Site
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 V1_MOUNTS = """\
 31 23 0:28 / /sys/fs/cgroup rw,relatime - tmpfs tmpfs rw,mode=755

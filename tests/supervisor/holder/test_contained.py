@@ -9,7 +9,6 @@ import fcntl
 import os
 import resource
 import signal
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -22,30 +21,12 @@ from supervisor.holder import cgroup
 from supervisor.holder.client.connection import Exited, HolderClient
 from supervisor.holder.main import DESCRIPTORS_NEEDED
 from supervisor.holder.protocol import HeldProcess, StartRequest
-from tests.supervisor.holder.stand import Stand, eventually
+from tests.support.supervisor.cgroups import needs_groups
+from tests.support.supervisor.real_holder import Stand, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
 
-def usable() -> str:
-    """Why this host has no groups for us; empty when it has."""
-    # in a process of its own: it may move itself to a leaf
-    with tempfile.TemporaryDirectory() as state:
-        code = (
-            "import sys; from supervisor.holder.cgroup_site import find_site; "
-            "s = find_site(sys.argv[1]); print(s.describe()); s.remove_if_empty()"
-        )
-        said = subprocess.run(
-            [sys.executable, "-P", "-c", code, state],
-            capture_output=True,
-            text=True,
-            check=True,
-            timeout=20,
-        ).stdout
-    return said if said.startswith("session only") else ""
-
-
-needs_groups = pytest.mark.skipif(bool(why := usable()), reason=why or "-")
 ESCAPE = """
 import os, time
 for _ in range(2):
@@ -235,7 +216,7 @@ async def test_log_pipes_become_smaller_as_they_become_more(
         "from supervisor.holder import keeper, main; keeper.allowed_in_pipes = lambda: 4 << 20; "
         "main.main()"
     )
-    monkeypatch.setattr("tests.supervisor.holder.stand.WITHOUT_GROUPS", bounded)
+    monkeypatch.setattr("tests.support.supervisor.real_holder.WITHOUT_GROUPS", bounded)
     stand.launch(grouped=False)
     client = await stand.client()
     sizes = []

@@ -27,9 +27,9 @@ from supervisor.holder.client.connection import (
     StopRequested,
 )
 from supervisor.holder.protocol import HeldProcess, to_dict
-from tests.supervisor.holder.stand import Stand, eventually
-from tests.temporary_files import let_others_reach
-from tests.waiting import DEADLINE_S, until_async
+from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.temporary_files import let_others_reach
+from tests.support.waiting import DEADLINE_S, until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 T = TypeVar("T")

@@ -16,7 +16,7 @@ from supervisor.holder.client import holder_sockets
 from supervisor.holder.client.connection import Exited, HolderClient
 from supervisor.holder.protocol import StartRequest
 from supervisor.holder.server import HOLDER_CONNECTIONS
-from tests.supervisor.holder.stand import Stand
+from tests.support.supervisor.real_holder import Stand
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 

@@ -28,7 +28,7 @@ from supervisor.holder.log_writer import (
     make_pipe,
     prefix_lines,
 )
-from tests.disks import small_disk
+from tests.support.disks import small_disk
 
 STAMPED = re.compile(rb"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z (.*)\n")
 

@@ -13,8 +13,8 @@ import pytest
 from steadlib.errors import UsageError
 from supervisor.base.control import client
 from supervisor.holder.main import acquire_lock, parse_arguments
-from tests.disks import fill, small_disk
-from tests.paths import PROJECT
+from tests.support.disks import fill, small_disk
+from tests.support.paths import PROJECT
 
 
 @pytest.mark.parametrize("supervisor", [["/bin/sup", "run", "[x"], ['["/bin/sup", "run", "[x"]']])

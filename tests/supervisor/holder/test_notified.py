@@ -24,8 +24,8 @@ from supervisor.holder.client.connection import (
     SaidReady,
     SaidStatus,
 )
-from tests.supervisor.holder.stand import Stand, eventually
-from tests.waiting import DEADLINE_S, until_async
+from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.waiting import DEADLINE_S, until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 

@@ -14,7 +14,7 @@ import pytest
 
 from supervisor.holder.client.connection import Exited, HolderClient
 from supervisor.holder.process import BACKGROUND_MESSAGE, ChildProcess
-from tests.supervisor.holder.stand import Stand, eventually
+from tests.support.supervisor.real_holder import Stand, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 

@@ -19,8 +19,8 @@ import pytest
 from supervisor.holder.client import holder_sockets
 from supervisor.holder.protocol import StartRequest
 from supervisor.service.run import reuseport_filter
-from tests.supervisor.holder.stand import Stand, eventually
-from tests.waiting import until_async
+from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 

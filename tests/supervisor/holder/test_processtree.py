@@ -12,7 +12,7 @@ from steadlib.linux import procfs
 from supervisor.holder import processtree
 from supervisor.holder.cgroup import ControlGroup
 from supervisor.holder.processtree import iter_instance_pids
-from tests.supervisor.holder.stand import Stand, eventually
+from tests.support.supervisor.real_holder import Stand, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 

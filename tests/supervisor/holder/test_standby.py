@@ -11,7 +11,7 @@ import pytest
 
 from steadlib.linux import procfs
 from supervisor.holder.standby import PROCESS_NAME
-from tests.supervisor.holder.stand import Stand, eventually
+from tests.support.supervisor.real_holder import Stand, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import shutil
 import signal
 import sys
 from pathlib import Path
@@ -18,7 +17,6 @@ from hypothesis import strategies as st
 
 from steadlib.errors import ServiceError
 from steadlib.linux import procfs
-from steadlib.version import VERSION
 from supervisor.holder.client.connection import HolderClient
 from supervisor.holder.upgrade import (
     HANDOVER_VARIABLE,
@@ -28,12 +26,9 @@ from supervisor.holder.upgrade import (
     read_handover,
     replace_interpreter,
 )
-from tests.paths import PROJECT
-from tests.supervisor.holder.stand import Stand, eventually
-from tests.waiting import until_async
-
-ROOT = PROJECT
-
+from tests.support.supervisor.other_version import other_version
+from tests.support.supervisor.real_holder import Stand, eventually
+from tests.support.waiting import until_async
 
 # --- pure
 
@@ -91,24 +86,6 @@ def test_only_our_own_interpreter_is_replaced_in_the_supervisors_command_line() 
 
 
 # --- a real holder
-
-
-def other_version(directory: Path, version: str) -> str:
-    """Another installation: a copy of the code with another version, behind a program that stands
-    for its Python.
-    """
-    code = directory / version
-    code.mkdir()
-    for name in ("supervisor", "depot", "builder", "stead"):
-        (code / name).symlink_to(ROOT / name)
-    for name in ("hart", "steadlib"):  # Tests edit these.
-        shutil.copytree(ROOT / name, code / name)
-    about = code / "steadlib" / "version.py"
-    about.write_text(about.read_text().replace(VERSION, version))
-    program = code / "python"
-    program.write_text(f'#!/bin/sh\nPYTHONPATH="{code}" exec "{sys.executable}" "$@"\n')
-    program.chmod(0o755)
-    return str(program)
 
 
 async def next_image(stand: Stand, client: HolderClient, program: str) -> HolderClient:

@@ -19,9 +19,9 @@ from supervisor.model.private_network import (
     read_private_network,
 )
 from supervisor.service.firewall.core.peers import PeerIndex
-from tests.supervisor.model.groups.test_census_cache import Ring, told
-from tests.supervisor.model.lifecycle.test_order import spec, stands
-from tests.supervisor.ring_records import ME, PEER, THIRD, config, member
+from tests.support.ring.census_cache import Ring, told
+from tests.support.ring.records import ME, PEER, THIRD, config, member
+from tests.support.supervisor.start_order import spec, stands
 
 IDS = [key.id.hex() for key in (ME, PEER, THIRD)]
 ADDRESSES = ["10.213.0.1", "10.213.0.2", "10.213.0.3"]

@@ -23,7 +23,7 @@ from supervisor.model.lifecycle.events import ServiceHealth, ServiceState
 from supervisor.monitoring.cloudwatch import CloudWatch
 from supervisor.monitoring.notifications.core.events import Event
 from supervisor.monitoring.notifications.notifier import Notifier
-from tests.supervisor.cluster.rollout.test_alarm_reader import Place
+from tests.support.rollouts.alarms import Place
 
 HOUR_S = 3600.0
 START = 1_800_000_000.0  # seconds since the epoch

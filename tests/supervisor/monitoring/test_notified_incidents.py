@@ -16,9 +16,9 @@ from hart.root import Root
 from supervisor.monitoring.incidents.core import incidents
 from supervisor.monitoring.incidents.core.incidents import IncidentKind
 from supervisor.monitoring.notifications import notifier
-from tests import forked
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support import forked
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

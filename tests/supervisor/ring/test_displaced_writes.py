@@ -19,8 +19,8 @@ from supervisor.model.groups.config import ConfigDocument
 from supervisor.monitoring.notifications.core import incident_rules
 from supervisor.ring.admission.core import tokens
 from supervisor.ring.remote_commands import operators
-from tests.supervisor.api.restore.scene import scene
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.rollouts.restoring_supervisor import scene
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 SILENCE = {"matchers": ["host=*"], "for_s": 600}
 

@@ -17,7 +17,7 @@ from supervisor.gossip.messages import Record
 from supervisor.gossip.wire.codec import Codec
 from supervisor.ring.keychain import Keychain
 from supervisor.ring.keyfiles import load_cached_keys
-from tests.supervisor.ring_records import put, records_with
+from tests.support.ring.records import put, records_with
 
 OLD, NEW = IssuedKey("20260101000000", b"o" * 32), IssuedKey("20260201000000", b"n" * 32)
 BOTH = RingKeys(OLD.id, (NEW, OLD))

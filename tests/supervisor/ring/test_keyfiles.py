@@ -18,7 +18,7 @@ from supervisor.ring.keyfiles import (
     load_initial_keyring,
     update_key_cache,
 )
-from tests.supervisor.ring_records import put, records_with
+from tests.support.ring.records import put, records_with
 
 OLD, NEW = IssuedKey("20260101000000", b"o" * 32), IssuedKey("20260201000000", b"n" * 32)
 BOTH, LAST = RingKeys(OLD.id, (NEW, OLD)), RingKeys(NEW.id, (NEW,), (OLD.id,))

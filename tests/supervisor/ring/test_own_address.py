@@ -11,10 +11,10 @@ import pytest
 
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
-from tests.e2e.namespaces import possible
-from tests.supervisor.cable import Cable, cable
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.supervisor.ring.test_member import APP, DB, healths
+from tests.support.fleet.namespaces import possible
+from tests.support.ring.cable import Cable, cable
+from tests.support.ring.real_ring import APP, DB, healths
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
 pytestmark = [
     pytest.mark.slow,

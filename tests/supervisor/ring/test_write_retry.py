@@ -28,8 +28,8 @@ from supervisor.model.groups import config
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.write_retry import RING_WRITE_TRIES, retry_on_stale_write
-from tests.supervisor.api.restore.scene import ident, lay, scene
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.rollouts.restoring_supervisor import ident, lay, scene
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 GROUP = "api.default"
 ROLLOUT = key_of(ServiceGroup.parse(GROUP))

@@ -7,9 +7,9 @@ import pytest
 from hart.root import Root
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups import facts
-from tests.supervisor.cluster.rollout.crowd import key_of, tell, without_gossip
-from tests.supervisor.monitoring.fleet.many import many_members
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.ring.large_ring import many_members
+from tests.support.rollouts.large_group import key_of, tell, without_gossip
+from tests.support.supervisor.real_supervisor import lay_package
 
 NAME, GROUP = "app-0", "app-0.default"
 FACT = f"{facts.SERVICE_FACT_PREFIX}{GROUP}"

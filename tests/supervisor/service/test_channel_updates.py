@@ -12,10 +12,10 @@ from hart.ident import Ident
 from hart.root import Root
 from steadlib.errors import NotFoundError, TrustError
 from supervisor.model.storage.record import read_record
-from tests.supervisor.real_depot import depot
-from tests.supervisor.real_supervisor import RUN, SERVICE_TOML, supervised
-from tests.supervisor.simulated_depot import SimulatedDepot
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_depot import depot
+from tests.support.supervisor.real_supervisor import RUN, SERVICE_TOML, supervised
+from tests.support.supervisor.simulated_depot import SimulatedDepot
+from tests.support.supervisor.simulated_supervisor import simulated
 
 ONE, TWO, THREE = "t/web/1.0/20260101000000", "t/web/1.1/20260102000000", "t/web/1.2/20260103000000"
 FOLLOW = {"strategy": "at-once", "channel": "stable"}

@@ -14,7 +14,7 @@ import pytest
 from supervisor.model.lifecycle.events import Event, ServiceState
 from supervisor.service.driver import ServiceDriver
 from supervisor.service.instance import Service
-from tests.supervisor.fake_host import FakeHost, become_ready, fake_host
+from tests.support.gateway.fake_host import FakeHost, become_ready, fake_host
 
 pytestmark = pytest.mark.asyncio
 

@@ -16,7 +16,7 @@ from supervisor.model.groups.file_reports import from_wire, tally_file_reports, 
 from supervisor.model.groups.files import RingFile
 from supervisor.service.auto_rollback.files import FileOnTrial, FileTrial, select_files_on_trial
 from supervisor.service.interfaces import ServicePort
-from tests.supervisor.ring_records import member
+from tests.support.ring.records import member
 
 
 def ring_file(revision: int, data: bytes, name: str = "site.pem") -> RingFile:

@@ -13,8 +13,8 @@ from steadlib.linux.account import get_current_account
 from supervisor.service.logs.reader import has_timestamp, strip_timestamp
 from supervisor.service.run import hook_runner
 from supervisor.service.run.hook_runner import HOOK_LOG_MAX, HOOK_OUTPUT_MAX
-from tests import deadlines
-from tests.waiting import DEADLINE_S, until_async
+from tests.support import deadlines
+from tests.support.waiting import DEADLINE_S, until_async
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 

@@ -22,7 +22,7 @@ from supervisor.service.balancers.load_balancer import (
     await_balancer_result,
 )
 from supervisor.service.run import hook_runner
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 
 @dataclass

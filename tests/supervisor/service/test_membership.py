@@ -5,9 +5,9 @@ from itertools import pairwise
 
 import pytest
 
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_service import BOUND, PEERS, extend_config
-from tests.supervisor.simulated_programs import fails
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.service import BOUND, PEERS, extend_config
+from tests.support.supervisor.simulated_programs import fails
 
 pytestmark = pytest.mark.simulation
 LISTS_PEERS = extend_config(peers=PEERS)

@@ -15,11 +15,11 @@ from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.model.lifecycle.events import MIN_UPTIME_S
 from supervisor.service.run import sockets
-from tests.sim.virtual_loop import VirtualLoop
-from tests.supervisor.real_supervisor import SERVICE_TOML, lay_package
-from tests.supervisor.simulated_holder import SimulatedHolder
-from tests.supervisor.simulated_programs import fails
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.sim.virtual_loop import VirtualLoop
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package
+from tests.support.supervisor.simulated_holder import SimulatedHolder
+from tests.support.supervisor.simulated_programs import fails
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 pytestmark = pytest.mark.slow
 STEPS = 12

@@ -13,11 +13,11 @@ from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.groups import facts
 from supervisor.model.groups.census import UpdateOutcome
 from supervisor.monitoring.doctor.package_checks import build_check_context
-from tests.supervisor.cluster.rollout.crowd import key_of, tell, without_gossip
-from tests.supervisor.monitoring.fleet.many import many_members
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_programs import Program
-from tests.supervisor.simulated_supervisor import Simulated
+from tests.support.ring.large_ring import many_members
+from tests.support.rollouts.large_group import key_of, tell, without_gossip
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_programs import Program
+from tests.support.supervisor.simulated_supervisor import Simulated
 
 NAME, FACT = "app-0", f"{facts.SERVICE_FACT_PREFIX}app-0.default"
 COUNTS_PEERS = {"config/peers": "{{len svc.members}}", "hooks/reconfigure": "#!/bin/sh\n"}

@@ -13,9 +13,9 @@ from steadlib.errors import ConfigError, ServiceError
 from supervisor.model.storage.record import read_record, write_record
 from supervisor.service.jobs import job
 from supervisor.service.workers.process import RECORDS_DIR
-from tests.supervisor.real_supervisor import DEFAULT, RECONFIGURE, SERVICE_TOML, lay_package
-from tests.supervisor.simulated_programs import HANGS, RUNS, Program, fails
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import DEFAULT, RECONFIGURE, SERVICE_TOML, lay_package
+from tests.support.supervisor.simulated_programs import HANGS, RUNS, Program, fails
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 ONE, TWO = "t/app/1.0/20260101000000", "t/app/2.0/20260102000000"
 THREE = "t/app/3.0/20260103000000"

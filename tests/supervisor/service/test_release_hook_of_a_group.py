@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from hart.ident import Ident
-from tests.ports import free_port
-from tests.supervisor.pair import two_hosts
-from tests.supervisor.real_supervisor import Supervised, lay_package
-from tests.supervisor.test_overlap import release
+from tests.support.ports import free_port
+from tests.support.ring.pair import two_hosts
+from tests.support.supervisor.overlap_clients import release
+from tests.support.supervisor.real_supervisor import Supervised, lay_package
 
 pytestmark = pytest.mark.slow
 HOOK = """#!/bin/sh

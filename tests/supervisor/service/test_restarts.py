@@ -12,9 +12,9 @@ import pytest
 from hart.root import Root
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.model.spec.restart_backoff import RestartBackoff
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_programs import fails
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_programs import fails
+from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB, WEB_2 = "t/web/1.0/20260101000000", "t/web/1.1/20260102000000"
 

@@ -16,9 +16,9 @@ from supervisor.clouds.aws.cloud import AwsCloud
 from supervisor.model.aws_role import SESSION_S, RoleSession, build_session_name
 from supervisor.model.spec.format import read_spec, unreadable_reason
 from supervisor.model.spec.spec import ServiceSpec
-from tests.supervisor.real_supervisor import SERVICE_TOML, lay_package
-from tests.supervisor.simulated_programs import RUNS
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import SERVICE_TOML, lay_package
+from tests.support.supervisor.simulated_programs import RUNS
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 ROLE = "arn:aws:iam::123456789012:role/web"
 OTHER_ROLE = "arn:aws:iam::123456789012:role/other"

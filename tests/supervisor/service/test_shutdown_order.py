@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, lay_package
-from tests.supervisor.simulated_programs import HANGS
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, lay_package
+from tests.support.supervisor.simulated_programs import HANGS
+from tests.support.supervisor.simulated_supervisor import simulated
 
 
 def test_an_application_gets_its_signal_when_the_proxy_is_down(tmp_path: Path) -> None:

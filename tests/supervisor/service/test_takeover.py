@@ -10,8 +10,8 @@ import pytest
 
 from hart.ident import Ident
 from hart.root import Root
-from tests.supervisor.real_supervisor import RECONFIGURE, lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import RECONFIGURE, lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB, WEB_2 = "t/web/1.0/20260101000000", "t/web/1.1/20260102000000"
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from supervisor.service.run.timeout import limit_running_time
-from tests.sim.virtual_loop import VirtualLoop, virtual_time
+from tests.support.sim.virtual_loop import VirtualLoop, virtual_time
 
 
 def run_with_stalls(stalls: int, work_s: float) -> None:

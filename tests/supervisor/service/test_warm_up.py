@@ -14,9 +14,9 @@ from hart.root import Root
 from steadlib.errors import UnavailableError
 from supervisor.base import clock
 from supervisor.service.run import connections
-from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
-from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.overlap_service import WEB, WEB_2, serving
+from tests.support.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 ASKS = "exec = 'test -e {{pkg.svc_data_path}}/well'\n"
 PROBES = {

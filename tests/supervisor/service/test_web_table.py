@@ -9,8 +9,14 @@ import pytest
 
 from hart.root import Root
 from supervisor.model.groups.web_table import WebTable
-from tests.supervisor.real_supervisor import DEFAULT, RECONFIGURE, SERVICE_TOML, config, lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import (
+    DEFAULT,
+    RECONFIGURE,
+    SERVICE_TOML,
+    config,
+    lay_package,
+)
+from tests.support.supervisor.simulated_supervisor import simulated
 
 WEB = "t/web/1.0/20260101000000"
 CLOSED = """{"type": "object", "properties": {"port": {"type": "integer"}, "word": {"type": "string"},

@@ -7,23 +7,9 @@ import pytest
 from builder.detect.configuration.backing_services import detect_required_services
 from builder.plan.plan_toml import read_plan
 from hart.toml import loads
-from tests.builder.detect.sample_applications import EXPRESS, FASTAPI, application, plan_of
+from tests.support.builder.sample_applications import FASTAPI, application, plan_of
+from tests.support.builder.sample_projects import COMPOSE, FILES, PACKAGE
 
-COMPOSE = """\
-services:
-  web:
-    build: .
-    environment:
-      - DATABASE_URL=postgresql+asyncpg://shop:secret@db:5432/shop?ssl=0
-      - CACHE=cache
-      - CACHE_ADDR=cache:6379
-  db:
-    image: docker.io/library/postgres:16-alpine
-  cache:
-    image: redis
-"""
-PACKAGE = '{"scripts": {"start": "node index.js"}, "dependencies": {"express": "4", "%s": "1"}}'
-FILES = {"package.json": PACKAGE % "ioredis", "index.js": EXPRESS}
 CASES = {
     "a Compose file, which tells the meaning of any variable": (
         {"compose.yaml": COMPOSE},

@@ -10,7 +10,7 @@ from builder.detect.configuration.backing_services import (
     detect_required_services,
     render_backup_comment,
 )
-from tests.builder.detect.sample_applications import application
+from tests.support.builder.sample_applications import application
 
 URL = "postgresql://{account}:{password}@{host}:{port}/{account}"
 EXAMPLE = "DATABASE_URL=postgresql://me:secret@localhost/shop"

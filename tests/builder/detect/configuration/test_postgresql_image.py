@@ -6,8 +6,8 @@ import pytest
 
 from hart.runtime.postgresql_variant import read_declared_variant
 from hart.toml import loads
-from tests.builder.detect.configuration.test_backing_services import COMPOSE, FILES
-from tests.builder.detect.sample_applications import plan_of
+from tests.support.builder.sample_applications import plan_of
+from tests.support.builder.sample_projects import COMPOSE, FILES
 
 
 @pytest.mark.parametrize(

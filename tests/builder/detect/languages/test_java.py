@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.builder.detect.sample_applications import plan_of
+from tests.support.builder.sample_applications import plan_of
 
 POM = (
     "<artifactId>spring-boot-maven-plugin</artifactId><dependency><artifactId>web</artifactId></"

@@ -13,7 +13,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from builder.detect.languages.page_server import SiteHandler
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 
 @contextmanager

@@ -15,28 +15,10 @@ from builder.execution.sandbox.host import find_bubblewrap
 from builder.plan.marker import render_marker
 from hart.toml import loads
 from steadlib.errors import PlanError
-from tests.builder.workshop import Workshop
+from tests.support.builder.sample_projects import SERVER
+from tests.support.builder.workshop import Workshop
 
 pytestmark = pytest.mark.slow
-SERVER = """\
-import os
-from http.server import BaseHTTPRequestHandler, HTTPServer
-
-settings = dict(os.environ)
-
-
-def number(name: str) -> int:
-    return int(settings.get(name, 80))
-
-
-class Page(BaseHTTPRequestHandler):
-    def do_GET(self):
-        self.send_response(200 if self.path in ("/", "/up") else 404)
-        self.end_headers()
-
-
-HTTPServer(("127.0.0.1", number("SHOP_PORT")), Page).serve_forever()
-"""
 
 
 @pytest.fixture

@@ -12,9 +12,9 @@ from builder.detect.folder_plan import generate_plan
 from builder.detect.kinds import detect
 from builder.detect.trial_run.core.conclusions import Facts, diagnose_failure, may_try_other_start
 from builder.execution.sandbox.host import find_bubblewrap
-from tests.builder.detect.sample_applications import EXPRESS, FASTAPI, application
-from tests.builder.detect.trial_run.test_first_build import SERVER
-from tests.builder.workshop import Workshop
+from tests.support.builder.sample_applications import EXPRESS, FASTAPI, application
+from tests.support.builder.sample_projects import SERVER
+from tests.support.builder.workshop import Workshop
 
 TOOL = "import subprocess\nsubprocess.run(['true'])\n"
 NODE = {"server.js": EXPRESS, "index.js": EXPRESS}

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler
 from urllib.parse import parse_qs
 
 from builder.detect.trial_run import start
-from tests.builder.detect.trial_run.pages import pages
+from tests.support.builder.page_server import pages
 
 FIRST = '<a href="/about">About</a> <a href="/logout">Sign out</a> <a href="http://other.example/">Elsewhere</a>'
 REGISTER = """<form action="/register" method="post"><input type="hidden" name="token" value="t1"><input name="email" type="email">

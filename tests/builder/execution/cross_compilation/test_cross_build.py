@@ -11,12 +11,10 @@ import pytest
 
 from builder.execution.cross_compilation import host
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
-from hart.target import host_target
 from steadlib.errors import BuildError, ConflictError, UsageError
-from tests.builder.workshop import HOST, RELEASE, Workshop
+from tests.support.builder.targets import HERE, OTHER
+from tests.support.builder.workshop import HOST, RELEASE, Workshop
 
-HERE = host_target()
-OTHER = next(target for target in ARCHITECTURES if target != HERE)
 PLAN = """
     [package]
     name = "tool"

@@ -15,11 +15,11 @@ from builder.build import Built
 from builder.execution.cross_compilation.core.toolchain import ARCHITECTURES
 from hart.artifact import read_header
 from steadlib.errors import ConflictError, NotFoundError
-from tests.builder.execution.cross_compilation.test_cross_build import OTHER
-from tests.builder.source.lock_files.clients import needs_npm
-from tests.builder.source.lock_files.test_npm import PLAN as NPM_PLAN
-from tests.builder.source.lock_files.test_python import PLAN, STEP, pip, wheel
-from tests.builder.workshop import Workshop
+from tests.support.builder.npm_project import PLAN as NPM_PLAN
+from tests.support.builder.package_managers import needs_npm
+from tests.support.builder.python_project import PLAN, STEP, pip, wheel
+from tests.support.builder.targets import OTHER
+from tests.support.builder.workshop import Workshop
 
 
 @pytest.fixture

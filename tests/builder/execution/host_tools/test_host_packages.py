@@ -14,8 +14,8 @@ from builder.execution.host_tools.host_packages import find_host_packages
 from hart.evidence.bundle import beside
 from hart.ident import Ident
 from steadlib.errors import NotFoundError
-from tests.builder.outputs.attestations.documents import payloads
-from tests.builder.workshop import HOST, Workshop
+from tests.support.builder.attestations import payloads
+from tests.support.builder.workshop import HOST, Workshop
 
 pytestmark = pytest.mark.slow
 

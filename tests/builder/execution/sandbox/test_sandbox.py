@@ -13,7 +13,7 @@ import pytest
 from builder.execution.reporter import Reporter
 from builder.studio import clear, run
 from steadlib.errors import BuildError, SteadError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 HAS_SANDBOX = shutil.which("bwrap") is not None and (
     subprocess.run(

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from steadlib.errors import BuildError
-from tests.builder.workshop import HOST, Workshop
-from tests.waiting import until
+from tests.support.builder.workshop import HOST, Workshop
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -15,8 +15,8 @@ from builder.outputs.attestations.advisory_list import AdvisoryList
 from builder.outputs.attestations.audit import audit
 from hart.evidence.bundle import beside
 from steadlib.errors import FormatError, NotFoundError
-from tests import forked
-from tests.builder.workshop import Workshop
+from tests.support import forked
+from tests.support.builder.workshop import Workshop
 
 HIGH = "CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:N/A:N"  # 7.5
 

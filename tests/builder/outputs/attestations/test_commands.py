@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from hart.evidence.bundle import beside
-from tests import forked
-from tests.builder.outputs.attestations.documents import demand_valid, payloads
-from tests.builder.workshop import Workshop
+from tests.support import forked
+from tests.support.builder.attestations import demand_valid, payloads
+from tests.support.builder.workshop import Workshop
 
 pytestmark = pytest.mark.slow
 

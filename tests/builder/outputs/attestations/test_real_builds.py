@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from hart.evidence.bundle import beside
-from tests.builder.outputs.attestations.documents import payloads
-from tests.builder.workshop import Workshop
+from tests.support.builder.attestations import payloads
+from tests.support.builder.workshop import Workshop
 
 PLAN = """
     [package]

@@ -10,8 +10,8 @@ import pytest
 
 from hart.evidence.bundle import beside, digests_of, read_file, verify
 from hart.evidence.envelope import Kind
-from tests.builder.outputs.attestations.documents import demand_valid, payloads
-from tests.builder.workshop import Workshop
+from tests.support.builder.attestations import demand_valid, payloads
+from tests.support.builder.workshop import Workshop
 
 PLAN = """
     [package]

@@ -12,7 +12,7 @@ import pytest
 from builder.cli.export import deb, tar
 from hart.ident import Ident
 from steadlib.linux.needrestart import NEEDRESTART_CONFIG, NEEDRESTART_PATH
-from tests.builder.outputs.export.exports import export, stocked
+from tests.support.builder.exports import export, stocked
 
 
 def test_a_tar_archive_has_the_packages_and_links_to_their_programs(tmp_path: Path) -> None:

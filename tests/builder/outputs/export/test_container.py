@@ -11,8 +11,8 @@ import pytest
 
 from builder.cli.export import container
 from builder.outputs.export.container import group_into_layers
-from tests.builder.outputs.export.containers import Container, impossible
-from tests.builder.outputs.export.exports import export, stocked
+from tests.support.builder.containers import Container, impossible
+from tests.support.builder.exports import export, stocked
 
 
 def test_beyond_the_limit_the_lowest_packages_share_a_layer() -> None:

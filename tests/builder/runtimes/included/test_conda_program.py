@@ -13,8 +13,8 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from stead.project.agent.included_packages import describe
-from tests.builder.conda.mirror import Mirror, render_plan
-from tests.depot.simulator import Simulator
+from tests.support.builder.conda_mirror import Mirror, render_plan
+from tests.support.depot.simulator import Simulator
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,8 @@ from builder.source import deb
 from hart.ident import Ident
 from hart.runtime.postgresql_variant import Variant
 from steadlib.errors import ConflictError, NotFoundError
-from tests.builder.conda.mirror import Mirror
-from tests.builder.workshop import Workshop
+from tests.support.builder.conda_mirror import Mirror
+from tests.support.builder.workshop import Workshop
 
 
 def describe(program, options):

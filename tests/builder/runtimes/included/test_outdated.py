@@ -12,7 +12,7 @@ from builder.source import deb
 from builder.source.deb import BinaryPackage
 from hart.ident import Ident
 from steadlib.errors import NotFoundError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 YEAR_2100 = 4_102_444_800.0
 

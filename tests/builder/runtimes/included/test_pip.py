@@ -9,7 +9,7 @@ import pytest
 
 from builder.plan.model import StepTexts
 from builder.runtimes.included.pip import is_called_by
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 APPLICATION = """
     [package]

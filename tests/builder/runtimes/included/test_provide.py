@@ -17,9 +17,9 @@ from builder.detect.folder_plan import generate_plan
 from builder.outputs.export.host import CERTIFICATES
 from hart.installed.tree import InstalledPackage, InstalledTree
 from steadlib.errors import ConflictError, NotFoundError, PlanError, UnavailableError
-from tests import debian
-from tests.builder.workshop import Workshop
-from tests.supervisor.clouds.aws.front import serving
+from tests.support import debian
+from tests.support.aws.fake_aws import serving
+from tests.support.builder.workshop import Workshop
 
 PLAN = """
     [package]

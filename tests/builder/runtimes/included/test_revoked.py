@@ -9,7 +9,7 @@ from builder.runtimes.included import provide
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import generate_signing_pair
 from steadlib.errors import TrustError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 PLAN = "[package]\nname = '{}'\nversion = '1'\ndeps = {}\n"
 

@@ -10,7 +10,7 @@ import pytest
 
 from builder.plan.plan_toml import read_plan
 from steadlib.errors import PlanError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 PLAN = """
     [package]

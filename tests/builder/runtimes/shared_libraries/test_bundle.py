@@ -12,7 +12,7 @@ import pytest
 from builder.runtimes.shared_libraries.loader import Link
 from builder.runtimes.shared_libraries.missing import collect_missing_libraries
 from steadlib.linux.elf import Binary, parse_binary
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 PLAN = """
     [package]

@@ -11,7 +11,7 @@ from builder.build import Built
 from builder.execution.reporter import Reporter
 from builder.runtimes.shared_libraries import check
 from steadlib.errors import BuildError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("cc"), reason="needs cc")]
 # `program` links bin/app to libouter, which needs libinner.

@@ -8,14 +8,14 @@ import pytest
 
 from builder.source.lock_files.bun import require_hashes
 from steadlib.errors import PlanError, TrustError
-from tests.builder.source.lock_files.clients import (
+from tests.support.builder.package_managers import (
     PACKAGE_JSON,
     PLAN,
     SHA512,
     needs_npm,
     with_client,
 )
-from tests.builder.workshop import RELEASE, Workshop
+from tests.support.builder.workshop import RELEASE, Workshop
 
 LOCK = f"""{{
   "lockfileVersion": 1,

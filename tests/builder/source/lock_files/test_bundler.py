@@ -13,8 +13,8 @@ from builder.plan.source import LockSource
 from builder.source.lock_files.bundler import fetch, verify_checksums
 from builder.source.lock_files.locked import LockFetch
 from steadlib.errors import PlanError, TrustError
-from tests.builder.source.lock_files.clients import AROUND, package_server
-from tests.builder.workshop import RELEASE, Workshop
+from tests.support.builder.package_managers import AROUND, package_server
+from tests.support.builder.workshop import RELEASE, Workshop
 
 PLAN = """
     [package]

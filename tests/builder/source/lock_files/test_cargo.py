@@ -12,7 +12,7 @@ import pytest
 
 from builder.source.lock_files.cargo import extract_vendor_config
 from steadlib.errors import PlanError, TrustError
-from tests.builder.workshop import RELEASE, Workshop
+from tests.support.builder.workshop import RELEASE, Workshop
 
 PLAN = """
     [package]

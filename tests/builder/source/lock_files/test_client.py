@@ -20,7 +20,7 @@ from builder.source.lock_files.go import GO
 from builder.source.lock_files.locked import LockFetch
 from builder.source.lock_files.pnpm import PNPM
 from steadlib.errors import NotFoundError, PlanError, SteadError, TrustError, UnavailableError
-from tests.builder.source.lock_files.clients import AROUND
+from tests.support.builder.package_managers import AROUND
 
 CLIENT = PackageManager(
     install_hint="apt-get install x",

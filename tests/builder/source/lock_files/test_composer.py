@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from steadlib.errors import TrustError
-from tests.builder.source.lock_files.clients import package_server
-from tests.builder.workshop import RELEASE, Workshop
+from tests.support.builder.package_managers import package_server
+from tests.support.builder.workshop import RELEASE, Workshop
 
 PLAN = """
     [package]

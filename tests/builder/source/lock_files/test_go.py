@@ -10,8 +10,8 @@ import pytest
 
 from builder.source.lock_files.go import find_manifests, inputs
 from steadlib.errors import NotFoundError, TrustError
-from tests.builder.source.lock_files.clients import AROUND
-from tests.builder.workshop import RELEASE, Workshop
+from tests.support.builder.package_managers import AROUND
+from tests.support.builder.workshop import RELEASE, Workshop
 
 needs_go = pytest.mark.skipif(shutil.which("go") is None, reason="go is not installed")
 PLAN = """

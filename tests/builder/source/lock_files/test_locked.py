@@ -12,7 +12,7 @@ from builder.plan.source import LockSource
 from builder.source.lock_files.locked import fetch_locked_packages
 from builder.source.scheme import FetchContext
 from steadlib.errors import FormatError
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 NAMES = [name.replace("*", "") for kind in KINDS for name in kind.files]
 MAY_BE_EMPTY = ("requirements.txt", "go.sum", "go.work.sum")

@@ -21,8 +21,8 @@ from builder.source.lock_files.maven import (
 )
 from builder.source.scheme import FetchContext
 from steadlib.errors import PlanError, TrustError
-from tests.builder.source.lock_files.clients import AROUND
-from tests.builder.workshop import RELEASE, Workshop
+from tests.support.builder.package_managers import AROUND
+from tests.support.builder.workshop import RELEASE, Workshop
 
 SHA256 = "0" * 64
 POM = """\

@@ -11,9 +11,9 @@ import pytest
 from builder.plan.source import LockSource
 from builder.source.lock_files.locked import LockFetch
 from builder.source.lock_files.npm import save_node_modules
-from tests.builder.source.lock_files.clients import AROUND, SHA512, needs_npm
-from tests.builder.source.lock_files.test_npm import PLAN, with_ms
-from tests.builder.workshop import Workshop
+from tests.support.builder.npm_project import PLAN, with_ms
+from tests.support.builder.package_managers import AROUND, SHA512, needs_npm
+from tests.support.builder.workshop import Workshop
 
 LISTED = ("node_modules/a", {"version": "1"}), ("node_modules/dev", {"version": "1", "dev": True})
 

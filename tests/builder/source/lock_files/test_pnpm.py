@@ -10,14 +10,14 @@ import pytest
 from builder.source.lock_files.pnpm import build_script_variables, require_hashes
 from steadlib.errors import PlanError, TrustError
 from steadlib.fields import Fields
-from tests.builder.source.lock_files.clients import (
+from tests.support.builder.package_managers import (
     PACKAGE_JSON,
     PLAN,
     SHA512,
     needs_npm,
     with_client,
 )
-from tests.builder.workshop import RELEASE, Workshop
+from tests.support.builder.workshop import RELEASE, Workshop
 
 LOCK = f"""\
 lockfileVersion: '9.0'

@@ -7,7 +7,6 @@ import hashlib
 import io
 import os
 import tarfile
-import zipfile
 from pathlib import Path
 
 import pytest
@@ -15,61 +14,13 @@ import pytest
 from builder.source.lock_files import interpreter
 from builder.source.lock_files.python import removing_build_dirs
 from steadlib.errors import PlanError, SteadError, TrustError, UnavailableError
-from tests.builder.workshop import HOST, RELEASE, Workshop
+from tests.support.builder.python_project import PLAN, STEP, pip, wheel
+from tests.support.builder.workshop import RELEASE, Workshop
 
 WAITRESS = (
     "waitress==3.0.2 "
     "--hash=sha256:c56d67fd6e87c2ee598b76abdd4e96cfad1f24cacdea5078d382b1f9d7b5ed2e\n"
 )
-PLAN = """
-    [package]
-    name = "shop"
-    version = "1"
-    [[source]]
-    lock = "requirements.txt"
-    into = "lib"
-    [steps]
-    install = 'cp -R lib "$out/"'
-    """
-STEP = """
-    [package]
-    name = "shop"
-    version = "1"
-    [[source]]
-    lock = "requirements.txt"
-    [steps]
-    install = '''
-    python3 -m pip install --quiet --target "$out/lib" --no-compile -r "$sources/python.txt"
-    python3 -m pip install --quiet --target "$out/lib" --no-compile --no-deps "$plan_dir"
-    '''
-    """
-
-
-def wheel(
-    index: Path, name: str, version: str = "1.0", code: str = "", *, script: bool = False
-) -> str:
-    """A pure package in the index, as a requirement with its hash."""
-    index.mkdir(exist_ok=True)
-    file, about = index / f"{name}-{version}-py3-none-any.whl", f"{name}-{version}.dist-info"
-    with zipfile.ZipFile(file, "w") as archive:
-        archive.writestr(f"{name}.py", code)
-        archive.writestr(
-            f"{about}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
-        )
-        archive.writestr(
-            f"{about}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
-        )
-        archive.writestr(f"{about}/RECORD", "")
-        if script:
-            archive.writestr(
-                f"{about}/entry_points.txt", f"[console_scripts]\n{name} = {name}:main\n"
-            )
-    return f"{name}=={version} --hash=sha256:{hashlib.sha256(file.read_bytes()).hexdigest()}"
-
-
-def pip(index: Path) -> dict[str, str]:
-    """An environment with this index only."""
-    return HOST | {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(index)}
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.builder.workshop import Workshop
+from tests.support.builder.workshop import Workshop
 
 pytestmark = pytest.mark.slow
 TOML = (

@@ -18,8 +18,8 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import NotFoundError, TrustError
-from tests.depot.conformance.artifacts import KEY, STRANGER, artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, running_depot
+from tests.support.depot.artifacts import KEY, STRANGER, artifact, ident
+from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = pytest.mark.asyncio
 WEB, TARGET = Ident("acme", "web"), "x86_64-linux"

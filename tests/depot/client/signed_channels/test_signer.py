@@ -13,8 +13,8 @@ from depot.client.signed_channels.signer import ChannelSigner, renew
 from hart.ident import Ident
 from hart.keys.cache import KeyCache
 from steadlib.errors import TrustError
-from tests.depot.conformance.artifacts import KEY, STRANGER, ident
-from tests.disks import fill, small_disk
+from tests.support.depot.artifacts import KEY, STRANGER, ident
+from tests.support.disks import fill, small_disk
 
 pytestmark = pytest.mark.asyncio
 WEB, TARGET = Ident("acme", "web"), "x86_64-linux"

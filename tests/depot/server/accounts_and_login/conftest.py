@@ -1,5 +1,5 @@
 """AWS on loopback, as for the supervisor."""
 
-from tests.supervisor.clouds.aws.conftest import aws, front
+from tests.support.aws.fixtures import aws, front
 
 __all__ = ["aws", "front"]

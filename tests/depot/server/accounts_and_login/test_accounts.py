@@ -16,9 +16,9 @@ from depot.server.accounts_and_login.openid_routes import resolve_account
 from depot.server.accounts_and_login.sign_in import create_session
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, UsageError
 from steadlib.messages import to_plain
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.running_depot import RunningDepot, running_depot
-from tests.depot.server.accounts_and_login.test_session_routes import (
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.running_depot import RunningDepot, running_depot
+from tests.support.depot.web_sessions import (
     PASSWORD,
     browser,
     enter,

@@ -11,9 +11,9 @@ from depot.server import access
 from depot.server.accounts_and_login import groups, openid_routes
 from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.openid.provider import OpenIdProvider
-from tests.depot.cli.test_channel import facts, run
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.channel_commands import facts, run
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 PEOPLE = OpenIdProvider(issuer="https://login.example.org", client_id="stead", client_secret="s")

@@ -9,8 +9,8 @@ import pytest
 
 from depot import routes
 from depot.server.store import Store
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.running_depot import RunningDepot, running_depot
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 

@@ -18,8 +18,8 @@ from depot.server.accounts_and_login import admin, openid_routes
 from depot.server.admin_messages import SetPassword
 from depot.server.openid.provider import OpenIdProvider, SignInAttempt, create_provider
 from steadlib.errors import DeniedError, UsageError
-from tests.depot.conformance.running_depot import Answer, RunningDepot, running_depot
-from tests.depot.server.loopback_provider import SECRET, LoopbackProvider, running
+from tests.support.depot.openid_provider import SECRET, LoopbackProvider, running
+from tests.support.depot.running_depot import Answer, RunningDepot, running_depot
 
 # of the mock's own libraries
 pytestmark = [pytest.mark.asyncio, pytest.mark.filterwarnings("ignore::DeprecationWarning")]

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from depot import routes
-from tests.depot.conformance.running_depot import running_depot
+from tests.support.depot.running_depot import running_depot
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 

@@ -25,9 +25,9 @@ from steadlib.clouds.aws import caller_identity
 from steadlib.clouds.aws.client import Aws
 from steadlib.errors import DeniedError, InputError, SteadError, UnavailableError
 from steadlib.messages import to_plain
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, running_depot
-from tests.supervisor.clouds.aws.front import ACCOUNT, Front, query_error
+from tests.support.aws.fake_aws import ACCOUNT, Front, query_error
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 INSTANCE, ROLE = "i-0123456789abcdef0", f"arn:aws:iam::{ACCOUNT}:role/stead-host"

@@ -15,50 +15,14 @@ from depot.server.accounts_and_login.attempts import RateLimit
 from depot.server.admin_messages import SetPassword
 from steadlib import limits
 from steadlib.errors import DeniedError, NotFoundError
-from tests.depot.conformance.running_depot import Answer, RunningDepot, running_depot
+from tests.support.depot.running_depot import RunningDepot, running_depot
+from tests.support.depot.web_sessions import PASSWORD, browser, enter, form, page
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
-
-PASSWORD = "correct horse battery"
 
 
 async def account(depot: RunningDepot, name: str = "alice") -> None:
     await admin.execute_request(depot.store, SetPassword(name, PASSWORD))
-
-
-async def enter(depot: RunningDepot, name: str, password: str, **headers: str) -> Answer:
-    return await depot.ask(
-        routes.SIGN_IN, json={"account": name, "password": password}, headers=headers
-    )
-
-
-async def form(
-    depot: RunningDepot, path: str, values: dict[str, str], cookie: str = "", **headers: str
-) -> Answer:
-    """A form as a browser sends it from a page of the depot."""
-    sent = {"Sec-Fetch-Site": "same-origin"} | ({"Cookie": cookie} if cookie else {}) | headers
-    async with depot.session.post(
-        depot.url + path, data=values, headers=sent, allow_redirects=False
-    ) as response:
-        return Answer(response.status, response.headers, await response.read())
-
-
-async def page(depot: RunningDepot, path: str, cookie: str = "") -> Answer:
-    async with depot.session.get(
-        depot.url + path, headers={"Cookie": cookie} if cookie else {}, allow_redirects=False
-    ) as response:
-        return Answer(response.status, response.headers, await response.read())
-
-
-async def browser(depot: RunningDepot, name: str = "alice") -> str:
-    """The cookie of somebody who signed in with the form."""
-    done = await form(
-        depot, "/sign-in", {"account": name, "password": PASSWORD, "next": "/search?q=web"}
-    )
-    assert (done.status, done.headers["Location"]) == (303, "/search?q=web")
-    assert "HttpOnly" in done.headers["Set-Cookie"]
-    depot.session.cookie_jar.clear()
-    return str(done.headers["Set-Cookie"]).partition(";")[0]
 
 
 async def test_a_password_gives_a_token(tmp_path: Path) -> None:

@@ -8,8 +8,8 @@ import pytest
 
 from depot import routes
 from hart.target import Target
-from tests.depot.conformance.artifacts import RELEASE, artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import RELEASE, artifact, ident
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 pytestmark = pytest.mark.asyncio
 

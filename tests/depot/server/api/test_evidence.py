@@ -17,8 +17,8 @@ from hart.evidence.envelope import Kind, Subject, sign
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache, SecretSigningKey
 from hart.root import Root
-from tests.depot.conformance.artifacts import KEY, OTHER, STRANGER, Artifact, artifact
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import KEY, OTHER, STRANGER, Artifact, artifact
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 pytestmark = pytest.mark.asyncio
 

@@ -8,8 +8,8 @@ import pytest
 
 from depot import routes
 from hart.keys.cache import generate_signing_pair
-from tests.depot.conformance.artifacts import KEY, OTHER, STRANGER
-from tests.depot.conformance.running_depot import running_depot
+from tests.support.depot.artifacts import KEY, OTHER, STRANGER
+from tests.support.depot.running_depot import running_depot
 
 pytestmark = pytest.mark.asyncio
 

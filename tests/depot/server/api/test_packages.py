@@ -12,9 +12,9 @@ from depot import routes
 from hart.ident import Ident
 from hart.target import Target
 from steadlib import limits
-from tests.depot.conformance.artifacts import RELEASE, Artifact, artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
-from tests.paths import VECTORS
+from tests.support.depot.artifacts import RELEASE, Artifact, artifact, ident
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+from tests.support.paths import VECTORS
 
 pytestmark = pytest.mark.asyncio
 

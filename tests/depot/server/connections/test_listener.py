@@ -13,7 +13,7 @@ from depot.server.connections import listener
 from depot.server.connections.listener import listen
 from steadlib import limits
 from steadlib.errors import UnavailableError
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.asyncio
 

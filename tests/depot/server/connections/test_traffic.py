@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from steadlib import limits
-from tests.depot.conformance.running_depot import RunningDepot, running_depot
+from tests.support.depot.running_depot import RunningDepot, running_depot
 
 STATUS = b"GET /v1/status HTTP/1.1\r\nHost: x\r\n\r\n"
 

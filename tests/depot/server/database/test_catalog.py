@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import os
 import re
 import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
-from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
@@ -21,10 +19,7 @@ from depot.server import access
 from depot.server.access import Role, Scope
 from depot.server.database import audit, schema
 from depot.server.database.catalog import (
-    ArtifactMetadata,
-    DepotAccount,
     ListingEntry,
-    Package,
     PackageQuery,
 )
 from depot.server.database.sqlite_reader import SqliteReader
@@ -35,17 +30,11 @@ from depot.server.storage.sqlite import open_catalog
 from hart.ident import VERSION, Ident
 from hart.version import compare_versions
 from steadlib.errors import ConflictError, StorageError, UnavailableError
+from tests.support.depot.catalog import ARM, LINUX, Story, new, open_postgres
 
 pytestmark = pytest.mark.usefixtures("storage")
 ONLY_SQLITE = pytest.mark.parametrize("storage", ["sqlite"], indirect=True)
 T = TypeVar("T")
-LINUX, ARM = "x86_64-linux", "aarch64-linux"
-
-
-def open_postgres(url: str) -> Catalog:
-    from depot.server.storage import postgres
-
-    return postgres.open_postgres(url)
 
 
 @asynccontextmanager
@@ -62,68 +51,8 @@ async def catalog(directory: Path) -> AsyncIterator[Catalog]:
         await opened.close()
 
 
-def new(text: str, target: str = LINUX, **fields: object) -> ArtifactMetadata:
-    made = ArtifactMetadata(
-        ident=Ident.parse(text),
-        target=target,
-        checksum="00" * 32,
-        size=1,
-        key_name="acme-20260102030405",
-        package_type="Standard",
-        is_a_service=True,
-        deps=("core/glibc/1/20260101000000",),
-        tdeps=(),
-        build_deps=(),
-        build_tdeps=(),
-        exposes=(80,),
-        manifest="m",
-        config="c",
-    )
-    return replace(made, **fields)  # type: ignore[arg-type]
-
-
 def release(number: int) -> str:
     return f"{20260101000000 + number}"
-
-
-class Story:
-    """Changes by alice, one microsecond apart."""
-
-    def __init__(self, kept: Catalog) -> None:
-        self.kept = kept
-        self._ticks = itertools.count(1_000_000)
-        self.alice = DepotAccount(id=0, name="alice", created_us=0)
-
-    async def start(self) -> None:
-        self.alice = await self.change(lambda writer: writer.ensure_account("alice"))
-        await self.change(lambda writer: writer.add_origin("acme", self.alice.id))
-
-    async def change(self, act: object) -> object:  # the test says what comes back
-        return await self.kept.write(act, by="alice", at_us=next(self._ticks))  # type: ignore[arg-type]
-
-    async def publish(self, text: str, target: str = LINUX, **fields: object) -> Package:
-        made = await self.change(
-            lambda writer: writer.add_package(new(text, target, **fields), self.alice.id)
-        )
-        assert isinstance(made, Package)
-        return made
-
-    async def promote(self, package: Package, channel: str) -> bool:
-        def act(writer: SqliteWriter) -> bool:
-            into = writer.reader.get_channel("acme", channel) or writer.add_channel(
-                "acme", channel, self.alice.id
-            )
-            return writer.promote(into, package)
-
-        return bool(await self.change(act))
-
-    async def latest(
-        self, text: str, channel: str | None = None, target: str = LINUX
-    ) -> str | None:
-        found = await self.kept.read(
-            lambda reader: reader.get_latest_release(Ident.parse(text), target, channel=channel)
-        )
-        return str(found.ident) if found else None
 
 
 @asynccontextmanager

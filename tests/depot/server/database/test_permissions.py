@@ -12,9 +12,9 @@ import pytest
 from depot import routes
 from depot.server.accounts_and_login import membership
 from depot.server.database.sqlite_writer import SqliteWriter
-from tests.depot.conformance.artifacts import Artifact, artifact
-from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
-from tests.waiting import until_async
+from tests.support.depot.artifacts import Artifact, artifact
+from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.usefixtures("storage")]
 LINUX = {"target": "x86_64-linux"}

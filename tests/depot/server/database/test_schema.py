@@ -13,8 +13,8 @@ import pytest
 from depot import routes
 from depot.server.database import schema
 from depot.server.web.account_pages import list_history
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 LINUX = {"target": "x86_64-linux"}
 STABLE = {"origin": "acme", "channel": "stable"}

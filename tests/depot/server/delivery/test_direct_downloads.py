@@ -18,9 +18,9 @@ from depot.server.delivery.direct_downloads import grant_group_access
 from depot.server.storage import locations
 from depot.server.storage.locations import StorageLocations
 from steadlib import limits
-from tests.depot.conformance.artifacts import Artifact, artifact
-from tests.depot.conformance.nginx import nginx
-from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import Artifact, artifact
+from tests.support.depot.nginx import nginx
+from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 REDIRECT = {"target": "x86_64-linux", **routes.REDIRECT}
@@ -33,13 +33,13 @@ async def publish(depot: RunningDepot, directory: Path, size: int) -> Artifact:
 
 
 async def test_an_object_store_sends_packages(
-    tmp_path: Path, objects: str, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, bucket_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """To clients that follow a redirect, and only what they may see. Others get the bytes from the
     depot.
     """
     monkeypatch.setattr(
-        locations, "load_locations", lambda _directory: StorageLocations(blobs=objects)
+        locations, "load_locations", lambda _directory: StorageLocations(blobs=bucket_url)
     )
     async with running_depot(tmp_path / "depot", direct_downloads=True) as depot:
         token, made = await depot.acme(), artifact(tmp_path, content=os.urandom(3_000_000))

@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 from depot import routes
 from depot.server.delivery.downloads import VerifiedBlobs, _send_and_verify, parse_range
 from steadlib import limits
-from tests.depot.conformance.artifacts import Artifact, artifact
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import Artifact, artifact
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 
 @asynccontextmanager

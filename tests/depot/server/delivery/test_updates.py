@@ -23,10 +23,10 @@ from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from hart.target import host_target
-from tests.builder.workshop import Workshop
-from tests.depot.conformance.artifacts import KEY, RELEASE, Artifact, artifact, ident
-from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
-from tests.hart.building import metadata, write_tree
+from tests.support.builder.workshop import Workshop
+from tests.support.depot.artifacts import KEY, RELEASE, Artifact, artifact, ident
+from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.packages.building import metadata, write_tree
 
 OLD, NEW = ident(), ident(version="1.1", release="20260102030406")
 TEXT = "\n".join(map(str, range(50_000))).encode()

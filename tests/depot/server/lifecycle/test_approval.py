@@ -10,8 +10,8 @@ from depot import routes
 from depot.server.lifecycle.approval import ChannelRules, describe_unmet_rules
 from hart.evidence.bundle import BLAKE2B
 from hart.evidence.envelope import Kind, Subject, sign
-from tests.depot.conformance.artifacts import KEY, Artifact, artifact, ident
-from tests.depot.conformance.running_depot import parts, running_depot
+from tests.support.depot.artifacts import KEY, Artifact, artifact, ident
+from tests.support.depot.running_depot import parts, running_depot
 
 STABLE = {"origin": "acme", "channel": "stable"}
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from depot import routes
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
 
 pytestmark = pytest.mark.asyncio
 

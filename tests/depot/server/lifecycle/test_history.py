@@ -8,8 +8,8 @@ import pytest
 
 from depot import routes
 from depot.server.lifecycle.history import ChannelChange, compute_earlier_membership
-from tests.depot.conformance.artifacts import Artifact, artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import Artifact, artifact, ident
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
 
 LINUX = {"target": "x86_64-linux"}
 STABLE = {"origin": "acme", "channel": "stable"}

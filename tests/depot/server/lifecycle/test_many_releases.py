@@ -12,7 +12,7 @@ from depot.server.lifecycle import approval, history
 from depot.server.lifecycle.approval import ChannelRules
 from depot.server.storage.locations import StorageLocations
 from depot.server.store import open_store
-from tests.depot.server.web.large_depot import fill
+from tests.support.depot.large_depot import fill
 
 Change = Callable[[SqliteWriter], object]
 STEPS = 100  # of SQLite's machine, between two calls

@@ -18,8 +18,8 @@ from depot.server.lifecycle.pipeline import (
 )
 from hart.evidence.bundle import BLAKE2B
 from hart.evidence.envelope import Kind, Subject, sign
-from tests.depot.conformance.artifacts import KEY, artifact, ident
-from tests.depot.conformance.running_depot import parts, running_depot
+from tests.support.depot.artifacts import KEY, artifact, ident
+from tests.support.depot.running_depot import parts, running_depot
 
 
 def step(number: int, kind: str, account: str = "ann", channel: str = "stable") -> ChannelEvent:

@@ -16,8 +16,8 @@ from depot.server.lifecycle.retention import Candidate, select_prunable
 from depot.server.store import now_us
 from steadlib import limits
 from steadlib.errors import UnavailableError
-from tests.depot.conformance.artifacts import KEY, STRANGER, Artifact, artifact, ident
-from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import KEY, STRANGER, Artifact, artifact, ident
+from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
 
 DAY_US = 86_400_000_000
 

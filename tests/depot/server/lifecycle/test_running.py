@@ -11,8 +11,8 @@ from depot import routes
 from depot.server.lifecycle.running import REPORT_LIFETIME_US, find_matching_idents, parse
 from hart.ident import Ident
 from steadlib.errors import SteadError
-from tests.depot.conformance.artifacts import Artifact, artifact, ident
-from tests.depot.conformance.running_depot import Answer, RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import Artifact, artifact, ident
+from tests.support.depot.running_depot import Answer, RunningDepot, parts, running_depot
 
 MEMBER, OTHER = "a" * 32, "b" * 32
 LIB = "core/tls/1.1/20260101000000"

@@ -10,10 +10,10 @@ from aiohttp import test_utils, web
 
 from depot import routes
 from depot.server.mirror import upstream
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.line import Line
-from tests.depot.conformance.running_depot import parts, running_depot
-from tests.depot.server.mirror.test_upstream import newest, publish, two
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.mirrors import newest, publish, two
+from tests.support.depot.running_depot import parts, running_depot
+from tests.support.depot.tcp_relay import Line
 
 
 @pytest.mark.asyncio

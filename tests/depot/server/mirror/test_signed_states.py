@@ -15,10 +15,10 @@ from depot.client.api import Depot
 from depot.server.database.trust_records import get_revoked_keys
 from depot.server.mirror import upstream
 from steadlib.errors import TrustError, UnavailableError
-from tests.depot.cli.test_revocation import GOOD
-from tests.depot.cli.test_trust import NEW, OLD, Company, company
-from tests.depot.conformance.line import Line
-from tests.depot.conformance.running_depot import running_depot
+from tests.support.depot.revocation import GOOD
+from tests.support.depot.running_depot import running_depot
+from tests.support.depot.tcp_relay import Line
+from tests.support.depot.trust import NEW, OLD, Company, company
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 

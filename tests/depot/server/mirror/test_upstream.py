@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,8 +17,9 @@ from depot.server.mirror import upstream
 from hart.ident import Ident
 from hart.target import Target
 from steadlib.errors import FormatError
-from tests.depot.conformance.artifacts import KEY, RELEASE, STRANGER, Artifact, artifact, ident
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import KEY, RELEASE, STRANGER, artifact, ident
+from tests.support.depot.mirrors import newest, publish, two
+from tests.support.depot.running_depot import parts, running_depot
 
 pytestmark = pytest.mark.asyncio
 
@@ -29,31 +28,6 @@ pytestmark = pytest.mark.asyncio
 def _ask_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upstream, "RECHECK_INTERVAL_S", 0.0)
     monkeypatch.setattr(upstream, "REFRESH_WAIT_S", 60.0)  # A busy machine is not a hung upstream.
-
-
-@asynccontextmanager
-async def two(tmp_path: Path) -> AsyncIterator[tuple[RunningDepot, str, RunningDepot]]:
-    """The upstream with its owner's token, and the depot that follows it."""
-    async with running_depot(tmp_path / "first") as first:
-        token = await first.acme()
-        async with running_depot(tmp_path / "second", upstream=first.url) as second:
-            yield first, token, second
-
-
-async def publish(
-    depot: RunningDepot, token: str, made: Artifact, *, stable: bool = True
-) -> Artifact:
-    assert (await depot.upload(made, token)).status == 201
-    if stable:
-        assert (await depot.promote(made, "stable", token)).status == 200
-    return made
-
-
-async def newest(depot: RunningDepot, channel: str = "stable", **query: str) -> str | None:
-    answer = await depot.ask(
-        routes.CHANNEL_LATEST, origin="acme", channel=channel, name="web", query=query
-    )
-    return answer.json["ident"]["version"] if answer.status == 200 else None
 
 
 async def test_a_package_is_fetched_once_and_stays_when_the_upstream_is_gone(

@@ -11,7 +11,7 @@ pytest.importorskip("joserfc")
 from depot.server.openid.claims import get_verified_email, merge_claims
 from depot.server.openid.provider import OpenIdProvider, SignInAttempt
 from steadlib.errors import DeniedError, SteadError, UnavailableError
-from tests.depot.server.loopback_provider import SECRET, SUBJECT, LoopbackProvider, running
+from tests.support.depot.openid_provider import SECRET, SUBJECT, LoopbackProvider, running
 
 pytestmark = pytest.mark.asyncio
 ADA: dict[str, Any] = {

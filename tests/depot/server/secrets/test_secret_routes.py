@@ -10,8 +10,8 @@ import pytest
 from depot import routes
 from hart.keys.encrypted_message import seal
 from hart.keys.format import PublicBoxKey, generate_box_pair, parse_key
-from tests.depot.conformance.artifacts import KEY, STRANGER
-from tests.depot.conformance.running_depot import running_depot
+from tests.support.depot.artifacts import KEY, STRANGER
+from tests.support.depot.running_depot import running_depot
 
 pytestmark = pytest.mark.asyncio
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.depot.conformance.postgres import Database
+from tests.support.depot.postgres import Database
 
 _numbers = itertools.count()
 

@@ -13,7 +13,7 @@ from depot.server.storage import blobs
 from depot.server.storage.blobs import DirectoryBlobs
 from steadlib import limits
 from steadlib.errors import NotFoundError, StorageError
-from tests.disks import small_disk
+from tests.support.disks import small_disk
 
 
 def checksum(data: bytes) -> str:

@@ -18,9 +18,9 @@ from depot.server.storage.locations import StorageLocations
 from depot.server.store import Store, open_store
 from depot.server.verify import check_store
 from steadlib.errors import ConflictError, StorageError
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.postgres import Database
-from tests.depot.server.test_publish import Counter, counter
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.counter import Counter, counter
+from tests.support.depot.postgres import Database
 
 pytestmark = pytest.mark.asyncio
 TABLES = list(dialect.table_names(schema.TABLES + "".join(schema.ADDED_TABLES.values())))
@@ -158,13 +158,15 @@ async def test_damaged_and_missing_files_are_named(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 async def test_a_depot_moves_to_postgresql_and_an_object_store_and_back(
-    tmp_path: Path, postgres: Database, objects: str
+    tmp_path: Path, postgres: Database, bucket_url: str
 ) -> None:
     """Nothing is lost on the way, and both go on."""
     name = f"moved_{os.getpid()}"
     async with counter(tmp_path) as shop:
         await fill(shop, tmp_path)
-        shared = await opened(tmp_path / "shared", StorageLocations(postgres.place(name), objects))
+        shared = await opened(
+            tmp_path / "shared", StorageLocations(postgres.place(name), bucket_url)
+        )
         back = await opened(tmp_path / "back")
         try:
             assert (await copy(shop.store, shared)).problems == []

@@ -10,7 +10,7 @@ import pytest
 from depot.server.storage import data_files
 from depot.server.storage.data_files import choose_owner, copy_extra_files, list_extra_files
 from steadlib.errors import ConflictError
-from tests.hart.building import unprivileged
+from tests.support.packages.building import unprivileged
 
 KEY = "secrets/depot-20260102030405.box.key"
 

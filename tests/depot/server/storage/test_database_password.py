@@ -18,9 +18,9 @@ from depot.server.storage.locations import strip_passwords
 from depot.server.storage.postgres import open_postgres
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import UnavailableError, UsageError
-from tests.depot.conformance.postgres import Database
-from tests.supervisor.clouds.aws.conftest import aws, front  # noqa: F401  fixtures
-from tests.supervisor.clouds.aws.front import Front
+from tests.support.aws.fake_aws import Front
+from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
+from tests.support.depot.postgres import Database
 
 ARN = "arn:aws:secretsmanager:eu-west-1:123456789012:secret:rds!db-0a1b-AbCdEf"
 

@@ -20,7 +20,7 @@ from depot.server.storage.disk_space import build_no_space_error, is_no_space, p
 from depot.server.storage.sqlite import open_catalog
 from steadlib.errors import StorageError, UnavailableError
 from steadlib.files import translate_os_errors
-from tests.disks import fill, small_disk
+from tests.support.disks import fill, small_disk
 
 Fails = Callable[[int | None], None]
 

@@ -9,22 +9,21 @@ import json
 import os
 import shutil
 import sqlite3
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from depot import routes
-from depot.server.storage import locations
 from depot.server.storage.failure import StorageUnavailableError, sanitize_error
-from depot.server.storage.locations import StorageLocations
 from steadlib import limits
 from steadlib.errors import ConflictError, NotFoundError, SteadError, StorageError, UnavailableError
 from steadlib.files import translate_os_errors
-from tests.depot.conformance.artifacts import artifact, ident
-from tests.depot.conformance.fake_store import REFUSALS, FakeStore, fake_store
-from tests.depot.conformance.running_depot import RunningDepot, parts, running_depot
+from tests.support.depot.artifacts import artifact, ident
+from tests.support.depot.fake_store import REFUSALS
+from tests.support.depot.running_depot import RunningDepot, parts
+from tests.support.depot.storage_failures import filled, in_object_store
 
 KINDS = ("*/*", "application/problem+json", "text/html")
 INTERNAL = (
@@ -71,15 +70,6 @@ async def answers(depot: RunningDepot, owner: str, workspace: Path) -> dict[str,
                     f"{response.headers} {await response.text()}".replace(depot.url, ""),
                 )
     return seen
-
-
-@asynccontextmanager
-async def filled(tmp_path: Path) -> AsyncIterator[tuple[RunningDepot, str]]:
-    async with running_depot(tmp_path / "data") as depot:
-        owner = await depot.acme()
-        assert (await depot.upload(artifact(tmp_path / "w"), owner)).status == 201
-        assert (await depot.ask(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
-        yield depot, owner
 
 
 def without_table(data: Path, _: pytest.MonkeyPatch) -> None:
@@ -145,21 +135,6 @@ def check(seen: dict[str, tuple[int, str]], tmp_path: Path) -> None:
         if word in text
     }
     assert told == {}
-
-
-@asynccontextmanager
-async def in_object_store(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[tuple[FakeStore, RunningDepot, str]]:
-    pytest.importorskip("obstore", reason="obstore is not installed")
-    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
-        monkeypatch.setenv(name, "test")
-    async with fake_store() as objects:
-        monkeypatch.setattr(
-            locations, "load_locations", lambda _directory: StorageLocations(blobs=objects.url)
-        )
-        async with filled(tmp_path) as (depot, owner):
-            yield objects, depot, owner
 
 
 @pytest.mark.asyncio

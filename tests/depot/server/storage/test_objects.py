@@ -15,9 +15,9 @@ from depot import routes
 from depot.server.storage.locations import StorageLocations
 from depot.server.verify import check_store
 from steadlib.errors import NotFoundError, TrustError, UnavailableError, UsageError
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.running_depot import parts, running_depot
-from tests.supervisor.clouds.aws.front import MetadataService, serving
+from tests.support.aws.fake_aws import MetadataService, serving
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.running_depot import parts, running_depot
 
 objects_module = pytest.importorskip(
     "depot.server.storage.objects", reason="obstore is not installed", exc_type=ImportError
@@ -106,9 +106,11 @@ def test_other_urls_are_refused_without_being_shown(url: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 5, 20 << 20])
-def test_a_blob_comes_back_and_damage_is_noticed(tmp_path: Path, objects: str, size: int) -> None:
+def test_a_blob_comes_back_and_damage_is_noticed(
+    tmp_path: Path, bucket_url: str, size: int
+) -> None:
     """Of any size; larger ones are stored in parts."""
-    blobs = ObjectBlobs(tmp_path, objects, os.environ)
+    blobs = ObjectBlobs(tmp_path, bucket_url, os.environ)
     staged, data = blobs.stage(), os.urandom(size)
     staged.write(data)
     name = staged.checksum()
@@ -130,13 +132,13 @@ def test_a_blob_comes_back_and_damage_is_noticed(tmp_path: Path, objects: str, s
 @pytest.mark.slow
 @pytest.mark.asyncio
 async def test_downloads_come_from_the_object_store(
-    tmp_path: Path, objects: str, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, bucket_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whole, in ranges, and by HEAD; a damaged file never ends as a good one."""
     from depot.server.storage import locations
 
     monkeypatch.setattr(
-        locations, "load_locations", lambda _directory: StorageLocations(blobs=objects)
+        locations, "load_locations", lambda _directory: StorageLocations(blobs=bucket_url)
     )
     async with running_depot(tmp_path / "depot") as depot:
         token = await depot.acme()

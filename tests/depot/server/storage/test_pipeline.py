@@ -16,11 +16,11 @@ from depot.server.storage import locations
 from depot.server.storage.pipeline import Pipeline
 from depot.server.storage.postgres import PostgresCatalog
 from hart.ident import Ident
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.postgres import Database
-from tests.depot.conformance.running_depot import running_depot
-from tests.depot.server.database.test_catalog import LINUX, Story, new, open_postgres
-from tests.waiting import until_async
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.catalog import LINUX, Story, new, open_postgres
+from tests.support.depot.postgres import Database
+from tests.support.depot.running_depot import running_depot
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 COUNT = 300

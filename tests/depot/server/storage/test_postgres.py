@@ -18,11 +18,11 @@ from depot.server.database.sqlite_writer import SqliteWriter
 from hart.ident import Ident
 from steadlib.errors import ConflictError, UnavailableError, UsageError
 from steadlib.limits import CHANNEL_WAIT_MAX_S
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.postgres import Database
-from tests.depot.conformance.running_depot import parts, running_depot
-from tests.depot.server.database.test_catalog import Story, new, open_postgres
-from tests.waiting import until_async
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.catalog import Story, new, open_postgres
+from tests.support.depot.postgres import Database
+from tests.support.depot.running_depot import parts, running_depot
+from tests.support.waiting import until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 

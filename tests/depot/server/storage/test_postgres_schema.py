@@ -17,13 +17,13 @@ import pytest
 from depot.server.database import schema
 from depot.server.storage import dialect
 from steadlib.errors import StorageError, UnavailableError
-from tests import forked
-from tests.depot.conformance.postgres import Database
-from tests.depot.conformance.running_depot import running_depot
-from tests.depot.server.database.test_catalog import Story, open_postgres
-from tests.released.releases import HERE as RELEASED
-from tests.released.releases import RELEASES
-from tests.released.stored import StoredData, set_clock
+from tests.support import forked
+from tests.support.depot.catalog import Story, open_postgres
+from tests.support.depot.postgres import Database
+from tests.support.depot.running_depot import running_depot
+from tests.support.released.releases import HERE as RELEASED
+from tests.support.released.releases import RELEASES
+from tests.support.released.stored import StoredData, set_clock
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 ADDED = [*dialect.table_names("".join(schema.ADDED_TABLES.values()))]

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from axe_playwright_python.async_playwright import Axe
 
-from tests.browser import browser_page, needs_chromium
-from tests.depot.conformance.running_depot import running_depot
-from tests.depot.server.web.example_depot import Example, fill
+from tests.support.browser import browser_page, needs_chromium
+from tests.support.depot.example_depot import Example, fill
+from tests.support.depot.running_depot import running_depot
 
 PHONE = 390
 # bytes of a page with all that it loads, so that it is there at once over a slow connection

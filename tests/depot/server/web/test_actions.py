@@ -15,21 +15,12 @@ from depot.server.store import now_us
 from depot.server.web import audit_file
 from depot.server.web.account_pages import describe_entry
 from hart.ident import Ident
-from tests.browser import browser_page, needs_chromium
-from tests.depot.conformance.artifacts import KEY, RELEASE, artifact
-from tests.depot.conformance.running_depot import RunningDepot, running_depot
+from tests.support.browser import browser_page, needs_chromium
+from tests.support.depot.artifacts import KEY, RELEASE, artifact
+from tests.support.depot.running_depot import RunningDepot, running_depot
+from tests.support.depot.web_forms import FORM, send
 
-FORM = {"Sec-Fetch-Site": "same-origin", "Accept": "text/html"}
 WEB = f"/pkgs/acme/web/1.0/{RELEASE}"
-
-
-async def send(depot: RunningDepot, token: str, path: str, **fields: str) -> tuple[int, str]:
-    """Status and place, or text, after a form of somebody who is signed in."""
-    headers = FORM | {"Cookie": f"stead_session={token}"}
-    async with depot.session.post(
-        depot.url + path, data=fields, headers=headers, allow_redirects=False
-    ) as response:
-        return response.status, response.headers.get("Location") or await response.text()
 
 
 async def read(depot: RunningDepot, token: str, path: str) -> str:

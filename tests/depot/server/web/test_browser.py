@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from hart.ident import Ident
-from tests.browser import browser_page, needs_chromium
-from tests.depot.conformance.artifacts import RELEASE, artifact
-from tests.depot.conformance.running_depot import running_depot
-from tests.depot.server.web.large_depot import fill
+from tests.support.browser import browser_page, needs_chromium
+from tests.support.depot.artifacts import RELEASE, artifact
+from tests.support.depot.large_depot import fill
+from tests.support.depot.running_depot import running_depot
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow, needs_chromium]
 

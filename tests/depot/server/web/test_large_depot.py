@@ -13,9 +13,9 @@ from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.lifecycle import history
 from depot.server.web.comparison import MAX_COMPARED_CHANNELS, choose_default_channels
 from hart.ident import Ident
-from tests.depot.conformance.artifacts import artifact
-from tests.depot.conformance.running_depot import RunningDepot, running_depot
-from tests.depot.server.web.large_depot import RELEASES, fill, name
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.large_depot import RELEASES, fill, name
+from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = pytest.mark.asyncio
 COUNT, LONGEST = 10_000, 200_000

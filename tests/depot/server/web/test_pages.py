@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from hart.ident import Ident
-from tests.depot.conformance.artifacts import RELEASE, artifact
-from tests.depot.conformance.running_depot import RunningDepot, running_depot
+from tests.support.depot.artifacts import RELEASE, artifact
+from tests.support.depot.running_depot import RunningDepot, running_depot
 
 pytestmark = pytest.mark.asyncio
 

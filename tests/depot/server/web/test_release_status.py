@@ -6,7 +6,7 @@ import pytest
 
 from depot.server.web.release_status import compute_status, select_pending
 from hart.ident import Ident
-from tests.depot.conformance.artifacts import RELEASE
+from tests.support.depot.artifacts import RELEASE
 
 OLD, NOW, NEW = (Ident("acme", "web", version, RELEASE) for version in ("1.0", "2.0", "10.0"))
 

@@ -15,9 +15,9 @@ from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws
 from supervisor.base.finding import FindingLevel
 from supervisor.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
-from tests import forked
-from tests.stead.aws.template.fleets import FLEETS
-from tests.supervisor.clouds.aws.front import json_error, query_error
+from tests.support import forked
+from tests.support.aws.fake_aws import json_error, query_error
+from tests.support.aws.fleets import FLEETS
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ import pytest
 from stead.aws.template.archive import render_archive_install
 from stead.aws.template.fleet import Fleet
 from steadlib.clouds.aws.client import with_aws
-from tests.supervisor.clouds.aws.front import Call, Front, MetadataService, query_error
+from tests.support.aws.fake_aws import Call, Front, MetadataService, query_error
 
 pytestmark = [
     pytest.mark.slow,

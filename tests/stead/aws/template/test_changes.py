@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from stead.aws.template.changes import Effect, read_changes
-from tests import forked
-from tests.stead.aws.template.fleets import WHEEL
-from tests.supervisor.clouds.aws.front import Front
+from tests.support import forked
+from tests.support.aws.fake_aws import Front
+from tests.support.aws.fleets import WHEEL
 
 
 def change(name: str, kind: str, action: str = "Modify", **more: Any) -> dict[str, Any]:

@@ -12,8 +12,8 @@ from jsonschema import Draft4Validator
 
 from stead.aws.template.depot_user_data import render_depot_user_data
 from stead.aws.template.user_data import render_host_user_data
-from tests.debian import unpacked
-from tests.stead.aws.template.fleets import FLEETS
+from tests.support.aws.fleets import FLEETS
+from tests.support.debian import unpacked
 
 pytestmark = [
     pytest.mark.network,

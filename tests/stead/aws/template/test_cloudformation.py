@@ -3,8 +3,6 @@ deletes the stack.
 """
 
 import asyncio
-import copy
-import re
 import warnings
 
 import boto3
@@ -14,7 +12,8 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.stead.aws.template.fleets import FLEETS
+from tests.support.aws.cloudformation import delete_routes, for_moto
+from tests.support.aws.fleets import FLEETS
 
 pytestmark = pytest.mark.slow
 
@@ -31,32 +30,6 @@ def test_cfn_lint_finds_nothing(name):
             f"{match.linenumber}: {match.rule.id} {match.message}"
             for match in api.lint(text, config=config)
         ] == []
-
-
-# what moto does not have; cfn-lint above, and Terraform in test_terraform.py, look at these
-MISSING = {"AWS::AutoScaling::ScalingPolicy", "AWS::AutoScaling::WarmPool", "AWS::S3::BucketPolicy"}
-
-
-def for_moto(template):
-    """The template without what moto cannot do: some types, attributes of databases, and the zone
-    of another subnet.
-    """
-    found = copy.deepcopy(template)
-    resources = found["Resources"] = {
-        name: each for name, each in found["Resources"].items() if each["Type"] not in MISSING
-    }
-    for each in resources.values():
-        match each["Properties"].get("AvailabilityZone"):
-            case {"Fn::GetAtt": [str(other), _]} if (
-                "AvailabilityZone" in resources[other]["Properties"]
-            ):
-                each["Properties"]["AvailabilityZone"] = resources[other]["Properties"][
-                    "AvailabilityZone"
-                ]
-    secret = "arn:aws:secretsmanager:eu-west-1:123456789012:secret:catalog"
-    return found, re.sub(
-        r"!GetAtt Database\.[\w.]+|\$\{Database\.[\w.]+\}", secret, render_yaml(found)
-    )
 
 
 def existing(aws):
@@ -161,25 +134,3 @@ def test_a_stack_is_created_updated_and_deleted(aws, name):
             await connection.close()
 
     asyncio.run(main())
-
-
-async def delete_routes(connection, stack):
-    """As CloudFormation does. moto leaves route tables, and then refuses to delete their
-    network.
-    """
-    made = (await connection.call("cloudformation", "DescribeStackResources", StackName=stack))[
-        "StackResources"
-    ]
-    for table in [
-        each["PhysicalResourceId"]
-        for each in made
-        if each.get("ResourceType") == "AWS::EC2::RouteTable"
-    ]:
-        (found,) = (await connection.call("ec2", "DescribeRouteTables", RouteTableIds=[table]))[
-            "RouteTables"
-        ]
-        for each in found["Associations"]:
-            await connection.call(
-                "ec2", "DisassociateRouteTable", AssociationId=each["RouteTableAssociationId"]
-            )
-        await connection.call("ec2", "DeleteRouteTable", RouteTableId=table)

@@ -9,10 +9,10 @@ import yaml
 
 from hart.toml import loads
 from stead.aws.stack_update import TEMPLATE_MAX
-from tests import forked
-from tests.stead.aws.template.fleets import WHEEL
-from tests.supervisor.clouds.aws.scaling.stack_group import render_user_data
-from tests.supervisor.ring.lock.keys import write_key
+from tests.support import forked
+from tests.support.aws.fleets import WHEEL
+from tests.support.aws.stack_group import render_user_data
+from tests.support.ring.operator_keys import write_key
 
 
 def template(*options, depot=("--url", "https://depot.example.org")):

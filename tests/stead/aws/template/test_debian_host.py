@@ -18,29 +18,29 @@ import pytest
 
 from hart.keys.cache import KeyCache
 from hart.root import Root
-from tests import debian, forked, release_builds
-from tests.e2e.balancer import Traffic
-from tests.isolation import loopback_only
-from tests.stead.aws.template.debian_host import AMAZON_LINUX, PACKAGES, DebianHost
-from tests.stead.project.lab import impossible
-from tests.supervisor.clouds.aws.front import Front, moto, serving
-from tests.supervisor.clouds.aws.instances import Instances
-from tests.supervisor.clouds.aws.scaling.stack_group import StackGroup
-from tests.supervisor.clouds.aws.target_groups import (
+from tests.support import debian, forked, release_builds
+from tests.support.aws.debian_host import AMAZON_LINUX, PACKAGES, DebianHost
+from tests.support.aws.fake_aws import Front, moto, serving
+from tests.support.aws.instances import Instances
+from tests.support.aws.stack_group import StackGroup
+from tests.support.aws.target_groups import (
     Registered,
     TargetGroups,
     accepts,
     create_group,
 )
-from tests.supervisor.real_depot import KEY, depot
-from tests.waiting import until
+from tests.support.fleet.balancer import Traffic
+from tests.support.lab.lab import find_skip_reason
+from tests.support.network_isolation import loopback_only
+from tests.support.supervisor.real_depot import KEY, depot
+from tests.support.waiting import until
 
 pytestmark = [
     # for Debian's packages and those of the archive; the trial itself has no way out
     pytest.mark.network,
     pytest.mark.slow,
     pytest.mark.timeout(900),
-    pytest.mark.skipif(bool(impossible()), reason=impossible()),
+    pytest.mark.skipif(bool(find_skip_reason()), reason=find_skip_reason()),
 ]
 PORT = 8080  # of the application, as in the template
 READY_S = 300.0  # on a busy machine; else a host is in service after 20 s

@@ -9,7 +9,7 @@ import pytest
 
 from stead.aws.template.stack import build_fleet_template
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.stead.aws.template.fleets import FLEETS, RELEASED_FLEET, RELEASED_STACK
+from tests.support.aws.fleets import FLEETS, RELEASED_FLEET, RELEASED_STACK
 
 
 def describe(fleet=RELEASED_FLEET, **options):

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from stead.aws.template.depot_user_data import render_depot_script
-from tests.stead.aws.template.fleets import FLEETS
+from tests.support.aws.fleets import FLEETS
 
 PATH = f"{os.defpath}:/usr/sbin:/sbin"
 pytestmark = pytest.mark.skipif(not shutil.which("mkfs.ext4", path=PATH), reason="needs e2fsprogs")

@@ -9,9 +9,9 @@ import pytest
 from stead.aws.cli import image, template
 from stead.aws.template.stack import build_fleet_template
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.paths import PROJECT
-from tests.stead.aws.template.fleets import BALANCING, FLEETS, SHA256
-from tests.supervisor.clouds.aws.scaling.stack_group import render_user_data
+from tests.support.aws.fleets import BALANCING, FLEETS, SHA256
+from tests.support.aws.stack_group import render_user_data
+from tests.support.paths import PROJECT
 
 PAGES = [
     *sorted(PROJECT.glob("docs/guides/aws*.md")),

@@ -17,14 +17,14 @@ import yaml
 
 from hart.keys.cache import KeyCache
 from hart.root import Root
-from tests import forked
-from tests.paths import PROJECT
-from tests.ports import free_port
-from tests.stead.aws.test_bootstrap import SYSTEMCTL
-from tests.supervisor.clouds.aws.front import Front, MetadataService
-from tests.supervisor.clouds.aws.scaling.stack_group import render_user_data
-from tests.supervisor.real_depot import KEY, depot
-from tests.waiting import until
+from tests.support import forked
+from tests.support.aws.fake_aws import Front, MetadataService
+from tests.support.aws.fake_programs import SYSTEMCTL, program
+from tests.support.aws.stack_group import render_user_data
+from tests.support.paths import PROJECT
+from tests.support.ports import free_port
+from tests.support.supervisor.real_depot import KEY, depot
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -58,12 +58,6 @@ def cloud_init(user_data: str, folder: Path) -> subprocess.CompletedProcess[str]
         path.chmod(int(each["permissions"], 8))
     command = [f"{folder}/usr/local/sbin/stead-install"]
     return subprocess.run(command, capture_output=True, text=True, timeout=200, check=False)
-
-
-def program(path: Path, text: str) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(text)
-    path.chmod(0o755)
 
 
 @pytest.mark.parametrize("source", [("--wheel", WHEEL), ("--image", "/stead/prod/image")])

@@ -9,7 +9,7 @@ from stead.aws.template.terraform.hcl import Expression
 from stead.aws.template.terraform.module import convert_resources, render_module
 from stead.aws.template.user_data import render_host_script
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.stead.aws.template.fleets import FLEETS
+from tests.support.aws.fleets import FLEETS
 
 
 def translate(fleet):

@@ -20,12 +20,12 @@ from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws, with_aws
 from steadlib.errors import LimitError, UsageError
 from supervisor.clouds.aws.permissions import load_permissions
-from tests import forked
-from tests.paths import PROJECT
-from tests.stead.aws.template.fleets import ARCHIVE, FLEETS, SHA256
-from tests.stead.aws.template.test_first_host import program
-from tests.supervisor.clouds.aws.front import Front
-from tests.supervisor.real_depot import KEY, depot
+from tests.support import forked
+from tests.support.aws.fake_aws import Front
+from tests.support.aws.fake_programs import program
+from tests.support.aws.fleets import ARCHIVE, FLEETS, SHA256
+from tests.support.paths import PROJECT
+from tests.support.supervisor.real_depot import KEY, depot
 
 pytestmark = pytest.mark.slow
 PLAIN = Fleet(archive=ARCHIVE, archive_sha256=SHA256)

@@ -16,9 +16,9 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.user_data import INSTALL_SCRIPT_PATH
 from steadlib.clouds.aws.client import with_aws
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.stead.aws.template.fleets import FLEETS
-from tests.supervisor.clouds.aws.front import json_answer, json_error, query_error
-from tests.supervisor.clouds.aws.scaling.stack_group import CREDENTIALS, StackGroup
+from tests.support.aws.fake_aws import json_answer, json_error, query_error
+from tests.support.aws.fleets import FLEETS
+from tests.support.aws.stack_group import CREDENTIALS, StackGroup
 
 pytestmark = pytest.mark.slow
 TEMPLATE = build_fleet_template(

@@ -20,10 +20,10 @@ import pytest
 from stead.aws.template.stack import build_fleet_template
 from steadlib.clouds.aws.client import with_aws
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.paths import PROJECT
-from tests.stead.aws.template.fleets import RELEASED_FLEET, RELEASED_STACK
-from tests.stead.aws.template.test_cloudformation import delete_routes, for_moto
-from tests.waiting import DEADLINE_S, until
+from tests.support.aws.cloudformation import delete_routes, for_moto
+from tests.support.aws.fleets import RELEASED_FLEET, RELEASED_STACK
+from tests.support.paths import PROJECT
+from tests.support.waiting import DEADLINE_S, until
 
 ACCOUNT = os.environ.get("STEAD_TEST_AWS_ACCOUNT", "")
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200 if ACCOUNT else 600)]

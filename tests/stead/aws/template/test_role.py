@@ -26,11 +26,11 @@ from supervisor.clouds.aws.scaling.core.launch import LaunchAction
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.monitoring.notifications.core.events import Event, EventKind
 from supervisor.service.balancers.registrar import Registrar
-from tests.stead.aws.template.fleets import WHEEL
-from tests.supervisor.clouds.aws.front import Front, MetadataService
-from tests.supervisor.clouds.aws.scaling.group import Group
-from tests.supervisor.clouds.aws.target_groups import TargetGroups as Simulated
-from tests.supervisor.clouds.aws.target_groups import create_group
+from tests.support.aws.fake_aws import Front, MetadataService
+from tests.support.aws.fleets import WHEEL
+from tests.support.aws.scaling_group import Group
+from tests.support.aws.target_groups import TargetGroups as Simulated
+from tests.support.aws.target_groups import create_group
 
 pytestmark = pytest.mark.slow
 

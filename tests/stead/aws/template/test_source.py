@@ -13,8 +13,8 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.user_data import USER_DATA_MAX, render_host_user_data
 from steadlib.errors import UsageError
 from supervisor.clouds.aws.permissions import load_permissions
-from tests import forked
-from tests.stead.aws.template.fleets import ARCHIVE, FLEETS, SHA256, WHEEL
+from tests.support import forked
+from tests.support.aws.fleets import ARCHIVE, FLEETS, SHA256, WHEEL
 
 
 @pytest.mark.parametrize(

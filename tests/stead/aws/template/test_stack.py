@@ -22,7 +22,7 @@ from stead.aws.template.user_data import (
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.errors import LimitError, UsageError
 from supervisor.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
-from tests.stead.aws.template.fleets import ARCHIVE, BALANCING, EXISTING, FLEETS, SHA256, WHEEL
+from tests.support.aws.fleets import ARCHIVE, BALANCING, EXISTING, FLEETS, SHA256, WHEEL
 
 
 def resources(fleet, kind):

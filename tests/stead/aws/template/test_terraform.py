@@ -21,10 +21,10 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.hcl import Block, Call, Expression, Text, render_block
 from stead.aws.template.terraform.module import convert_resources, render_module
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.stead.aws.template.fleets import FLEETS, HOST_FILE, RELEASED_FLEET, RELEASED_STACK, WHEEL
-from tests.stead.aws.template.terraform import Terraform, installed, names
-from tests.supervisor.clouds.aws.front import Front
-from tests.supervisor.clouds.aws.scaling.stack_group import render_user_data
+from tests.support.aws.fake_aws import Front
+from tests.support.aws.fleets import FLEETS, HOST_FILE, RELEASED_FLEET, RELEASED_STACK, WHEEL
+from tests.support.aws.stack_group import render_user_data
+from tests.support.aws.terraform import Terraform, installed, names
 
 NAMES = Path(__file__).with_name("terraform_provider.json")
 OF_ALL = {"depends_on", "lifecycle", "timeouts"}

@@ -5,7 +5,7 @@ import pytest
 from hart.root import Root
 from stead.project.agent import cleanup, data_directory
 from stead.project.agent_protocol.operations import DeleteSecrets, ListDataFiles
-from tests.hart.image.test_volume_setup import create_service, run_instance
+from tests.support.packages.image_volumes import create_service, run_instance
 
 
 @pytest.mark.parametrize(("name", "is_data"), [("app/a.db", True), ("etc/shop/config", False)])

@@ -11,7 +11,7 @@ from hart.root import Root
 from stead.project.agent import projects
 from stead.project.agent.old_builds import delete_old_builds
 from stead.project.agent_protocol.operations import MarkSent, Prune, TidyBuilds
-from tests.depot.simulator import ident, key_of, make_package
+from tests.support.depot.simulator import ident, key_of, make_package
 
 
 def install(root: Root, directory: Path, name: str, **fields: Any) -> Path:

@@ -13,8 +13,8 @@ from stead.project.agent import uninstall
 from stead.project.agent.uninstall import find_installation, remove_stead
 from steadlib.errors import ConflictError, NotFoundError, ServiceError
 from supervisor.cli.systemd.host_setup import NO_LOGIN, USER_COMMENT, SystemPaths
-from tests.supervisor.cli.stand_in_system import make_system, read_commands
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.fake_system import make_system, read_commands
+from tests.support.supervisor.real_supervisor import lay_package
 
 INSTALLED = {
     "etc/needrestart/conf.d/stead.conf",

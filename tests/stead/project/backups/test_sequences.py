@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from stead.project.backups import backup_copy, lineage
 from stead.project.restoring import choice
 from supervisor.model.projects.backup_state import BackupState
-from tests.stead.project.backups.archive_model import run_archive_sequence
-from tests.stead.project.backups.recovery_model import run_sequence
+from tests.support.projects.archive_model import run_archive_sequence
+from tests.support.projects.recovery_model import run_sequence
 
 SEEDS = range(1000)
 

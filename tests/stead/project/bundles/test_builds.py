@@ -13,7 +13,7 @@ from stead.project.bundles import build_host, builds
 from stead.project.configuration.project_file import Login
 from steadlib import about
 from steadlib.errors import BuildError
-from tests.waiting import until
+from tests.support.waiting import until
 
 RELEASE = "20260102030405"
 RESULT = f"printf greeting; echo stead-bundle {hashlib.sha256(b'archive').hexdigest()}"

@@ -1,5 +1,5 @@
 """AWS on loopback, as for the supervisor."""
 
-from tests.supervisor.clouds.aws.conftest import aws, front, imds
+from tests.support.aws.fixtures import aws, front, imds
 
 __all__ = ["aws", "front", "imds"]

@@ -7,7 +7,7 @@ import pytest
 from steadlib.clouds.aws.caller_identity import BODY, build_request_headers, sign, verify
 from steadlib.clouds.aws.client import Aws
 from steadlib.errors import DeniedError, FormatError, UnavailableError
-from tests.supervisor.clouds.aws.front import ACCOUNT
+from tests.support.aws.fake_aws import ACCOUNT
 
 pytestmark = pytest.mark.slow
 ONE, OTHER = b"1" * 32, b"2" * 32

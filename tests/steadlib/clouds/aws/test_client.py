@@ -7,7 +7,7 @@ import pytest
 from steadlib.clouds.aws import client
 from steadlib.clouds.aws.client import Aws, CallTarget
 from steadlib.errors import DeniedError, UnavailableError, UsageError
-from tests.supervisor.clouds.aws.front import query_error
+from tests.support.aws.fake_aws import query_error
 
 pytestmark = pytest.mark.slow
 

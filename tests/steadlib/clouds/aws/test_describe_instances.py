@@ -24,8 +24,8 @@ from steadlib.clouds.aws.describe_instances import (
 from steadlib.clouds.aws.metadata import Metadata
 from supervisor.clouds.aws.join.core.candidates import get_address
 from supervisor.clouds.aws.join.core.selector import AddressKind
-from tests.steadlib.http.forward_proxy import forward_proxy
-from tests.supervisor.clouds.aws.front import Front, query_error, serving
+from tests.support.aws.fake_aws import Front, query_error, serving
+from tests.support.forward_proxy import forward_proxy
 
 FILTERS = [
     {"Name": "tag:ring", "Values": ["prod & test", "a=b"]},

@@ -6,7 +6,7 @@ import ssl
 import pytest
 
 from steadlib.clouds.aws.request import request
-from tests.depot.client.test_tls import certificate, pytestmark, url
+from tests.support.depot.tls_server import certificate, pytestmark, url
 
 __all__ = ["certificate", "pytestmark", "url"]
 

@@ -10,9 +10,9 @@ from hart.installed.tree import InstalledTree
 from hart.root import Root
 from stead.project.steps.backing_services import switch_release
 from steadlib.errors import ServiceError
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_programs import Program
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_programs import Program
+from tests.support.supervisor.simulated_supervisor import simulated
 
 RELEASE = "20260101000000"
 SNAPSHOT = "REDIS0010?\tredis-ver\x067.0.15"

@@ -15,10 +15,10 @@ from urllib.request import Request, urlopen
 import pytest
 
 from hart.root import Root
-from tests.paths import PROJECT
-from tests.plans.another_user import another_user
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import STEAD, supervised
+from tests.support.paths import PROJECT
+from tests.support.plans.another_user import another_user
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import STEAD, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 APPLICATIONS = {"chat": ("node", "npm"), "notes": ("python3",), "orders": ("php",)}

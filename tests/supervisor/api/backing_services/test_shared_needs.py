@@ -9,15 +9,15 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConflictError
-from tests import forked
-from tests.supervisor.api.backing_services.test_with_needs import (
+from tests.support import forked
+from tests.support.ring.pair import two_hosts
+from tests.support.supervisor.backing_services import (
     REDIS,
     REDIS_FILES,
     SHOP,
     SHOP_FILES,
 )
-from tests.supervisor.pair import two_hosts
-from tests.supervisor.real_supervisor import Supervised, lay_package
+from tests.support.supervisor.real_supervisor import Supervised, lay_package
 
 pytestmark = pytest.mark.slow
 

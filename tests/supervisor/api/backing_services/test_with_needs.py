@@ -17,23 +17,12 @@ from steadlib.errors import ConflictError
 from supervisor.api.backing_services.unbound import describe_need, find_free_port
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
-from tests.supervisor.fake_host import fake_host
-from tests.supervisor.real_supervisor import DEFAULT, lay_package
-from tests.supervisor.simulated_depot import SimulatedDepot
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.gateway.fake_host import fake_host
+from tests.support.supervisor.backing_services import REDIS, REDIS_FILES, SHOP, SHOP_FILES
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_depot import SimulatedDepot
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
-REDIS, SHOP = "me/redis/7.0/20260101000000", "me/shop/1.0/20260101000000"
-URL = "{{#if bind.redis}}{{cfg.redis.password}}@{{bind.redis.first.cfg.port}}{{/if}}"
-SHOP_FILES = {
-    "BINDS_OPTIONAL": "redis=port\n",
-    "default.toml": DEFAULT + '[redis]\npassword = ""\n[env]\n',
-    "config/needs.json": f'{{"url": "{URL}", "env": {{{{toJson cfg.env}}}}}}',
-}
-REDIS_FILES = {
-    "EXPORTS": "port=port\n",
-    "default.toml": f'bind = "127.0.0.1"\nport = 6379\npassword = ""\n{DEFAULT}',
-    "config/needs.json": '{"password": "{{cfg.password}}"}',
-}
 NEEDED = (
     '{"properties": {"env": {"required": ["JWT_SECRET", "SITE"], "additionalProperties": '
     'true}}, "additionalProperties": true}'

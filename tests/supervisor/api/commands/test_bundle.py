@@ -8,8 +8,8 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceError, UsageError
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 NOTHING = {
     "service.py": "",

@@ -17,7 +17,7 @@ from supervisor.api.commands.config_change import (
 )
 from supervisor.api.commands.config_view import list_layer_values
 from supervisor.model.groups.config import ConfigDocument
-from tests.supervisor.ring_records import WEB
+from tests.support.ring.records import WEB
 
 BEFORE = ConfigDocument(4, 'port = 1 # ours\n[http]\nhost = "a"\n')
 

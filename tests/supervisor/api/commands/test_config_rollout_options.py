@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 
 def test_options_of_a_rollout_are_refused_where_none_follows(tmp_path: Path) -> None:

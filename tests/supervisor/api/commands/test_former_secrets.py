@@ -9,8 +9,8 @@ from supervisor.api.commands.reading import WITHHELD_NOTICE, make_line_redactor
 from supervisor.base import clock
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.service.logs.line import parse_log_lines
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 
 def test_old_lines_are_withheld_from_others_once_a_secret_was_replaced(tmp_path):

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import DEFAULT, config, lay_package
-from tests.supervisor.simulated_supervisor import simulated
-from tests.supervisor.test_secret_rights import Operator
+from tests.support.supervisor.real_supervisor import DEFAULT, config, lay_package
+from tests.support.supervisor.secret_operator import Operator
+from tests.support.supervisor.simulated_supervisor import simulated
 
 SCHEMA = json.dumps(
     {

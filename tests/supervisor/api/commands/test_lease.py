@@ -16,7 +16,7 @@ from supervisor.model.groups import at_risk
 from supervisor.model.groups.at_risk import encode_risk_fact
 from supervisor.model.settings import RingSettings
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.fake_host import FakeHost, fake_host
+from tests.support.gateway.fake_host import FakeHost, fake_host
 
 GROUP = ServiceGroup("web", "default")
 

@@ -25,8 +25,8 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import departed_key
 from supervisor.model.messages.ring import DiscoveryStatus, GetRingStatus
 from supervisor.ring.status import MAX_BODY_BYTES
-from tests.supervisor.fake_host import KEYS, FakeHost, fake_host
-from tests.supervisor.monitoring.fleet.many import many_members
+from tests.support.gateway.fake_host import KEYS, FakeHost, fake_host
+from tests.support.ring.large_ring import many_members
 
 H1 = "192.0.2.1:9638"
 

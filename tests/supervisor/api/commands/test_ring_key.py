@@ -24,7 +24,7 @@ from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY, IssuedKey, build_s
 from supervisor.gossip.keys.keyring import Keyring, key_id
 from supervisor.gossip.messages import MemberHealth, Record, RecordAccepted, RecordVersion
 from supervisor.gossip.record_types import fact_prefix
-from tests.supervisor.fake_host import KEYS, RING, FakeHost, fake_host
+from tests.support.gateway.fake_host import KEYS, RING, FakeHost, fake_host
 
 FIRST, OTHER = (key_id(raw) for raw in KEYS)
 BROUGHT = RingKey(KeyName(RING, "20990101000000"), b"b" * 32)

@@ -17,9 +17,14 @@ from hart.root import Root
 from steadlib.errors import SteadError
 from supervisor.api.commands.svc import SLOW_START_S
 from supervisor.base.control.progress import WarningEvent, get_event
-from tests.supervisor.real_command import STEAD, stead
-from tests.supervisor.real_supervisor import SERVICE_TOML, Supervised, lay_package, supervised
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_command import STEAD, stead
+from tests.support.supervisor.real_supervisor import (
+    SERVICE_TOML,
+    Supervised,
+    lay_package,
+    supervised,
+)
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 CRASH = "#!/bin/sh\necho no route to the database >&2; exit 3\n"
 

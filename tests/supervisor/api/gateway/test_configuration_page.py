@@ -18,8 +18,8 @@ import pytest
 
 from hart.root import Root
 from supervisor.api.gateway.pages.context import COOKIE
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
-from tests.supervisor.ring_helpers import OWN_PORTS, journal
+from tests.support.ring.queries import OWN_PORTS, journal
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
 pytestmark = pytest.mark.slow
 

@@ -23,9 +23,9 @@ from supervisor.base.control.messages import OperatorRole
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.remote_commands.client import GatewayAddress, run_on_host
 from supervisor.ring.remote_commands.operators import TOKEN_FORMAT
-from tests.supervisor.api.gateway.control_client import operator
-from tests.supervisor.api.gateway.running_gateway import served, url
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.gateway.control_client import operator
+from tests.support.gateway.running_gateway import served, url
+from tests.support.supervisor.real_supervisor import lay_package
 
 
 async def ask(made: Gateway, token: str, command: str, **fields: Any) -> Any:

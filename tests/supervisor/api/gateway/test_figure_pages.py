@@ -15,11 +15,11 @@ from supervisor.base import clock
 from supervisor.gossip.membership.members import RingMember
 from supervisor.monitoring.metrics.store import add_sample
 from supervisor.ring.remote_commands import control, permissions
-from tests.supervisor.api.gateway.control_client import operator
-from tests.supervisor.api.gateway.running_gateway import served
-from tests.supervisor.api.gateway.test_pages import page
-from tests.supervisor.fake_host import become_ready
-from tests.supervisor.monitoring.fleet.many import many_members
+from tests.support.gateway.control_client import operator
+from tests.support.gateway.fake_host import become_ready
+from tests.support.gateway.pages import page
+from tests.support.gateway.running_gateway import served
+from tests.support.ring.large_ring import many_members
 
 pytestmark = pytest.mark.asyncio
 

@@ -20,8 +20,8 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.events import Check, ServiceState
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
-from tests.supervisor.api.gateway.control_client import operator
-from tests.supervisor.api.gateway.running_gateway import SECRET, WEB, get, raw, served
+from tests.support.gateway.control_client import operator
+from tests.support.gateway.running_gateway import SECRET, WEB, get, raw, served
 
 pytestmark = pytest.mark.asyncio
 

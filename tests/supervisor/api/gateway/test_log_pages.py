@@ -11,9 +11,9 @@ import pytest
 
 from supervisor.api.gateway.pages import logs
 from supervisor.base.control.messages import OperatorRole
-from tests.supervisor.api.gateway.control_client import operator
-from tests.supervisor.api.gateway.running_gateway import SECRET, served
-from tests.supervisor.api.gateway.test_pages import page
+from tests.support.gateway.control_client import operator
+from tests.support.gateway.pages import page
+from tests.support.gateway.running_gateway import SECRET, served
 
 pytestmark = pytest.mark.asyncio
 LOG = f"""2026-01-01T10:00:00.000Z started

@@ -16,8 +16,8 @@ from steadlib.server.tls import read_expiry
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.status import ROLLOUT_STATES
 from supervisor.gossip.messages import MemberHealth
-from tests.steadlib.server.certificates import needs_openssl, self_signed
-from tests.supervisor.api.gateway.running_gateway import WEB, sample, served, url
+from tests.support.certificates.loopback import needs_openssl, self_signed
+from tests.support.gateway.running_gateway import WEB, sample, served, url
 
 
 def test_metrics_need_no_name_that_older_libraries_lack(monkeypatch: pytest.MonkeyPatch) -> None:

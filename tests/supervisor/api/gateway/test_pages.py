@@ -5,39 +5,23 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-import aiohttp
 import pytest
-from aiohttp import CookieJar
 
 from hart.ident import Ident
 from supervisor.api.gateway.pages import pages
-from supervisor.api.gateway.pages.context import COOKIE
 from supervisor.api.gateway.pages.rendering import TEXT_MAX, escape_log, sanitize_text
-from supervisor.api.gateway.server import Gateway
 from supervisor.base.control.messages import OperatorRole
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.service.workers.process import ExtraProcess
-from tests.supervisor.api.gateway.control_client import operator
-from tests.supervisor.api.gateway.running_gateway import served, url
-from tests.supervisor.fake_host import become_ready
-from tests.supervisor.monitoring.fleet.many import many_members
+from tests.support.gateway.control_client import operator
+from tests.support.gateway.fake_host import become_ready
+from tests.support.gateway.pages import page
+from tests.support.gateway.running_gateway import served
+from tests.support.ring.large_ring import many_members
 
 RELEASE = Ident.parse("t/app/1.0/20260101000000")
 MARKUP = "<img src=x onerror=alert(1)>"
-
-
-async def page(made: Gateway, token: str, path: str) -> str:
-    cookies, headers = {COOKIE: token}, {"Accept": "text/html"}
-    async with (
-        aiohttp.ClientSession(
-            cookies=cookies, cookie_jar=CookieJar(unsafe=True), headers=headers
-        ) as session,
-        session.get(url(made, path)) as response,
-    ):
-        text = await response.text()
-        assert response.status == 200, text
-        return text
 
 
 @pytest.mark.asyncio

@@ -10,45 +10,22 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from stead.project.dashboard_tunnel import sign_in
-from steadlib.messages import to_plain
 from supervisor.api.gateway.pages import project, session
 from supervisor.api.gateway.pages.project import can_roll_back
-from supervisor.base import clock
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.messages.deploy import RolloutState
-from supervisor.model.projects.backup_state import BackupState
-from supervisor.model.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.model.projects.record import Deployment, State
 from supervisor.monitoring.incidents.core.incidents import IncidentKind, Symptom
 from supervisor.monitoring.metrics.core.graph import locate_times
 from supervisor.monitoring.metrics.core.spans import HOUR
 from supervisor.ring.remote_commands import operators
-from tests.supervisor.api.gateway.control_client import operator
-from tests.supervisor.api.gateway.running_gateway import served
-from tests.supervisor.api.gateway.test_pages import page
-from tests.supervisor.fake_host import become_ready
+from tests.support.gateway.control_client import operator
+from tests.support.gateway.fake_host import become_ready
+from tests.support.gateway.pages import page
+from tests.support.gateway.project_record import write_project
+from tests.support.gateway.running_gateway import served
 
 RELEASE = "t/app/1.0/20260101000000"
-
-
-def write_project(root, service, releases):
-    """Store a project in which each release was deployed from its own commit."""
-    now = clock.wall()
-    deployments = [
-        Deployment(release=release, by="ann@example.org", at=now, commit=str(number) * 40)
-        for number, release in enumerate(releases, 1)
-    ]
-    states = [
-        State(number=number, command="up", by=deployment.by, at=now, deployment=deployment)
-        for number, deployment in enumerate(deployments, 1)
-    ]
-    directory = root / "projects" / service
-    directory.mkdir(parents=True)
-    broken = Deployment(release=releases[-1], commit="f" * 40)
-    failure = FailedDeployment(after=1, command="up", by="bob", at=now, deployment=broken)
-    record = Record(deployments=tuple(deployments), states=tuple(states), failures=(failure,))
-    (directory / "record.json").write_text(json.dumps(to_plain(record)))
-    backup = BackupState(place="/var/backups/stead", saved=now, tested=now)
-    (directory / "backup.json").write_text(json.dumps(to_plain(backup)))
 
 
 @pytest.mark.asyncio

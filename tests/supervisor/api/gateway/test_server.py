@@ -24,9 +24,10 @@ from supervisor.model.messages.ring import DiscoveryStatus
 from supervisor.model.settings import HttpSettings
 from supervisor.model.template_rendering.secret_values import list_quoted_forms, redact_secrets
 from supervisor.model.template_rendering.secrets import list_secret_texts
-from tests import deadlines
-from tests.steadlib.server.certificates import needs_openssl, self_signed
-from tests.supervisor.api.gateway.running_gateway import (
+from tests.support import deadlines
+from tests.support.certificates.loopback import needs_openssl, self_signed
+from tests.support.gateway.fake_host import become_ready, check, fake_host
+from tests.support.gateway.running_gateway import (
     SECRET,
     WEB,
     get,
@@ -36,8 +37,7 @@ from tests.supervisor.api.gateway.running_gateway import (
     served,
     url,
 )
-from tests.supervisor.fake_host import become_ready, check, fake_host
-from tests.waiting import until_async
+from tests.support.waiting import until_async
 
 PROBLEM = "application/problem+json"
 

@@ -15,10 +15,10 @@ import pytest
 from steadlib.wire import encode
 from supervisor.api.gateway import connection, request_body, streaming_response
 from supervisor.base.control.client import ProgressCallback
-from tests.supervisor.api.gateway.control_client import operator
-from tests.supervisor.api.gateway.running_gateway import get, raw, served
-from tests.supervisor.fake_host import FakeHost
-from tests.waiting import until_async
+from tests.support.gateway.control_client import operator
+from tests.support.gateway.fake_host import FakeHost
+from tests.support.gateway.running_gateway import get, raw, served
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
 DEADLINE_S = 20.0

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.real_supervisor import DEFAULT, config, lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import DEFAULT, config, lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 RELEASE = "20260101000000"
 RING = Path(__file__).with_name("ring.rst")  # web.default ran 2.3.4, with a greeting and a file

@@ -23,11 +23,11 @@ from supervisor.base import clock
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberHealth, Record, RecordVersion
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.api.restore.moments import restore_moments
-from tests.supervisor.api.restore.scene import Running, Scene, ident, lay, scene
-from tests.supervisor.simulated_depot import SimulatedDepot
-from tests.supervisor.simulated_programs import fails
-from tests.supervisor.test_secret_rights import Operator
+from tests.support.rollouts.restore_histories import restore_moments
+from tests.support.rollouts.restoring_supervisor import Running, Scene, ident, lay, scene
+from tests.support.supervisor.secret_operator import Operator
+from tests.support.supervisor.simulated_depot import SimulatedDepot
+from tests.support.supervisor.simulated_programs import fails
 
 
 @pytest.fixture

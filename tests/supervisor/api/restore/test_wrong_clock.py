@@ -11,7 +11,7 @@ from supervisor.api.restore.core.history import GroupHistory, Sighting, UnknownS
 from supervisor.api.restore.wrong_clock import correct_times
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.model.groups.config import ConfigDocument
-from tests.supervisor.api.restore.core.test_history import rollout, state
+from tests.support.rollouts.history_records import rollout, state
 
 DAY_S = 86_400.0
 START = 1000 * DAY_S

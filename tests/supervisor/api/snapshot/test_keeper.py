@@ -15,7 +15,7 @@ from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.secrets import sealed
 from supervisor.monitoring.incidents.finding_watch import SymptomWatch
 from supervisor.ring.member import Ring
-from tests.supervisor.api.snapshot.test_commands import (
+from tests.support.sim.fleet.snapshots import (
     NEWER,
     WEB,
     new_host,
@@ -23,8 +23,8 @@ from tests.supervisor.api.snapshot.test_commands import (
     run,
     set_up_web,
 )
-from tests.supervisor.model.secrets.sample_service import FILES
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.secret_service import FILES
 
 pytestmark = pytest.mark.slow
 PARTS = [lambda host: SnapshotKeeper(host, "s3://bucket/t.snapshot")]

@@ -5,7 +5,6 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
-from hart.ident import Ident
 from steadlib.errors import DeniedError, UnavailableError
 from supervisor.api.snapshot.content import LINEAGE_KEY, Snapshot
 from supervisor.api.snapshot.rules import (
@@ -16,23 +15,11 @@ from supervisor.api.snapshot.rules import (
     must_await_store,
     plan_restore,
 )
-from supervisor.cluster.rollout.core.document import Mode, Rollout, RosterEntry
+from supervisor.cluster.rollout.core.document import Mode
 from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
-from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import Record, RecordVersion
-from supervisor.model.spec.spec import ServiceGroup
+from tests.support.rollouts.snapshot_rules import BAD, GOOD, ROLLBACK
 
-GOOD, BAD = (
-    RolloutTarget(Ident.parse_full(f"t/web/{version}/20260101000000")) for version in (1, 2)
-)
-ROLLBACK = Rollout(
-    group=ServiceGroup.parse("web.default"),
-    id="1",
-    target=BAD,
-    base=GOOD,
-    roster=(RosterEntry(b"a", "a"),),
-    mode=Mode.BACK,
-)
 SNAPSHOT = Snapshot(
     records=frozenset({Record(LINEAGE_KEY, RecordVersion(1, 0), b"author", b"", b"1")})
 )

@@ -21,7 +21,7 @@ from supervisor.base.control import server
 from supervisor.base.control.client import encode_frame, error_from_wire, send_raw
 from supervisor.base.control.server import ControlServer
 from supervisor.holder.main import acquire_lock
-from tests.waiting import until_async
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
 

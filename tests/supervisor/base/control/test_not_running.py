@@ -28,9 +28,9 @@ from supervisor.base.control.not_running import (
 from supervisor.cli.logs import logs
 from supervisor.cli.why import why
 from supervisor.holder.main import acquire_lock
-from tests.ports import free_port
-from tests.supervisor.real_command import STEAD, stead
-from tests.waiting import DEADLINE_S, until
+from tests.support.ports import free_port
+from tests.support.supervisor.real_command import STEAD, stead
+from tests.support.waiting import DEADLINE_S, until
 
 LOST = {
     "pid": None,

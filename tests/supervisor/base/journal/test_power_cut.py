@@ -10,9 +10,9 @@ import pytest
 from hart.root import Root
 from supervisor.base.journal import history
 from supervisor.base.journal.writer import Journal
-from tests.supervisor.real_supervisor import lay_package, supervised
-from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.overlap_service import WEB, WEB_2
+from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.simulated_supervisor import simulated
 
 LINE = b'{"at": "2026-01-01T00:00:00Z", "kind": "service", "subject": "web", "because": "up"}\n'
 

@@ -16,7 +16,7 @@ from supervisor.cli.fleet.rollout_watch import (
     render_rollout,
 )
 from supervisor.model.messages.deploy import RolloutStatus
-from tests.sim.fleet_traffic import visited_site
+from tests.support.sim.fleet.traffic import visited_site
 
 
 def failing(times: int) -> Callable[[], dict[str, Any]]:

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.fleet import Fleet, fleet
-from tests.forked import stead
-from tests.supervisor.clouds.aws.front import Front
+from tests.support.aws.fake_aws import Front
+from tests.support.fleet.fleet import Fleet, fleet
+from tests.support.forked import stead
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -14,7 +14,7 @@ from supervisor.cluster.certificates.dns_providers.challenge_record import (
     open_provider,
 )
 from supervisor.cluster.certificates.dns_providers.table import build_settings
-from tests.supervisor.clouds.aws.front import query_error
+from tests.support.aws.fake_aws import query_error
 
 pytestmark = pytest.mark.slow
 NAME = "_acme-challenge.shop.example.org"

@@ -10,8 +10,8 @@ import pytest
 
 from hart.root import Root
 from supervisor.clouds.aws.checks import list_open_ports
-from tests.supervisor.clouds.aws.front import Front
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.aws.fake_aws import Front
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 CHECKS = """
 [aws_security_group]

@@ -6,7 +6,7 @@ import pytest
 
 from depot.server.secrets.vault import Vault
 from supervisor.clouds.aws.depot_key import fetch
-from tests.supervisor.clouds.aws.front import Front
+from tests.support.aws.fake_aws import Front
 
 pytestmark = pytest.mark.slow
 

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.ports import free_port
-from tests.supervisor.clouds.aws.front import Answer, Call, Front, json_answer, json_error
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.aws.fake_aws import Answer, Call, Front, json_answer, json_error
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -19,11 +19,10 @@ from steadlib.errors import DeniedError, NotFoundError
 from supervisor.base import clock
 from supervisor.clouds.aws.identity import admit, identify_by_document
 from supervisor.ring.admission.core.rules import HostIdentity, HostRule, ProofKind
-from tests.supervisor.clouds.aws.front import ACCOUNT, Front, MetadataService, serving
-from tests.supervisor.clouds.aws.identity_document import authority, document, signed
-from tests.supervisor.clouds.aws.instances import Instances
-from tests.supervisor.real_supervisor import Supervised, supervised
-from tests.supervisor.ring.admission.test_joining import (
+from tests.support.aws.fake_aws import ACCOUNT, Front, MetadataService, serving
+from tests.support.aws.identity_document import authority, document, signed
+from tests.support.aws.instances import Instances
+from tests.support.ring.joining import (
     LOCAL,
     STEAD,
     journal,
@@ -32,6 +31,7 @@ from tests.supervisor.ring.admission.test_joining import (
     said,
     stead,
 )
+from tests.support.supervisor.real_supervisor import Supervised, supervised
 
 pytestmark = pytest.mark.slow
 RULES = f"""[[host]]

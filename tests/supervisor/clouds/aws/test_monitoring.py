@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from tests.supervisor.clouds.aws.front import Call, Front, forward
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.aws.fake_aws import Call, Front, forward
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

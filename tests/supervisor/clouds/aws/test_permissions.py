@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from stead.aws.template import launch_report
 from steadlib.clouds.aws.errors import get_iam_action
 from supervisor.clouds.aws.permissions import load_permissions
-from tests.paths import PROJECT
+from tests.support.paths import PROJECT
 
 INDIRECT = {"dns-namespace"}  # features whose calls AWS makes in the host's name
 FREE = {"GetCallerIdentity"}  # AWS answers it without a permission

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests import forked
-from tests.supervisor.clouds.aws.front import ACCOUNT, Front
-from tests.supervisor.real_depot import depot
-from tests.supervisor.real_supervisor import supervised
+from tests.support import forked
+from tests.support.aws.fake_aws import ACCOUNT, Front
+from tests.support.supervisor.real_depot import depot
+from tests.support.supervisor.real_supervisor import supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 TOKEN = re.compile(rb"stead_[a-z2-7]{20}")

@@ -7,11 +7,11 @@ import pytest
 
 from steadlib.clouds.aws.client import with_aws
 from supervisor.clouds.aws.stored_object import S3Object
-from tests.supervisor.api.snapshot.test_commands import NEWER, read_web
-from tests.supervisor.clouds.aws.instances import Instances
-from tests.supervisor.model.secrets.sample_service import FILES, WEB
-from tests.supervisor.model.secrets.test_secrets_of_the_ring import stead
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.aws.instances import Instances
+from tests.support.ring.secret_hosts import stead
+from tests.support.sim.fleet.snapshots import NEWER, read_web
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.secret_service import FILES, WEB
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 URL = "s3://fleet/prod.snapshot"

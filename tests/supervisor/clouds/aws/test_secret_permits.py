@@ -11,11 +11,11 @@ import pytest
 
 from hart.root import Root
 from steadlib.clouds.aws.client import Aws
-from tests.ports import free_port
-from tests.supervisor.clouds.aws.front import ACCOUNT, Front
-from tests.supervisor.model.secrets.sample_service import FILES, WEB, password
-from tests.supervisor.model.secrets.test_secrets_of_the_ring import member, stead
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.aws.fake_aws import ACCOUNT, Front
+from tests.support.ports import free_port
+from tests.support.ring.secret_hosts import member, stead
+from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.secret_service import FILES, WEB, password
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 RULES = f'[[host]]\naccount = "{ACCOUNT}"\nrole = "stead-web"\ntags = {{ ring = "prod" }}\n'

@@ -11,7 +11,7 @@ from steadlib.errors import DeniedError, NotFoundError
 from supervisor.clouds.aws.cloud import AwsCloud
 from supervisor.model.cloud import Clouds
 from supervisor.model.secrets.sources import Sources
-from tests.supervisor.clouds.aws.front import Front, json_error
+from tests.support.aws.fake_aws import Front, json_error
 
 pytestmark = pytest.mark.slow
 

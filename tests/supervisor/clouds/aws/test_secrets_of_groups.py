@@ -20,9 +20,9 @@ import pytest
 from hart.root import Root
 from steadlib.clouds.aws.client import Aws
 from steadlib.linux import procfs
-from tests.ports import free_port
-from tests.supervisor.clouds.aws.front import Front
-from tests.supervisor.real_supervisor import (
+from tests.support.aws.fake_aws import Front
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import (
     DEFAULT,
     STEAD,
     Supervised,

@@ -6,7 +6,7 @@ import pytest
 
 from steadlib.errors import FormatError, SteadError, TrustError
 from supervisor.clouds.aws.signed_document import parse_signed_document
-from tests.supervisor.clouds.aws.identity_document import authority, signed
+from tests.support.aws.identity_document import authority, signed
 
 pytestmark = pytest.mark.slow
 TEXT = (

@@ -14,10 +14,10 @@ from supervisor.cluster.balancers.stale_target_cleanup import StaleTargetCleaner
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.cloud import Clouds
 from supervisor.service.balancers.core.stale_targets import HostTargets
-from tests.supervisor.clouds.aws.conftest import aws, front, imds  # noqa: F401  fixtures
-from tests.supervisor.clouds.aws.front import ACCOUNT
-from tests.supervisor.clouds.aws.target_groups import TargetGroups as Simulated
-from tests.supervisor.clouds.aws.target_groups import create_group
+from tests.support.aws.fake_aws import ACCOUNT
+from tests.support.aws.fixtures import aws, front, imds  # noqa: F401  fixtures
+from tests.support.aws.target_groups import TargetGroups as Simulated
+from tests.support.aws.target_groups import create_group
 
 pytestmark = pytest.mark.slow
 

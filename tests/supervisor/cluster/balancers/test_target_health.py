@@ -6,11 +6,11 @@ import pytest
 
 from hart.root import Root
 from supervisor.cluster.balancers import target_health
-from tests.ports import free_port
-from tests.supervisor.clouds.aws.conftest import aws, front  # noqa: F401  fixtures
-from tests.supervisor.clouds.aws.front import MetadataService, serving
-from tests.supervisor.clouds.aws.target_groups import TargetGroups, create_group
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.aws.fake_aws import MetadataService, serving
+from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
+from tests.support.aws.target_groups import TargetGroups, create_group
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -13,7 +13,7 @@ from steadlib.errors import DeniedError
 from supervisor.cluster.certificates import account
 from supervisor.cluster.certificates.core.documents import ACCOUNT_SECRET
 from supervisor.model.secrets import sealed
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 GROUP = "web.default"
 

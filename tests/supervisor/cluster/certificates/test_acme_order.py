@@ -27,14 +27,14 @@ from supervisor.cluster.certificates.core.problems import build_problem
 from supervisor.cluster.certificates.core.schedule import ProblemKind
 from supervisor.cluster.certificates.dns_providers import visibility
 from supervisor.cluster.certificates.dns_providers.table import read_key_file
-from tests.supervisor.cluster.certificates.fake_cloudflare import TOKEN, fake_cloudflare
-from tests.supervisor.cluster.certificates.limiting_front import RETRY_AFTER_S, limiting_front
-from tests.supervisor.cluster.certificates.name_server import (
+from tests.support.certificates.fake_cloudflare import TOKEN, fake_cloudflare
+from tests.support.certificates.name_server import (
     KEY_FILE,
     name_server,
     only_name_server,
 )
-from tests.supervisor.cluster.certificates.pebble import BINDING, Pebble, pebble
+from tests.support.certificates.pebble import BINDING, Pebble, pebble
+from tests.support.certificates.rate_limiter import RETRY_AFTER_S, limiting_front
 
 pytestmark = pytest.mark.network
 NAME = "www.example.com"

@@ -29,14 +29,14 @@ from supervisor.cluster.certificates.dns_providers.challenge_record import (
 from supervisor.cluster.certificates.dns_providers.table import build_settings, read_key_file
 from supervisor.cluster.certificates.dns_providers.visibility import DnsServer, wait_until_visible
 from supervisor.model import settings
-from tests.ports import free_port
-from tests.supervisor.cluster.certificates.fake_cloudflare import (
+from tests.support.certificates.fake_cloudflare import (
     TOKEN,
     FakeCloudflare,
     fake_cloudflare,
     refusal,
 )
-from tests.supervisor.cluster.certificates.name_server import KEY_FILE, NameServer, only_name_server
+from tests.support.certificates.name_server import KEY_FILE, NameServer, only_name_server
+from tests.support.ports import free_port
 
 NAME = "_acme-challenge.www.example.com"
 CLOUDFLARE = {"provider": "cloudflare", "token": TOKEN}

@@ -17,11 +17,11 @@ from typing import Any
 import pytest
 
 from supervisor.base import clock
-from tests import forked
-from tests.supervisor.cluster.certificates.limiting_front import RETRY_AFTER_S, limiting_front
-from tests.supervisor.cluster.certificates.pebble import BINDING, Pebble, pebble
-from tests.supervisor.pair import two_hosts
-from tests.supervisor.real_supervisor import RECONFIGURE, Supervised, lay_package
+from tests.support import forked
+from tests.support.certificates.pebble import BINDING, Pebble, pebble
+from tests.support.certificates.rate_limiter import RETRY_AFTER_S, limiting_front
+from tests.support.ring.pair import two_hosts
+from tests.support.supervisor.real_supervisor import RECONFIGURE, Supervised, lay_package
 
 pytestmark = pytest.mark.network
 NAME = "www.example.com"

@@ -14,8 +14,9 @@ import pytest
 
 from hart.keys.cache import KeyCache
 from hart.root import Root
-from tests.e2e.namespaces import Network, network, possible
-from tests.supervisor.real_supervisor import (
+from tests.support.fleet.namespaces import Network, network, possible
+from tests.support.ring.real_ring import KEY, healths
+from tests.support.supervisor.real_supervisor import (
     RECONFIGURE,
     RUN,
     Supervised,
@@ -23,7 +24,6 @@ from tests.supervisor.real_supervisor import (
     lay_package,
     supervised,
 )
-from tests.supervisor.ring.test_member import KEY, healths
 
 pytestmark = [
     pytest.mark.slow,

@@ -2,7 +2,7 @@
 
 from supervisor.cluster.lease.core.eligibility import find_successors
 from supervisor.cluster.lease.core.lease import LeaseOrders, Phase, Snapshot
-from tests.supervisor.cluster.lease.core.test_lease import ALL, IDS, Table
+from tests.support.ring.lease_table import ALL, IDS, Table
 
 ME, SECOND, THIRD = IDS
 ANY = LeaseOrders()

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import Supervised, config, lay_package, supervised
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import Supervised, config, lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

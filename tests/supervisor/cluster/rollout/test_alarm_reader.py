@@ -2,75 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable
 from dataclasses import replace
-from datetime import UTC, datetime
-from random import Random
-from types import SimpleNamespace
 from typing import Any
 
 from steadlib.errors import UnavailableError
-from supervisor.base.condition import ChangeCondition
-from supervisor.clouds.aws.cloud import AwsCloud
-from supervisor.cluster.rollout.alarm_reader import AlarmReader
-from supervisor.cluster.rollout.core.alarms import AlarmState, RolloutAlarmReading
-from supervisor.cluster.rollout.core.document import Result, Rollout
-from supervisor.model.cloud import Clouds
+from supervisor.cluster.rollout.core.alarms import AlarmState
+from supervisor.cluster.rollout.core.document import Result
 from supervisor.model.groups.facts import HostVersion
-from tests.supervisor.cluster.rollout.situations import CHANGE, IDS, NEW
-
-GROUP = CHANGE.group
-WITH_ALARMS = replace(CHANGE, policy=replace(CHANGE.policy, alarms=("errors", "gone")))
-ANSWER = {
-    "MetricAlarms": [
-        {
-            "AlarmName": "errors",
-            "StateValue": "ALARM",
-            "StateUpdatedTimestamp": datetime.fromtimestamp(50, UTC),
-        }
-    ]
-}
-
-
-class Place:
-    """A host of a group of two; `reader` is the member that polls."""
-
-    def __init__(self, reader: bytes = IDS[0], me: bytes = IDS[0]) -> None:
-        self.change: Rollout | None = WITH_ALARMS
-        self.calls = 0
-        self.versions: dict[bytes, HostVersion] = {}
-        self.answer: Callable[[], dict[str, Any]] = lambda: ANSWER
-        members = [
-            SimpleNamespace(sys=SimpleNamespace(member_id=each.hex())) for each in (reader, IDS[1])
-        ]
-        connection: Any = SimpleNamespace(call=self.call)
-        host: Any = SimpleNamespace(
-            services={"web": SimpleNamespace(spec=SimpleNamespace(service_group=GROUP))},
-            census=SimpleNamespace(reachable_members=lambda _: members),
-            settings=SimpleNamespace(update_period_s=60.0),
-            sys=SimpleNamespace(member_id=me.hex()),
-            sync=SimpleNamespace(publish=lambda: None, services_notified=ChangeCondition()),
-            rollout_wakeup=asyncio.Event(),
-            random_source=Random(1),
-            clouds=Clouds({}, {"aws": AwsCloud(connection)}),
-        )
-        observed: Any = SimpleNamespace(
-            get_rollout=lambda _: self.change,
-            get_active_target=lambda _: NEW,
-            get_supervisor_version=self.versions.get,
-            polling_member=lambda able: able[0].sys.member_id,
-        )
-        self.reader = AlarmReader(host, observed)
-
-    async def call(self, *_: str, **__: object) -> dict[str, Any]:
-        self.calls += 1
-        return self.answer()
-
-    def look(self) -> RolloutAlarmReading | None:
-        asyncio.run(self.reader._read_alarms())
-        body = self.reader.facts().get(f"alarms/{GROUP}")
-        return RolloutAlarmReading.parse(body) if body is not None else None
+from tests.support.rollouts.alarms import WITH_ALARMS, Place
+from tests.support.rollouts.situations import IDS
 
 
 def test_one_member_reads_them_now_and_then_until_the_rollout_ends() -> None:

@@ -3,13 +3,12 @@
 import pytest
 
 from supervisor.cluster.rollout.core.document import Result
-from supervisor.model.spec.spec import ServiceGroup
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_service import CRASHES
-from tests.supervisor.simulated_programs import fails
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.rollouts import GROUP, finish_rollout, get_rollout
+from tests.support.sim.fleet.service import CRASHES
+from tests.support.supervisor.simulated_programs import fails
 
 pytestmark = pytest.mark.simulation
-GROUP = ServiceGroup("web", "default")
 
 
 @pytest.fixture
@@ -28,15 +27,6 @@ def break_hosts(fleet, hosts):
         host.does("web", "run", fails(1))
         host.exit("web", code=1)
     fleet.wait(10)
-
-
-def get_rollout(fleet):
-    return fleet.hosts[0].inside.rollouts.get_rollout(GROUP)
-
-
-def finish_rollout(fleet):
-    fleet.until("the rollout ends", lambda: get_rollout(fleet) and not get_rollout(fleet).open)
-    return get_rollout(fleet)
 
 
 @pytest.mark.parametrize("kind", ["release", "word"])

@@ -9,10 +9,10 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConfigError, ServiceError
-from tests.supervisor.real_supervisor import DEFAULT, lay_package
-from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, WEB_3, serving
-from tests.supervisor.simulated_depot import SimulatedDepot
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.overlap_service import WEB, WEB_2, WEB_3, serving
+from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.simulated_depot import SimulatedDepot
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 pytestmark = pytest.mark.slow
 

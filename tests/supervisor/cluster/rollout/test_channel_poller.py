@@ -11,9 +11,9 @@ from hart.root import Root
 from steadlib.errors import UnavailableError
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.service.depot.depot_access import Depots
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.service.zero_downtime.sample_service import WEB
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.overlap_service import WEB
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 
 @pytest.mark.parametrize(

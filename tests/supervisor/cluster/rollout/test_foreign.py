@@ -30,13 +30,14 @@ from supervisor.cluster.rollout.core.document import (
 )
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.steps import MemberReport, RolloutStep
-from supervisor.gossip.messages import MemberHealth, Record, RecordVersion
+from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.model.groups import facts
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import read as read_policy
 from supervisor.model.spec.windows import explain_closed_windows
-from tests.supervisor import ring_records
-from tests.supervisor.cluster.rollout.situations import CHANGE, IDS, NEW, decided, me, report
+from tests.support.ring import records
+from tests.support.rollouts.foreign_records import record
+from tests.support.rollouts.situations import CHANGE, IDS, NEW, decided, me, report
 
 GROUP = ServiceGroup("web", "default")
 FULL = {
@@ -95,10 +96,6 @@ NASTY: tuple[Any, ...] = (
 )
 
 
-def record(key: str, body: bytes) -> Record:
-    return Record(key=key, version=RecordVersion(3, 0), author=b"", signature=b"", body=body)
-
-
 def read_change(body: bytes) -> None:
     """As a member decides by it, and as people are shown it."""
     change = document.read(record(document.key_of(GROUP), body), GROUP)
@@ -144,7 +141,7 @@ def read_report(body: bytes) -> None:
 
 def read_member(body: bytes) -> None:
     found = facts.parse_service_fact(
-        record(f"member/{ring_records.PEER.id.hex()}/service/{GROUP}", body)
+        record(f"member/{records.PEER.id.hex()}/service/{GROUP}", body)
     )
     if found.policy is not None:
         explain_closed_windows(found.policy.windows, 1.7e9)
@@ -193,7 +190,7 @@ KINDS: dict[str, tuple[bytes, Callable[[bytes], None]]] = {
     "report": (report(RolloutStep.DONE).body(), read_report),
     "member": (
         facts.encode_service_fact(
-            ring_records.member(strategy="rolling", policy=POLICY, exports={"port": 1})
+            records.member(strategy="rolling", policy=POLICY, exports={"port": 1})
         ),
         read_member,
     ),

@@ -13,10 +13,10 @@ from stead.project.configuration.project_file import Project
 from stead.project.ssh_transport.old_agent import format_options
 from supervisor.base import clock
 from supervisor.service.zero_downtime import memory
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
-from tests.supervisor.simulated_programs import RUNS, Program, fails
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.overlap_service import WEB, WEB_2, serving
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_programs import RUNS, Program, fails
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 pytestmark = pytest.mark.slow
 PROJECT = Project(name="web", domains=("shop.example.org",), health_check_period="100s")

@@ -40,24 +40,11 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.facts import SUPPORTED_FEATURES, HostVersion
 from supervisor.model.groups.packed_rollout import UNPACKED_BYTES_MAX
 from supervisor.model.spec.update_policy import Policy
-from tests.supervisor.cluster.rollout.situations import CHANGE, NEW, OLD
-from tests.supervisor.cluster.rollout.test_words import record
+from tests.support.rollouts.large_rollouts import of
+from tests.support.rollouts.records import record
+from tests.support.rollouts.situations import CHANGE, NEW, OLD
 
 EARLIER = HostVersion("0.1.0", frozenset({"alarms"}))
-
-
-def of(count: int) -> Rollout:
-    chance = Random(count)
-    names = (
-        f"ip-10-0-{chance.randrange(256)}-{chance.randrange(256)}.eu-central-1.compute.internal"
-        for _ in range(count)
-    )
-    return dataclasses.replace(
-        CHANGE,
-        roster=tuple(
-            RosterEntry(chance.randbytes(16), name, chance.choice([0, 0, 7])) for name in names
-        ),
-    )
 
 
 def read_back(change: Rollout) -> Rollout:

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_service import CRASHES
-from tests.supervisor.cluster.rollout.test_broken_members import GROUP, finish_rollout, get_rollout
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.rollouts import GROUP, finish_rollout, get_rollout
+from tests.support.sim.fleet.service import CRASHES
 
 pytestmark = pytest.mark.simulation
 # The package applies a new configuration without a restart.

@@ -11,7 +11,7 @@ from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.document import Result, Rollout, RolloutOutcome, RosterEntry
 from supervisor.cluster.rollout.core.target import ANY_STATE
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.ring_records import PEER, fact
+from tests.support.ring.records import PEER, fact
 
 GROUP = ServiceGroup("web", "default")
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.supervisor.api.restore.scene import Running, scene
+from tests.support.rollouts.restoring_supervisor import Running, scene
 
 
 @pytest.mark.simulation

@@ -16,7 +16,8 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.queued_request import QueuedRequest, key_of, read, start_delay_s
 from supervisor.gossip.record_types import classify_key
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.cluster.rollout.situations import (
+from tests.support.rollouts.foreign_records import record
+from tests.support.rollouts.situations import (
     CHANGE,
     IDS,
     NEW,
@@ -25,7 +26,6 @@ from tests.supervisor.cluster.rollout.situations import (
     report,
     view,
 )
-from tests.supervisor.cluster.rollout.test_foreign import record
 
 GROUP = CHANGE.group
 REQUEST = QueuedRequest(

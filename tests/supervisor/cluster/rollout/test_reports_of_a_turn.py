@@ -10,7 +10,7 @@ from hart.root import Root
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport, RolloutStep
 from supervisor.cluster.rollout.member import REASON_DEBOUNCE_S
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.simulated_supervisor import simulated
 
 
 def saying(because: str, *, serving: bool = False) -> LocalState:

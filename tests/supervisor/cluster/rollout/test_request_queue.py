@@ -21,7 +21,7 @@ from supervisor.cluster.rollout.core.document import Mode, Result
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.queued_request import QueuedRequest, key_of
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.fake_host import FakeHost, become_ready, fake_host
+from tests.support.gateway.fake_host import FakeHost, become_ready, fake_host
 
 GROUP = ServiceGroup("web", "default")
 FIRST, SECOND, THIRD, FOURTH = (

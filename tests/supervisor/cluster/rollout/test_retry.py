@@ -5,7 +5,7 @@ from dataclasses import replace
 from supervisor.cluster.rollout.core.document import Mode, Result
 from supervisor.cluster.rollout.core.proposal import was_overwritten
 from supervisor.cluster.rollout.core.steps import RevisionId
-from tests.supervisor.cluster.rollout.situations import CHANGE
+from tests.support.rollouts.situations import CHANGE
 
 NEXT = CHANGE.revision_id.revision + 1
 PROPOSED = replace(CHANGE, id="y", revision_id=RevisionId(NEXT, b"b"))

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests import forked
-from tests.supervisor.operator import Operator
-from tests.supervisor.real_supervisor import lay_package, supervised
-from tests.supervisor.simulated_programs import Program, fails
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support import forked
+from tests.support.supervisor.operator import Operator
+from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.simulated_programs import Program, fails
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 OLD, NEW = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"
 PLAN = {"service.toml": "[health]\nexec = 'true'\n"}

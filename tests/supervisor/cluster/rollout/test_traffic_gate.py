@@ -14,10 +14,10 @@ from supervisor.model.traffic.responses import GroupCounters, SplitResponses
 from supervisor.monitoring.incidents.finding_watch import SymptomWatch
 from supervisor.service import request_counters
 from supervisor.service.host import HostResources
-from tests.sim.traffic import Counter
-from tests.supervisor.real_supervisor import DEFAULT, config, lay_package
-from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.sim.traffic import Counter
+from tests.support.supervisor.overlap_service import WEB, WEB_2, serving
+from tests.support.supervisor.real_supervisor import DEFAULT, config, lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 pytestmark = pytest.mark.slow
 GROUP = "web.default"

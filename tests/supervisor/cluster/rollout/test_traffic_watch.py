@@ -5,8 +5,8 @@ import pytest
 from supervisor.cluster.rollout.member import LocalMember
 from supervisor.model.verdict import Level
 from supervisor.monitoring.incidents.ring_symptoms import collect_all_symptoms, get_rollout_statuses
-from tests.sim.fleet_traffic import visited_site
-from tests.sim.traffic import COMBINATIONS
+from tests.support.sim.fleet.traffic import visited_site
+from tests.support.sim.traffic import COMBINATIONS
 
 pytestmark = pytest.mark.simulation
 

@@ -14,11 +14,11 @@ from supervisor.base import clock
 from supervisor.model.spec.restart_backoff import RestartBackoff
 from supervisor.service.config_files.reconfigure import Reconfiguration
 from supervisor.service.port_conflict import PortConflict
-from tests.supervisor.pair import two_hosts
-from tests.supervisor.real_supervisor import DEFAULT, lay_package
-from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
-from tests.supervisor.simulated_programs import Program
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.ring.pair import two_hosts
+from tests.support.supervisor.overlap_service import WEB, WEB_2, serving
+from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.simulated_programs import Program
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 GROUP = "web.default"
 CHECKS = """#!/bin/sh

@@ -17,11 +17,11 @@ from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.cluster.rollout.situations import CHANGE, NEW, report, view
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, serving
-from tests.supervisor.simulated_depot import SimulatedDepot
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.rollouts.situations import CHANGE, NEW, report, view
+from tests.support.supervisor.overlap_service import WEB, WEB_2, serving
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_depot import SimulatedDepot
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 pytestmark = pytest.mark.slow
 

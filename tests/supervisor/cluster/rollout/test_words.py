@@ -32,9 +32,8 @@ from supervisor.cluster.rollout.core.steps import (
 )
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.core.transitions import acknowledge_revision, mark_withdrawn
-from supervisor.gossip.keys.identity import MemberKey, sign_record
-from supervisor.gossip.messages import Record, RecordVersion
-from tests.supervisor.cluster.rollout.situations import (
+from tests.support.rollouts.records import record
+from tests.support.rollouts.situations import (
     CHANGE,
     IDS,
     NEW,
@@ -44,18 +43,6 @@ from tests.supervisor.cluster.rollout.situations import (
     me,
     report,
 )
-
-KEY = MemberKey(bytes(32))
-
-
-def record(body: bytes | None) -> Record:
-    return sign_record(
-        KEY,
-        ring=bytes(8),
-        record_key=document.key_of(CHANGE.group),
-        version=RecordVersion(5, 0),
-        body=body,
-    )
 
 
 def test_a_change_is_read_as_it_was_written() -> None:

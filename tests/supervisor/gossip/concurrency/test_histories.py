@@ -11,7 +11,7 @@ import pytest
 from supervisor.gossip.concurrency import reconciler, sets
 from supervisor.gossip.concurrency.lineage import Lineage, parse_version
 from supervisor.gossip.concurrency.versions import read_current
-from tests.supervisor.gossip.concurrency.replica import Replica, converge
+from tests.support.ring.replica import Replica, converge
 
 VALUES = ("group/web.default/config", "group/web.default/file/a", "ring/join-rules")
 TOKENS = "ring/operators"

@@ -19,7 +19,7 @@ from supervisor.gossip.concurrency.lineage import (
 )
 from supervisor.gossip.keys import expulsion, key_rotation
 from supervisor.gossip.keys.key_rotation import DOCUMENT_KEY, IssuedKey, RingKeys
-from tests.supervisor.gossip.concurrency.replica import Replica, converge
+from tests.support.ring.replica import Replica, converge
 
 FILE, TOKENS, JOIN = "group/web.default/file/a", "ring/operators", "ring/join"
 RULES = "ring/incident-rules"

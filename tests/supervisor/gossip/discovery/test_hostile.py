@@ -27,7 +27,7 @@ from supervisor.gossip.discovery.names import CachingResolver
 from supervisor.gossip.discovery.source import ErrorReporter, parse_peer, summarize_errors
 from supervisor.gossip.discovery.watchfile import PeerFileSource, parse_lines
 from supervisor.gossip.messages import Address
-from tests.waiting import until_async
+from tests.support.waiting import until_async
 
 WAIT_S = 20.0
 HERE, THERE = ("192.0.2.1", 9638), ("192.0.2.2", 9638)

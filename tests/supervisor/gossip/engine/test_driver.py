@@ -33,7 +33,7 @@ from supervisor.gossip.presets import LOCAL
 from supervisor.gossip.records.records import Records
 from supervisor.gossip.wire.codec import Codec
 from supervisor.gossip.wire.sockets import Sockets, open_sockets
-from tests.waiting import DEADLINE_S, until_async
+from tests.support.waiting import DEADLINE_S, until_async
 
 WAIT_S = 60.0
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from steadlib.errors import LimitError
 from supervisor.gossip.keys.keyring import OVERHEAD, TCP, UDP, Keyring, Reason, Refused, key_id
-from tests.sim.keyrings import using, with_key, without
+from tests.support.sim.gossip.keyrings import using, with_key, without
 
 OLD, NEW = b"o" * 32, b"n" * 32
 NONCE = b"x" * 24

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from supervisor.gossip.membership.broadcast_queue import EMPTY, BroadcastQueue, Urgency
 from supervisor.gossip.messages import MemberClaim, MemberHealth, RecordNotice, RecordVersion
 from supervisor.gossip.wire.codec import PACKET_ROOM, size_of
-from tests.supervisor.gossip.company import words_of
+from tests.support.ring.member_group import words_of
 
 
 def claim(

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from supervisor.gossip.membership.members import Members, MemberStanding, RingMember, supersedes
 from supervisor.gossip.messages import MemberHealth
-from tests.supervisor.gossip.company import key_of, words_of
+from tests.support.ring.member_group import key_of, words_of
 
 ALIVE, SUSPECT, DEAD, DEPARTED = MemberHealth
 

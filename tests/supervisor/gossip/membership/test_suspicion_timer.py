@@ -8,7 +8,7 @@ from supervisor.gossip.membership.suspicion import MAX_EXTENSION_FACTOR, Suspici
 from supervisor.gossip.membership.suspicion_timer import NEVER, Suspicions
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.presets import LAN
-from tests.supervisor.gossip.company import key_of, words_of
+from tests.support.ring.member_group import key_of, words_of
 
 
 def suspect(name: str = "b") -> RingMember:

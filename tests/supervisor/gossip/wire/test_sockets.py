@@ -21,7 +21,7 @@ from supervisor.gossip.wire.receive_budget import (
     StreamSlots,
 )
 from supervisor.gossip.wire.sockets import normalize_address, open_sockets
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 MEMBER, STRANGER = ("192.0.2.1", 9638), ("192.0.2.2", 9638)
 

@@ -11,7 +11,7 @@ from supervisor.model.groups.acknowledgements import (
     tally_acknowledgements,
 )
 from supervisor.model.groups.census import ConfigReport, GroupMember, UpdateOutcome
-from tests.supervisor.ring_records import ME, PEER, THIRD, member
+from tests.support.ring.records import ME, PEER, THIRD, member
 
 
 def says(

@@ -5,7 +5,7 @@ import pytest
 from steadlib.wire import encode
 from supervisor.model.groups import at_risk
 from supervisor.model.groups.at_risk import encode_risk_fact, hosts_at_risk, read_risk_reason
-from tests.supervisor.ring_records import ME, PEER, THIRD, fact, records_with
+from tests.support.ring.records import ME, PEER, THIRD, fact, records_with
 
 
 def test_a_host_at_risk_says_why():

@@ -8,7 +8,7 @@ from steadlib.limits import RING_FACTS_BYTES
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.capacity import group_warnings, ring_warnings
 from supervisor.model.groups.facts import SUPPORTED_FEATURES, HostVersion
-from tests.supervisor.ring_records import PEER, member
+from tests.support.ring.records import PEER, member
 
 ALIVE = member(PEER, strategy="rolling")
 DEAD, DEPARTED = (

@@ -3,49 +3,25 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from hart.ident import Ident
-from hart.metafiles import Metadata
-from hart.runtime.package_view import PackageView
-from hart.target import Target
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import (
     Census,
     GroupMember,
-    Sys,
     build_census,
     explain_unsatisfied_bind,
     stamp_state_change,
 )
-from supervisor.model.spec.spec import Bind, BindingMode, ServiceGroup, ServiceSpec
+from supervisor.model.spec.spec import Bind, BindingMode, ServiceSpec
 from supervisor.model.template_rendering.core.binds import NotFedError, resolve_binds
 from supervisor.model.template_rendering.core.context import build_template_context, collect_exports
+from tests.support.ring.census import METADATA, member, place
 
-
-def member(
-    host: str = "h1", service: str = "redis", *, serving: bool = True, **exports: object
-) -> GroupMember:
-    return GroupMember(
-        group=ServiceGroup(service, "default"),
-        pkg=Ident("t", service, "1.0", "20260101000000"),
-        sys=Sys(version="1", member_id=host, ip="10.0.0.1", hostname=host),
-        exports=exports,
-        serving=serving,
-    )
-
-
-METADATA = Metadata(
-    ident=Ident("t", "web", "1.0", "20260101000000"),
-    target=Target.X86_64_LINUX,
-    binds={"redis": ("port",)},
-    binds_optional={"cache": ("port", "host")},
-    exports={"port": "http.port", "gone": "no.such.key"},
-)
 SPEC = ServiceSpec(ident=METADATA.ident.family, binds=(Bind("redis", "redis.default"),))
 UP = build_census([member(port=6379)])
 
@@ -103,17 +79,6 @@ def test_a_bind_that_is_lost_keeps_its_last_members_and_says_so() -> None:
     assert again == fed
     assert degraded.startswith(
         "bind redis: no ready member of redis.default, so bind.redis.members is empty"
-    )
-
-
-def place() -> PackageView:
-    return PackageView(
-        metadata=METADATA,
-        path=Path("/hab/pkgs/x"),
-        svc_path=Path("/hab/svc/web"),
-        user="u",
-        group="g",
-        env={"A": "1"},
     )
 
 

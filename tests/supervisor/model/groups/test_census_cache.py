@@ -9,36 +9,16 @@ import pytest
 
 from supervisor.gossip import change_log
 from supervisor.gossip.change_log import ChangeLog
-from supervisor.gossip.keys.identity import MemberKey, sign_record
-from supervisor.gossip.messages import MemberHealth, MemberId, Record, RecordVersion
+from supervisor.gossip.keys.identity import sign_record
+from supervisor.gossip.messages import MemberHealth, MemberId, RecordVersion
 from supervisor.gossip.record_types import fact_prefix
-from supervisor.gossip.records.records import Records
 from supervisor.model.groups import facts
-from supervisor.model.groups.census import Census, ConfigReport, GroupMember
+from supervisor.model.groups.census import ConfigReport, GroupMember
 from supervisor.model.groups.census_cache import CensusCache
 from supervisor.model.spec.spec import Bind, ServiceSpec
 from supervisor.model.template_rendering.core.binds import get_visible_census
-from tests.supervisor.ring_records import ME, PEER, RING, THIRD, fact, member, records_with
-
-
-def told(of: GroupMember, key: MemberKey, counter: int = 1) -> Record:
-    return fact(key, f"service/{of.group}", facts.encode_service_fact(of), counter)
-
-
-class Ring:
-    """Records, and what is believed of hosts."""
-
-    def __init__(self) -> None:
-        self.records: Records = records_with()
-        self.healths: dict[MemberId, MemberHealth | None] = {
-            PEER.id: MemberHealth.ALIVE,
-            THIRD.id: MemberHealth.ALIVE,
-            ME.id: MemberHealth.ALIVE,
-        }
-        self.cache = CensusCache()
-
-    def census(self, *own: GroupMember) -> Census:
-        return self.cache.refresh(own, ME.id, self.records, self.healths.get)
+from tests.support.ring.census_cache import Ring, told
+from tests.support.ring.records import ME, PEER, RING, THIRD, fact, member
 
 
 def test_members_of_other_hosts_are_known_by_their_facts() -> None:

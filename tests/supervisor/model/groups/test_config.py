@@ -16,7 +16,7 @@ from supervisor.model.groups.config import (
     parse_document,
     parse_record,
 )
-from tests.supervisor.ring_records import PEER, WEB, config, put, records_with
+from tests.support.ring.records import PEER, WEB, config, put, records_with
 
 
 def test_the_newest_document_counts_and_the_last_ones_are_kept() -> None:

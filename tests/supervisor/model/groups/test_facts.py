@@ -18,7 +18,7 @@ from supervisor.model.groups import facts
 from supervisor.model.groups.census import ConfigReport, Sys, UpdateOutcome
 from supervisor.model.groups.facts import encode_facts
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.ring_records import ME, PEER, fact, member, sys_of
+from tests.support.ring.records import ME, PEER, fact, member, sys_of
 
 NAME = "service/web.default"
 VALUES = st.recursive(

@@ -22,7 +22,7 @@ from supervisor.model.groups.files import (
     read,
     validate_file_name,
 )
-from tests.supervisor.ring_records import WEB, config, put, records_with
+from tests.support.ring.records import WEB, config, put, records_with
 
 ATTACKS = {
     "the parent": "..",

@@ -8,7 +8,7 @@ from supervisor.gossip.messages import Record
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.facts import encode_facts
 from supervisor.model.groups.first_sync import is_sync_complete
-from tests.supervisor.ring_records import PEER, THIRD, fact, member, records_with, sys_of
+from tests.support.ring.records import PEER, THIRD, fact, member, records_with, sys_of
 
 
 def told(key: MemberKey, *members: GroupMember) -> list[Record]:

@@ -12,7 +12,7 @@ from supervisor.model.groups import turns
 from supervisor.model.groups.census import Census, GroupMember, TurnReport, TurnStep
 from supervisor.model.groups.turns import RolloutRole, TurnInputs, TurnState, advance
 from supervisor.model.spec.update_policy import Amount, Policy
-from tests.supervisor.model.groups.test_census import member
+from tests.support.ring.census import member
 
 ME = "h5"
 POLICY = Policy()

@@ -9,7 +9,7 @@ import pytest
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.unhealthy_restart import STAGGER_S, decide, explain_no_restart
-from tests.supervisor.model.groups.test_census import member
+from tests.support.ring.census import member
 
 ME = "h5"
 

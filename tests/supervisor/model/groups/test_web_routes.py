@@ -24,7 +24,7 @@ from supervisor.model.groups.web_routes import (
     web_routes,
 )
 from supervisor.model.groups.web_table import WebTable
-from tests.supervisor.ring_records import ME, PEER, THIRD, member
+from tests.support.ring.records import ME, PEER, THIRD, member
 
 HERE = ME.id.hex()
 SHOP = WebTable(("shop.example.org",), port=8080)

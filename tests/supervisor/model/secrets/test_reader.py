@@ -13,8 +13,8 @@ import pytest
 from hart.config.secret_reference import SecretReference
 from steadlib.errors import DeniedError
 from supervisor.model.secrets.reader import Secrets
-from tests.sim import virtual_loop
-from tests.waiting import until_async
+from tests.support.sim import virtual_loop
+from tests.support.waiting import until_async
 
 PASSWORD, USER = (
     SecretReference("aws-sm", "db", "password"),

@@ -12,9 +12,9 @@ import pytest
 from hart.root import Root
 from steadlib.errors import ServiceError, SteadError
 from supervisor.service.preparation import Preparation
-from tests.supervisor.model.secrets.sample_service import FILES, WEB, mode, password
-from tests.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN, lay_package
+from tests.support.supervisor.secret_service import FILES, WEB, mode, password
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 
 def seen(host: Simulated) -> str:

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests import forked
-from tests.supervisor.model.secrets.sample_service import FILES, WEB, mode, password
-from tests.supervisor.pair import two_hosts
-from tests.supervisor.real_supervisor import RUN, Supervised, lay_package
+from tests.support.ring.pair import two_hosts
+from tests.support.ring.secret_hosts import member, stead
+from tests.support.supervisor.real_supervisor import RUN, Supervised, lay_package
+from tests.support.supervisor.secret_service import FILES, WEB, mode, password
 
 pytestmark = pytest.mark.slow
 
@@ -21,16 +21,6 @@ pytestmark = pytest.mark.slow
 def hosts(tmp_path: Path) -> Iterator[tuple[Supervised, Supervised]]:
     with two_hosts(tmp_path, lambda root: lay_package(root, WEB, files=FILES)) as hosts:
         yield hosts
-
-
-def stead(host: Supervised, *words: str, given: str = "", code: int = 0) -> str:
-    done = forked.stead(*words, f"--root={host.root.path}", stdin=given)
-    assert done.returncode == code, done.stderr
-    return done.stdout + done.stderr
-
-
-def member(host: Supervised) -> str:
-    return str(host.ask("sup status")["member_id"])
 
 
 def test_a_host_reads_a_secret_from_when_it_is_permitted_until_it_is_removed(

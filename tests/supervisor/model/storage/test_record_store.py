@@ -12,7 +12,7 @@ from supervisor.base.journal.writer import Journal
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.model.storage.record import ChannelHead, RunRecord, ServiceRecord, read_record
 from supervisor.model.storage.record_store import RecordStore
-from tests.waiting import until_async
+from tests.support.waiting import until_async
 
 TWO = Ident.parse_full("me/web/2.0.0/20260101000000")
 

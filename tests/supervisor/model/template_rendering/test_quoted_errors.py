@@ -14,8 +14,8 @@ from supervisor.model.template_rendering.core.binds import resolve_binds
 from supervisor.model.template_rendering.release import merge_and_validate_config, prepare_release
 from supervisor.model.template_rendering.rendering import render_release
 from supervisor.model.template_rendering.secret_values import list_quoted_forms
-from tests.supervisor.fake_host import FakeHost, fake_host
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.gateway.fake_host import FakeHost, fake_host
+from tests.support.supervisor.real_supervisor import lay_package
 
 pytestmark = pytest.mark.asyncio
 WEB = "t/web/1.0/20260101000000"

@@ -10,7 +10,7 @@ from hart.root import Root
 from supervisor.base import clock
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.template_rendering.release import compute_cache_key
-from tests.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.real_supervisor import lay_package
 
 
 def test_a_kit_is_kept_only_while_nothing_that_it_was_made_of_is_another(tmp_path: Path) -> None:

@@ -23,10 +23,10 @@ from supervisor.model.timeline.core.entry import (
 )
 from supervisor.model.timeline.core.service_changes import ServiceChanges
 from supervisor.monitoring.timeline_recorder import Recorder
-from tests.supervisor.monitoring.core.test_incidents import DRAINS, LOST, SICK, STARTS, WELL, census
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_programs import fails
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.incidents import DRAINS, LOST, SICK, STARTS, WELL, census
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_programs import fails
+from tests.support.supervisor.simulated_supervisor import simulated
 
 STARTED = Entry(
     at=100.0, kind="start", code=EntryCode.RESTART, text="restarted", group="web.default", host="h1"

@@ -12,20 +12,10 @@ from supervisor.model.traffic.error_counter import (
     is_exposition,
 )
 from supervisor.model.traffic.responses import (
-    ZEROS,
-    Responses,
     SplitResponses,
     parse_group_counters,
 )
-
-
-def from_one_client(requests, errors=0, *, bucket=0, latency_bucket=3):
-    def place(count, index):
-        return (*ZEROS[:index], count, *ZEROS[index + 1 :])
-
-    return Responses(
-        place(requests, bucket), place(errors, bucket), place(requests, latency_bucket)
-    )
+from tests.support.rollouts.traffic import from_one_client
 
 
 def finish(comparison, responses):

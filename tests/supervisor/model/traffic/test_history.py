@@ -6,7 +6,7 @@ from steadlib.wire import decode_map, encode
 from supervisor.model.traffic.history import HISTORY_REQUESTS, ResponseHistory
 from supervisor.model.traffic.tally import Tally
 from supervisor.model.verdict import Level
-from tests.supervisor.model.traffic.test_comparison import from_one_client
+from tests.support.rollouts.traffic import from_one_client
 
 
 def choose_baseline(errors_by_hour):

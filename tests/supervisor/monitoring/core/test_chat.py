@@ -16,7 +16,7 @@ from steadlib.errors import FormatError, UnavailableError
 from supervisor.monitoring.notifications.core.chat import detect_format
 from supervisor.monitoring.notifications.message import validate_webhook_url
 from supervisor.monitoring.notifications.webhook import Webhook
-from tests.supervisor.monitoring.notifications.test_webhook import DETAIL, EVENTS, SECRET
+from tests.support.supervisor.webhook_events import DETAIL, EVENTS, SECRET
 
 MATTERMOST_ID = "k3m9x7q2w8e5r1t6y4u0i2o3pa"
 MENTIONS = "<!channel> <users/all> @all (@here) @everyone "

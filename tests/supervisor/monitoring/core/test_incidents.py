@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from hart.ident import Ident
 from supervisor.gossip.messages import MemberHealth
-from supervisor.model.groups.census import Census, GroupMember, ServiceFailure, Sys, build_census
+from supervisor.model.groups.census import Census, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.incidents.core.incidents import (
@@ -19,40 +17,14 @@ from supervisor.monitoring.incidents.core.incidents import (
     detect_symptoms,
     update_incidents,
 )
+from tests.support.supervisor.incidents import DRAINS, LOST, SICK, STARTS, WELL, census
 
-SICK = {
-    "state": "ready",
-    "health": "unhealthy",
-    "failure": ServiceFailure(
-        reason="HTTP 500", since=1000, last_change="release 2", changed_at=900
-    ),
-}
-WELL = {"state": "ready", "health": "healthy", "serving": True}
-STARTS = {"state": "starting", "health": "unknown"}
 CRASHES = {
     "state": "backoff",
     "health": "unknown",
     "failure": ServiceFailure(reason="exited with code 3", since=1000),
 }
-LOST = {**WELL, "host_health": MemberHealth.DEAD}
 LEFT = {**WELL, "host_health": MemberHealth.DEPARTED}
-DRAINS = {"state": "draining", "health": "healthy"}
-
-
-def census(*members: Mapping[str, Any]) -> Census:
-    member = GroupMember(
-        group=ServiceGroup.parse("web.default"),
-        pkg=Ident.parse_full("me/web/2/20260101000000"),
-        sys=Sys(version="", member_id="", ip="10.0.0.1", hostname=""),
-    )
-    return build_census(
-        dataclasses.replace(
-            member,
-            **fields,
-            sys=dataclasses.replace(member.sys, member_id=f"{number}", hostname=f"h{number}"),
-        )
-        for number, fields in enumerate(members, start=1)
-    )
 
 
 def seen(*members: Mapping[str, Any], rollout: str = "") -> dict[str, float]:

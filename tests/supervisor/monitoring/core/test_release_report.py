@@ -15,7 +15,7 @@ from supervisor.monitoring.core.release_report import (
     mark_reported,
 )
 from supervisor.monitoring.notifications.core.event_sender import SenderReport
-from tests.supervisor.ring_records import ME, PEER, member
+from tests.support.ring.records import ME, PEER, member
 
 WEB, DB = "t/web/1.0/20260101000000", "t/db/1.0/20260101000000"
 

@@ -33,8 +33,8 @@ from supervisor.monitoring.doctor.rules import (
     run_checks,
 )
 from supervisor.ring.reach import describe_low_reachability
-from tests.supervisor.real_command import stead
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.real_command import stead
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 NOON = 1_767_268_800.0  # 2026-01-01T12:00:00Z
 FREE = tuple(

@@ -17,8 +17,8 @@ from supervisor.monitoring.fleet.groups import (
     shorten_release,
 )
 from supervisor.monitoring.fleet.service_level import StatusLevel
-from tests.supervisor.cluster.rollout.situations import CHANGE
-from tests.supervisor.ring_records import ME, PEER, member
+from tests.support.ring.records import ME, PEER, member
+from tests.support.rollouts.situations import CHANGE
 
 HEAD = "t/web/2.0/20260201000000"
 POLLS = replace(

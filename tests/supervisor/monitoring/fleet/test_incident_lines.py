@@ -10,7 +10,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure, build_census
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.spec.spec import ServiceGroup
-from tests.supervisor.ring_records import ME, PEER, THIRD, member
+from tests.support.ring.records import ME, PEER, THIRD, member
 
 
 def test_the_worst_comes_first_and_each_leads_to_a_page_that_exists() -> None:

@@ -21,7 +21,7 @@ from supervisor.monitoring.fleet.overview import (
     summarize_hosts,
 )
 from supervisor.monitoring.fleet.service_level import LEVELS, StatusLevel
-from tests.supervisor.ring_records import ME, PEER, THIRD, member
+from tests.support.ring.records import ME, PEER, THIRD, member
 
 NAMES = {ME.id.hex(): "web-1", PEER.id.hex(): "web-2", THIRD.id.hex(): "db-1"}
 

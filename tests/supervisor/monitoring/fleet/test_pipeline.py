@@ -18,7 +18,7 @@ from supervisor.monitoring.fleet.pipeline import (
     list_running_releases,
     merge_releases,
 )
-from tests.supervisor.ring_records import ME, PEER, member
+from tests.support.ring.records import ME, PEER, member
 
 OLD, NEW = "t/web/1.9/20260101000000", "t/web/1.10/20260201123000"
 STABLE = PipelineChannel(

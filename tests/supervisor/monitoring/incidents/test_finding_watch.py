@@ -34,11 +34,11 @@ from supervisor.monitoring.incidents.protection_checks import (
 from supervisor.monitoring.notifications.core.events import Event
 from supervisor.monitoring.notifications.message import describe_event
 from supervisor.monitoring.notifications.notifier import Notifier
-from tests.supervisor.cluster.certificates.pairs import certificate_for
-from tests.supervisor.cluster.certificates.test_keeper import DAY, NAME, WRONG, Authority, typed
-from tests.supervisor.real_supervisor import DEFAULT, lay_package
-from tests.supervisor.simulated_programs import fails
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.certificates.fake_authority import DAY, NAME, WRONG, Authority, typed
+from tests.support.certificates.self_signed import certificate_for
+from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.simulated_programs import fails
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 pytestmark = pytest.mark.slow
 

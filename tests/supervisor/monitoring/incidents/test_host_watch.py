@@ -22,9 +22,9 @@ from supervisor.monitoring.incidents.core.incidents import IncidentKind
 from supervisor.monitoring.incidents.host_watch import HostWatch
 from supervisor.monitoring.notifications.message import describe_event
 from supervisor.monitoring.notifications.notifier import Notifier
-from tests.supervisor import simulated_holder
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor import simulated_holder
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 
 def test_a_trouble_ends_at_twice_of_its_limit():

@@ -3,8 +3,8 @@
 import pytest
 
 from hart.config.redacted import REDACTED
-from tests.sim.fleet import BALANCER, simulated_fleet
-from tests.sim.fleet_aws import Instance
+from tests.support.sim.fleet.aws import Instance
+from tests.support.sim.fleet.fleet import BALANCER, simulated_fleet
 
 pytestmark = pytest.mark.slow
 SILENT = "i-silent"  # An instance on which Stead does not respond.

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from hart.root import Root
 from supervisor.monitoring.metrics.sampler import Sampler
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_supervisor import simulated
 
 
 def test_restarts_are_counted_and_kept_over_the_end_of_the_supervisor(tmp_path: Path) -> None:

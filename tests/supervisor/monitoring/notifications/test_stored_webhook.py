@@ -18,9 +18,9 @@ from supervisor.monitoring.notifications.message import (
 )
 from supervisor.monitoring.notifications.stored_webhook import StoredWebhook
 from supervisor.monitoring.notifications.webhook import Webhook
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_programs import fails
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_programs import fails
+from tests.support.supervisor.simulated_supervisor import simulated
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from steadlib.recovery import Recovery, classify_error
 from supervisor.monitoring.incidents.core.incidents import IncidentKind
-from supervisor.monitoring.notifications.core.events import Event, EventKind
+from supervisor.monitoring.notifications.core.events import EventKind
 from supervisor.monitoring.notifications.message import (
     RESOLVED_TEMPLATES,
     TEMPLATES,
@@ -26,26 +26,11 @@ from supervisor.monitoring.notifications.message import (
     message_id,
 )
 from supervisor.monitoring.notifications.webhook import CommandHook, Webhook, send_each
-from tests.steadlib.http.forward_proxy import forward_proxy
-from tests.waiting import until_async
+from tests.support.forward_proxy import forward_proxy
+from tests.support.supervisor.webhook_events import DETAIL, EVENTS, SECRET
+from tests.support.waiting import until_async
 
-DETAIL = {
-    "group": "web.default",
-    "to": "t/web/2",
-    "by": "ann",
-    "because": "exit code 1",
-    "host": "web-1",
-    "what": "Token x",
-    "until": "2026-02-01",
-    "since": "2026-01-31T12:00:00Z",
-    "next": "stead why web",
-    "event": "host lost",
-}
-EVENTS = [
-    Event(kind=kind, subject=str(kind), at=1_800_000_000.0, detail=DETAIL) for kind in EventKind
-]
 HOST_LOST = next(event for event in EVENTS if event.kind is EventKind.HOST_LOST)
-SECRET = "whsec_" + base64.b64encode(b"k" * 24).decode()
 
 
 @asynccontextmanager

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -23,26 +21,10 @@ from supervisor.gossip.discovery.source import parse_peer
 from supervisor.ring.admission.core import tokens
 from supervisor.ring.admission.core.tokens import JoinToken
 from supervisor.ring.admission.joining import Applicant
-from tests import forked
-from tests.ports import free_port
-from tests.supervisor.real_supervisor import Supervised, supervised
+from tests.support.ring.joining import KEY, LOCAL, STEAD, journal, member, port_of, said, stead
+from tests.support.supervisor.real_supervisor import Supervised, supervised
 
 pytestmark = pytest.mark.slow
-STEAD = str(Path(sys.executable).with_name("stead"))
-LOCAL = ("--local-gossip-mode", "--no-mdns", "--network=local", "--listen-http=127.0.0.1:0")
-KEY = generate_ring_key("prod", "20260101000000")
-
-
-def port_of(host: Supervised) -> str:
-    found: str = host.ask("ring status")["address"]
-    return found
-
-
-def member(path: Path, *options: str) -> AbstractContextManager[Supervised]:
-    root = Root(path)
-    KeyCache(root.keys).store(KEY)
-    # the same after a restart
-    return supervised(root, f"--listen-gossip=127.0.0.1:{free_port()}", *LOCAL[1:], *options)
 
 
 @pytest.fixture(scope="module")
@@ -61,37 +43,10 @@ def two_members(path: Path, *options: str) -> Iterator[tuple[Supervised, Supervi
         yield first, second
 
 
-def stead(host: Supervised, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return forked.stead(
-        *arguments, env={**os.environ, "STEAD_ROOT": str(host.root.path)}, timeout_s=60
-    )
-
-
-def said(command: list[str], environ: dict[str, str], words: str) -> str:
-    """What a command writes until these words; then it is ended."""
-    text = ""
-    with subprocess.Popen(
-        command, env={**os.environ, **environ}, stderr=subprocess.PIPE, text=True
-    ) as process:
-        assert process.stderr is not None
-        try:
-            while words not in text:
-                line = process.stderr.readline()
-                assert line, f"it ended without {words!r}: {text}"
-                text += line
-        finally:
-            process.terminate()
-    return text
-
-
 def token_of(host: Supervised, *options: str) -> str:
     done = stead(host, "ring", "token", "create", *options)
     assert done.returncode == 0, done.stderr
     return done.stdout
-
-
-def journal(host: Supervised) -> str:
-    return host.settings.journal.read_text()
 
 
 @contextmanager

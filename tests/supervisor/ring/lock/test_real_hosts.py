@@ -15,12 +15,12 @@ from supervisor.api.commands.table import REQUIRED_ROLES
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.secrets import sealed
 from supervisor.ring.lock.client import sign_request
-from tests import forked
-from tests.supervisor.real_supervisor import lay_package, supervised
-from tests.supervisor.ring.lock.keys import People
-from tests.supervisor.ring.lock.stolen_host import StolenHost
-from tests.supervisor.ring_helpers import OWN_PORTS, WEB, journal, status
-from tests.waiting import until
+from tests.support import forked
+from tests.support.ring.operator_keys import People
+from tests.support.ring.queries import OWN_PORTS, WEB, journal, status
+from tests.support.ring.stolen_host import StolenHost
+from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 GROUP = "web.default"

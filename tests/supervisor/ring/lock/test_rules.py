@@ -16,7 +16,7 @@ from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.lock.ssh_keys import compute_fingerprint, find_signer
 from supervisor.ring.lock import files
 from supervisor.ring.lock.client import sign, sign_list
-from tests.supervisor.ring.lock.keys import People, write_key
+from tests.support.ring.operator_keys import People, write_key
 
 
 @pytest.fixture

@@ -11,10 +11,10 @@ from supervisor.model.groups import release_hooks
 from supervisor.model.groups.release_hooks import HookReport, HookState
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.core.document_entries import build_rollout_entries
-from tests.sim.fleet import simulated_fleet
-from tests.sim.fleet_aws import SECRET_RULES
-from tests.sim.test_concurrent_changes import GROUP, run, set_password, start_web
-from tests.supervisor.ring.lock.keys import People
+from tests.support.ring.operator_keys import People
+from tests.support.sim.fleet.aws import SECRET_RULES
+from tests.support.sim.fleet.commands import GROUP, run, set_password, start_web
+from tests.support.sim.fleet.fleet import simulated_fleet
 
 pytestmark = pytest.mark.simulation
 WEB = ServiceGroup.parse(GROUP)

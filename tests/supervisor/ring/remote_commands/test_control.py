@@ -18,7 +18,7 @@ from supervisor.gossip.keys.identity import MemberKey, sign_record
 from supervisor.gossip.messages import RecordVersion
 from supervisor.ring.remote_commands import operators
 from supervisor.ring.remote_commands.operators import TOKEN_FORMAT, OperatorToken
-from tests.supervisor.fake_host import FakeHost, fake_host
+from tests.support.gateway.fake_host import FakeHost, fake_host
 
 pytestmark = pytest.mark.asyncio
 

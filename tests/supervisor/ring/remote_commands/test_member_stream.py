@@ -20,7 +20,7 @@ from supervisor.gossip.keys.keyring import Keyring
 from supervisor.gossip.membership.members import RingMember
 from supervisor.ring.remote_commands import member_stream
 from supervisor.ring.remote_commands.member_stream import MemberStream, run_on_member, serve
-from tests.supervisor.fake_host import FakeRing
+from tests.support.gateway.fake_host import FakeRing
 
 pytestmark = pytest.mark.asyncio
 KEYS = Keyring("prod", bytes(32))

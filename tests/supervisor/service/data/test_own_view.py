@@ -17,8 +17,8 @@ from hart.runtime.view import wrap_command
 from steadlib.errors import ConflictError
 from steadlib.linux.account import Account, can_switch_user
 from steadlib.linux.program import ProgramResult, run_program
-from tests.supervisor.real_supervisor import lay_package, supervised
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.supervisor.simulated_supervisor import simulated
 
 PACKAGE = "t/notes/1.0/20260101000000"
 RUN = """\

@@ -17,9 +17,9 @@ from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.errors import DeniedError, ServiceError
 from supervisor.service.depot.depot_access import Depots
-from tests.depot.conformance.running_depot import running_depot
-from tests.supervisor.real_supervisor import lay_package
-from tests.waiting import until_async
+from tests.support.depot.running_depot import running_depot
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.asyncio
 

@@ -14,7 +14,7 @@ from hart.installed.tree import InstalledTree
 from hart.root import Root
 from steadlib.errors import SteadError
 from supervisor.service.depot.depot_access import Depots
-from tests.depot.simulator import Simulator, ident, make_package, trusting
+from tests.support.depot.simulator import Simulator, ident, make_package, trusting
 
 APP, LIB = ident("acme/app"), ident("acme/lib")
 

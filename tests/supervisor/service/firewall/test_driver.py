@@ -19,10 +19,10 @@ from steadlib.linux.service_user import list_service_users
 from supervisor.model.groups.exposure import Rejection
 from supervisor.service.firewall.core.rejections import ENTRIES_MAX, list_sets, parse_key
 from supervisor.service.firewall.table import Table, find_nft
-from tests.e2e.namespaces import Network, ip, network, possible
-from tests.isolation import CLONE_NEWNET, LIBC
-from tests.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
-from tests.waiting import until
+from tests.support.fleet.namespaces import Network, ip, network, possible
+from tests.support.network_isolation import CLONE_NEWNET, LIBC
+from tests.support.supervisor.real_supervisor import STEAD, Supervised, lay_package, supervised
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.slow,

@@ -11,9 +11,9 @@ from hart.root import Root
 from steadlib.errors import ConflictError, LimitError, UsageError
 from supervisor.model.lifecycle.job_runs import JobHistory, Run
 from supervisor.service.jobs import job
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_programs import RUNS, Program, fails
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_programs import RUNS, Program, fails
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 JOB = "t/job/1.0/20260101000000"
 FILES = {"hooks/run": "#!/bin/sh\ntrue\n", "service.toml": "", "config/service.json": ""}

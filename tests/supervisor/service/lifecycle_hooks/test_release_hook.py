@@ -15,9 +15,9 @@ from supervisor.model.groups.release_hooks import HookReport, HookState, hash_re
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.service.lifecycle_hooks.release_hook import is_done
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_programs import Program, fails
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_programs import Program, fails
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 ONE, TWO = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"
 HOOKS = {"hooks/init": "#!/bin/sh\ntrue\n", "hooks/release": "#!/bin/sh\ntrue\n"}

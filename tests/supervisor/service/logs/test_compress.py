@@ -30,7 +30,7 @@ from supervisor.service.logs.compress import (
     plan_compression,
 )
 from supervisor.service.logs.reader import LogFollower, last_lines
-from tests.disks import small_disk
+from tests.support.disks import small_disk
 
 NOW = 1e9
 

@@ -25,10 +25,10 @@ from supervisor.service.run.probe import ProbeResult
 from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
 from supervisor.service.zero_downtime import memory
 from supervisor.service.zero_downtime.overlap import Overlap
-from tests.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
-from tests.supervisor.service.zero_downtime.sample_service import WEB, WEB_2, WEB_3, serving
-from tests.supervisor.simulated_programs import RUNS, Program, fails
-from tests.supervisor.simulated_supervisor import simulated
+from tests.support.supervisor.overlap_service import WEB, WEB_2, WEB_3, serving
+from tests.support.supervisor.real_supervisor import DEFAULT, SERVICE_TOML, config, lay_package
+from tests.support.supervisor.simulated_programs import RUNS, Program, fails
+from tests.support.supervisor.simulated_supervisor import simulated
 
 OVERLAP = {"service.toml": f"overlap = true\n{SERVICE_TOML}"}
 CHECKED = {

@@ -14,13 +14,13 @@ from stead.project.backups.log_catalog import choose_recovery, list_ranges
 from stead.project.backups.log_rules import SEGMENT_SIZE
 from steadlib.limits import MIB
 from supervisor.base import clock
-from tests.stead.project.agent.backup_and_restore.archived_server import (
+from tests.support.projects.archived_server import (
     Host,
     Server,
     create_work_dir,
     find_programs,
 )
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.slow,

@@ -17,7 +17,7 @@ from supervisor.api.restore.core.document import (
 )
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RevisionId
-from tests.supervisor.api.restore.core.test_history import GROUP, record, rollout, state
+from tests.support.rollouts.history_records import GROUP, record, rollout, state
 
 STEP = RestoreStep(
     group=GROUP, stage=1, target=state(2), rollout_id="r2", previewed_rollout_id="r1"

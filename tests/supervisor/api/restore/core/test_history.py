@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import zlib
 from base64 import b64encode
-from dataclasses import replace
 from random import Random
 
 import pytest
 
-from hart.ident import Ident
 from steadlib.limits import HISTORY_RETENTION_S, RING_CONFIG_KEPT, RING_CONFIG_MAX
 from steadlib.wire import encode
 from supervisor.api.restore.core.history import (
@@ -21,39 +19,9 @@ from supervisor.api.restore.core.history import (
     UnknownState,
     parse_history,
 )
-from supervisor.cluster.rollout.core.document import Result, Rollout
-from supervisor.cluster.rollout.core.steps import RevisionId
-from supervisor.cluster.rollout.core.target import RolloutTarget
-from supervisor.gossip.messages import Record, RecordVersion
+from supervisor.cluster.rollout.core.document import Result
 from supervisor.model.groups.config import ConfigDocument
-from supervisor.model.spec.spec import ServiceGroup
-
-GROUP = ServiceGroup("web", "default")
-
-
-def state(number: int, config: int = 0) -> RolloutTarget:
-    return RolloutTarget(Ident.parse(f"t/web/1.0/{20260101000000 + number}"), config)
-
-
-def rollout(number: int, result: Result = Result.DONE, config: int = 0) -> list[Rollout]:
-    """Both revisions of the rollout to a release, from second 100 * number for 10 s."""
-    made = Rollout(
-        group=GROUP,
-        id=f"r{number}",
-        target=state(number, config),
-        base=state(number - 1),
-        roster=(),
-        proposed_at=100.0 * number,
-    )
-    ended = replace(
-        made, revision_id=RevisionId(2 * number, b""), result=result, ended_at=made.proposed_at + 10
-    )
-    return [replace(made, revision_id=RevisionId(2 * number - 1, b"")), ended]
-
-
-def record(body: bytes) -> Record:
-    return Record("ring/history/web.default", RecordVersion(1, 0), b"", b"", body)
-
+from tests.support.rollouts.history_records import record, rollout, state
 
 FIRST = GroupHistory(sightings=(Sighting(50, state(0).release),))
 

@@ -21,8 +21,8 @@ from supervisor.clouds.aws.balancers.dns_record import (
 )
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
-from tests.supervisor.clouds.aws.front import forward, json_answer
-from tests.waiting import until_async
+from tests.support.aws.fake_aws import forward, json_answer
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.slow
 

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.balancer import Traffic
-from tests.e2e.fleet import Fleet, fleet
-from tests.e2e.web import stops
-from tests.supervisor.clouds.aws.front import Front, MetadataService, query_error, serving
-from tests.supervisor.clouds.aws.target_groups import TargetGroups, accepts, create_group
+from tests.support.aws.fake_aws import Front, MetadataService, query_error, serving
+from tests.support.aws.target_groups import TargetGroups, accepts, create_group
+from tests.support.fleet.balancer import Traffic
+from tests.support.fleet.fleet import Fleet, fleet
+from tests.support.fleet.web_service import stops
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

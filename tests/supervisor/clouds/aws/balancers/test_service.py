@@ -10,9 +10,9 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConfigError
-from tests.supervisor.clouds.aws.front import Front, MetadataService, query_error
-from tests.supervisor.clouds.aws.target_groups import TargetGroups, create_group
-from tests.supervisor.real_supervisor import Supervised, lay_package, supervised
+from tests.support.aws.fake_aws import Front, MetadataService, query_error
+from tests.support.aws.target_groups import TargetGroups, create_group
+from tests.support.supervisor.real_supervisor import Supervised, lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

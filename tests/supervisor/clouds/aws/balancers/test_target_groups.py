@@ -9,10 +9,10 @@ from steadlib.errors import DeniedError, NotFoundError
 from supervisor.clouds.aws.balancers.target_groups import TargetGroupEntry, TargetGroups
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
-from tests.supervisor.clouds.aws.front import query_error
-from tests.supervisor.clouds.aws.target_groups import TargetGroups as Simulated
-from tests.supervisor.clouds.aws.target_groups import create_group
-from tests.waiting import until_async
+from tests.support.aws.fake_aws import query_error
+from tests.support.aws.target_groups import TargetGroups as Simulated
+from tests.support.aws.target_groups import create_group
+from tests.support.waiting import until_async
 
 pytestmark = pytest.mark.slow
 

@@ -7,9 +7,9 @@ import os
 
 import pytest
 
-from tests import forked
-from tests.supervisor.clouds.aws.front import query_error
-from tests.supervisor.clouds.aws.join.test_source import launch, run
+from tests.support import forked
+from tests.support.aws.fake_aws import query_error
+from tests.support.aws.join_source import launch, run
 
 pytestmark = pytest.mark.slow
 

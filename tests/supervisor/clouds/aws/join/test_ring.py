@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from tests.supervisor.clouds.aws.front import Answer, Call, Front, query_error
-from tests.supervisor.clouds.aws.instances import Instances, crash
-from tests.supervisor.election import GROUP, are_electors, elect, leads
-from tests.supervisor.real_supervisor import Supervised, lay_package
+from tests.support.aws.fake_aws import Answer, Call, Front, query_error
+from tests.support.aws.instances import Instances, crash
+from tests.support.ring.election import GROUP, are_electors, elect, leads
+from tests.support.supervisor.real_supervisor import Supervised, lay_package
 
 pytestmark = pytest.mark.slow
 

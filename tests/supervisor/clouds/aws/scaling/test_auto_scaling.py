@@ -1,52 +1,17 @@
 """Supervisors on instances of an Auto Scaling group."""
 
-import json
-from datetime import UTC, datetime, timedelta
-
 import pytest
 
 from hart.root import Root
-from tests.ports import free_port
-from tests.supervisor.clouds.aws.conftest import aws, front, imds  # noqa: F401  fixtures
-from tests.supervisor.clouds.aws.scaling.group import Group
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.aws.fixtures import aws, front, imds  # noqa: F401  fixtures
+from tests.support.aws.scaling_events import departures, neighbour, spot_notice
+from tests.support.aws.scaling_group import Group
+from tests.support.supervisor.real_supervisor import lay_package, supervised
+
+__all__ = ["neighbour"]  # Fixtures.
 
 pytestmark = pytest.mark.slow
 WEB = "t/web/1.0/20260101000000"
-
-
-@pytest.fixture
-def neighbour(tmp_path):
-    """Another member, which stays; and how to join it."""
-    port = free_port()
-    with supervised(
-        Root(tmp_path / "neighbour"),
-        f"--listen-gossip=127.0.0.1:{port}",
-        "--http-disable",
-        "--network=local",
-    ) as host:
-        yield (
-            host,
-            (
-                f"--peer=127.0.0.1:{port}",
-                f"--listen-gossip=127.0.0.1:{free_port()}",
-                "--http-disable",
-                "--network=local",
-            ),
-        )
-
-
-def departures(host):
-    return [row["because"] for row in host.ask("ring status")["away"]]
-
-
-def spot_notice():
-    return json.dumps(
-        {
-            "action": "terminate",
-            "time": (datetime.now(UTC) + timedelta(minutes=2)).strftime("%Y-%m-%dT%H:%M:%SZ"),  # noqa: TID251
-        }
-    )
 
 
 def test_services_stop_before_the_root_volume_is_replaced(tmp_path, neighbour, aws, imds):  # noqa: F811

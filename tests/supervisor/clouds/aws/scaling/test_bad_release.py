@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.balancer import Traffic
-from tests.e2e.fleet import Fleet
-from tests.e2e.web import logged, stops
-from tests.supervisor.clouds.aws.front import Front
-from tests.supervisor.clouds.aws.scaling.web_group import NOTICE_S, WAIT_S, WebGroup, make_impatient
+from tests.support.aws.fake_aws import Front
+from tests.support.aws.web_group import NOTICE_S, WAIT_S, WebGroup, make_impatient
+from tests.support.fleet.balancer import Traffic
+from tests.support.fleet.fleet import Fleet
+from tests.support.fleet.web_service import logged, stops
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 FIRST = "t/web/1.0/20260101000001"

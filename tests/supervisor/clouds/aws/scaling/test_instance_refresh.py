@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.balancer import Traffic
-from tests.e2e.fleet import Fleet
-from tests.supervisor.clouds.aws.front import Front
-from tests.supervisor.clouds.aws.scaling.web_group import WAIT_S, WebGroup, make_impatient
+from tests.support.aws.fake_aws import Front
+from tests.support.aws.web_group import WAIT_S, WebGroup, make_impatient
+from tests.support.fleet.balancer import Traffic
+from tests.support.fleet.fleet import Fleet
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -8,13 +8,13 @@ import pytest
 
 from hart.root import Root
 from supervisor.clouds.aws.scaling.core.notices import REBALANCE_PATH
-from tests.ports import free_port
-from tests.supervisor.clouds.aws.conftest import aws, front  # noqa: F401  fixtures
-from tests.supervisor.clouds.aws.front import MetadataService, serving
-from tests.supervisor.clouds.aws.scaling.group import Group
-from tests.supervisor.clouds.aws.scaling.test_auto_scaling import spot_notice
-from tests.supervisor.election import are_electors, elect, leads, token
-from tests.supervisor.real_supervisor import supervised
+from tests.support.aws.fake_aws import MetadataService, serving
+from tests.support.aws.fixtures import aws, front  # noqa: F401  fixtures
+from tests.support.aws.scaling_events import spot_notice
+from tests.support.aws.scaling_group import Group
+from tests.support.ports import free_port
+from tests.support.ring.election import are_electors, elect, leads, token
+from tests.support.supervisor.real_supervisor import supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -3,13 +3,13 @@
 import pytest
 
 from hart.root import Root
-from tests.supervisor.clouds.aws.conftest import aws, front, imds  # noqa: F401  fixtures
-from tests.supervisor.clouds.aws.scaling.group import Group
+from tests.support.aws.fixtures import aws, front, imds  # noqa: F401  fixtures
 
 # fixture
-from tests.supervisor.clouds.aws.scaling.test_auto_scaling import departures, neighbour  # noqa: F401
-from tests.supervisor.clouds.aws.target_groups import TargetGroups, create_group
-from tests.supervisor.real_supervisor import lay_package, supervised
+from tests.support.aws.scaling_events import departures, neighbour  # noqa: F401
+from tests.support.aws.scaling_group import Group
+from tests.support.aws.target_groups import TargetGroups, create_group
+from tests.support.supervisor.real_supervisor import lay_package, supervised
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 OLD, NEW = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"

@@ -11,7 +11,7 @@ from supervisor.cluster.lease.core.eligibility import (
     is_ready,
 )
 from supervisor.model.lifecycle.events import ServiceHealth, ServiceState
-from tests.supervisor.cluster.lease.core.test_lease import IDS, Table
+from tests.support.ring.lease_table import IDS, Table
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from supervisor.cluster.rollout.core.document import Mode, Result
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout
 from supervisor.cluster.rollout.core.steps import MemberReport, RolloutStep
-from tests.supervisor.cluster.rollout.situations import (
+from tests.support.rollouts.situations import (
     CHANGE,
     DONE,
     IDS,

@@ -28,7 +28,7 @@ from supervisor.cluster.rollout.core.transitions import (
 )
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount
-from tests.supervisor.cluster.rollout.situations import (
+from tests.support.rollouts.situations import (
     ALL_PREPARED,
     CHANGE,
     DONE,

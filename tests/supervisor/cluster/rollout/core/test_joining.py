@@ -25,9 +25,9 @@ from supervisor.model.messages.service import LoadOptions
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.storage.announced_services import announce
 from supervisor.monitoring.incidents.finding_watch import SymptomWatch
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_depot import SimulatedDepot
-from tests.supervisor.simulated_supervisor import Simulated, simulated
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_depot import SimulatedDepot
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
 
 GROUP = ServiceGroup.parse("web.default")
 OLD, GOOD, BAD = (Ident.parse_full(f"t/web/{number}.0/20260101000000") for number in (1, 2, 3))

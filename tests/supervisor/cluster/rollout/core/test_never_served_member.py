@@ -9,7 +9,7 @@ from supervisor.cluster.rollout.core.decide import RolloutAction
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.model.spec.update_policy import Amount
-from tests.supervisor.cluster.rollout.situations import (
+from tests.support.rollouts.situations import (
     CHANGE,
     DONE,
     IDS,

@@ -7,7 +7,7 @@ import pytest
 from supervisor.cluster.rollout.core.document import QuarantinedRelease, Result
 from supervisor.cluster.rollout.core.outdated import StoredState, is_outdated
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport, RevisionId
-from tests.supervisor.cluster.rollout.situations import CHANGE, IDS, NEW, OLD, OTHER
+from tests.support.rollouts.situations import CHANGE, IDS, NEW, OLD, OTHER
 
 FINISHED = replace(CHANGE, result=Result.DONE)
 JOINED = LocalState()  # A host that joined after the last rollout has no report.

@@ -21,8 +21,8 @@ from supervisor.cluster.rollout.core.steps import (
 )
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount
-from tests.supervisor.cluster.rollout.situations import NEW, OLD, PLACES, PREPARED, report
-from tests.supervisor.cluster.rollout.test_large_rollouts import of
+from tests.support.rollouts.large_rollouts import of
+from tests.support.rollouts.situations import NEW, OLD, PLACES, PREPARED, report
 
 LARGE = of(1000)
 IDS = [seat.id for seat in LARGE.roster]

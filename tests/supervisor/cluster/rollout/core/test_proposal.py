@@ -38,7 +38,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.facts import HostVersion
 from supervisor.model.spec.spec import Condition, ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.spec.update_policy import Policy
-from tests.supervisor import ring_records
+from tests.support.ring import records
 
 WEB = ServiceGroup("web", "default")
 ONE, TWO, THREE = (Ident("t", "web", "1.0", f"2026010100000{number}") for number in (1, 2, 3))
@@ -227,8 +227,7 @@ def test_a_quarantine_ends_when_the_channel_has_moved_on() -> None:
 def test_one_asks_the_depot_for_all_and_the_next_one_when_it_gets_no_answer() -> None:
     """The leader where there is one; who does not follow the channel asks nobody."""
     one, two, three = (
-        ring_records.member(key, strategy="rolling")
-        for key in (ring_records.ME, ring_records.PEER, ring_records.THIRD)
+        records.member(key, strategy="rolling") for key in (records.ME, records.PEER, records.THIRD)
     )
     ids = [each.sys.member_id for each in (one, two, three)]
     assert choose_polling_member([one, two, three], "") == ids[0]
@@ -254,9 +253,7 @@ def test_one_asks_the_depot_for_all_and_the_next_one_when_it_gets_no_answer() ->
 
 
 def test_a_host_that_may_soon_end_asks_for_all_only_if_no_other_can() -> None:
-    one, two = (
-        ring_records.member(key, strategy="rolling") for key in (ring_records.ME, ring_records.PEER)
-    )
+    one, two = (records.member(key, strategy="rolling") for key in (records.ME, records.PEER))
     ids = [each.sys.member_id for each in (one, two)]
     assert choose_polling_member([one, two], "", {ids[0]}) == ids[1]
     assert choose_polling_member([one, two], "", ids) == ids[0]
@@ -269,8 +266,8 @@ def test_a_host_that_may_soon_end_asks_for_all_only_if_no_other_can() -> None:
 def test_a_group_whose_members_follow_different_channels_follows_none() -> None:
     """Else it would go to and fro with whoever is there."""
     one, two = (
-        ring_records.member(key, hostname=name, followed_channel=name)
-        for key, name in ((ring_records.ME, "dev"), (ring_records.PEER, "stable"))
+        records.member(key, hostname=name, followed_channel=name)
+        for key, name in ((records.ME, "dev"), (records.PEER, "stable"))
     )
     assert describe_channel_conflict([one, dataclasses.replace(two, followed_channel="dev")]) == ""
     assert "dev dev, stable stable" in describe_channel_conflict([one, two])

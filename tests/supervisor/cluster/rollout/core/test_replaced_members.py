@@ -21,9 +21,9 @@ from supervisor.cluster.rollout.core.steps import LocalState, RevisionId, Rollou
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.spec import ServiceSpec
-from tests.supervisor.api.snapshot.test_rules import ROLLBACK
-from tests.supervisor.cluster.rollout import situations
-from tests.supervisor.cluster.rollout.situations import CHANGE, IDS, NEW, OLD, report, view
+from tests.support.rollouts import situations
+from tests.support.rollouts.situations import CHANGE, IDS, NEW, OLD, report, view
+from tests.support.rollouts.snapshot_rules import ROLLBACK
 
 NEWCOMER = RolloutCandidate(id=b"n" * 16, name="new")
 NEWCOMER_INPUTS = MemberInputs(

@@ -24,10 +24,10 @@ from supervisor.model.groups import at_risk
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.doctor import doctor_probes
 from supervisor.monitoring.doctor.rules import Facts
-from tests.supervisor.cluster.rollout.crowd import key_of, tell, without_gossip
-from tests.supervisor.monitoring.fleet.many import many_members
-from tests.supervisor.real_supervisor import lay_package
-from tests.supervisor.simulated_supervisor import Simulated
+from tests.support.ring.large_ring import many_members
+from tests.support.rollouts.large_group import key_of, tell, without_gossip
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.simulated_supervisor import Simulated
 
 GROUP, NEXT = ServiceGroup("app-0", "default"), "t/app-0/2.0/20260101000000"
 

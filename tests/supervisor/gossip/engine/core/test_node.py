@@ -30,8 +30,8 @@ from supervisor.gossip.messages import (
 )
 from supervisor.gossip.presets import LAN
 from supervisor.gossip.record_types import departed_key, fact_prefix
-from tests.sim.ring import Ring
-from tests.supervisor.gossip.company import RING, Company, address_of, key_of, node_of, words_of
+from tests.support.ring.member_group import RING, Company, address_of, key_of, node_of, words_of
+from tests.support.sim.gossip.ring import Ring
 
 PERIOD = LAN.period_s
 

@@ -12,7 +12,7 @@ from steadlib.errors import TemplateError
 from supervisor.model.groups.census import build_census
 from supervisor.model.template_rendering.core.context import build_template_context, without_leader
 from supervisor.model.template_rendering.templates import compute_file_digests
-from tests.supervisor.model.groups.test_census import member, place
+from tests.support.ring.census import member, place
 
 ASKS = "{{#if svc.leader}}replica of {{svc.leader.sys.ip}}{{else}}alone{{/if}}"
 NAMES = (

@@ -10,18 +10,7 @@ from supervisor.service.balancers.core.stale_targets import (
     find_orphaned_targets,
     strip_balancer_options,
 )
-
-A, B, C, D = (bytes([number]) * 16 for number in range(1, 5))
-WEB = "aws-target-group:web"
-
-
-def host(*targets, instance="i-0", balancer=WEB):
-    return HostTargets(
-        instance=instance,
-        account="1",
-        region="eu-west-1",
-        targets=tuple((balancer, target) for target in targets),
-    )
+from tests.support.supervisor.balancer_targets import WEB, A, B, C, D, host
 
 
 def test_the_first_living_member_with_the_same_load_balancer_removes_them():

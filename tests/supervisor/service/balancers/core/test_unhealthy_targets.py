@@ -13,7 +13,7 @@ from supervisor.service.balancers.core.unhealthy_targets import (
     find_unhealthy_targets,
     parse_fact,
 )
-from tests.supervisor.service.balancers.core.test_stale_targets import WEB, A, B, C, host
+from tests.support.supervisor.balancer_targets import WEB, A, B, C, host
 
 
 def test_one_member_looks_for_all_living_hosts():

@@ -9,7 +9,7 @@ from steadlib.wire import encode
 from supervisor.gossip.messages import MemberHealth
 from supervisor.service.firewall.core.clients import CLIENTS_FACT, encode_clients, read_clients
 from supervisor.service.firewall.core.ports import LocalService
-from tests.supervisor.ring_records import ME, PEER, fact, records_with
+from tests.support.ring.records import ME, PEER, fact, records_with
 
 APP = LocalService(name="app", group="app.default", uids=(), binds=("db.default",), is_stopped=True)
 BODY = encode_clients([APP], ("10.0.0.2",))

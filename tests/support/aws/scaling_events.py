@@ -1,0 +1,46 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from hart.root import Root
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import supervised
+
+
+@pytest.fixture
+def neighbour(tmp_path):
+    """Another member, which stays; and how to join it."""
+    port = free_port()
+    with supervised(
+        Root(tmp_path / "neighbour"),
+        f"--listen-gossip=127.0.0.1:{port}",
+        "--http-disable",
+        "--network=local",
+    ) as host:
+        yield (
+            host,
+            (
+                f"--peer=127.0.0.1:{port}",
+                f"--listen-gossip=127.0.0.1:{free_port()}",
+                "--http-disable",
+                "--network=local",
+            ),
+        )
+
+
+def departures(host):
+    return [row["because"] for row in host.ask("ring status")["away"]]
+
+
+def spot_notice():
+    return json.dumps(
+        {
+            "action": "terminate",
+            "time": (datetime.now(UTC) + timedelta(minutes=2)).strftime("%Y-%m-%dT%H:%M:%SZ"),  # noqa: TID251
+        }
+    )

@@ -1,0 +1,75 @@
+"""A client of a depot that runs as a process."""
+
+from __future__ import annotations
+
+import hashlib
+
+import aiohttp
+
+from depot import routes
+from hart.ident import Ident
+from steadlib.limits import MIB
+from tests.support.depot.artifacts import KEY, Artifact
+from tests.support.depot.running_depot import parts
+
+
+class Client:
+    """Requests with one token, and nothing kept alive."""
+
+    def __init__(self, session: aiohttp.ClientSession, url: str) -> None:
+        self._session = session
+        self._url = url
+
+    async def status(
+        self,
+        route: routes.Route,
+        *,
+        query: dict[str, str] | None = None,
+        data: object = None,
+        **of: str,
+    ) -> int:
+        async with self._session.request(
+            route.method, f"{self._url}/v1{route.path(**of)}", params=query, data=data
+        ) as response:
+            await response.read()
+            assert response.status != 503 or "Retry-After" in response.headers
+            return response.status
+
+    async def acme(self) -> None:
+        async with self._session.post(
+            f"{self._url}/v1/depot/origins", json={"name": "acme"}
+        ) as response:
+            assert response.status == 201
+        text = KEY.public.text()
+        assert (
+            await self.status(
+                routes.KEY_UPLOAD, data=text, origin="acme", revision=KEY.key.revision
+            )
+            == 201
+        )
+
+    async def upload(self, made: Artifact, *, data: object = None) -> int:
+        query = {"checksum": made.checksum, "target": str(made.target)}
+        body = made.data if data is None else data
+        return await self.status(routes.UPLOAD, query=query, data=body, **parts(made.ident))
+
+    async def promote(self, made: Artifact) -> int:
+        return await self.status(routes.PROMOTE, channel="stable", **parts(made.ident))
+
+    async def download(self, of: Ident) -> tuple[int, str, int]:
+        """Status, checksum and size of what comes; in constant memory."""
+        digest, size = hashlib.blake2b(digest_size=32), 0
+        async with self._session.get(
+            f"{self._url}/v1{routes.DOWNLOAD.path(**parts(of))}"
+        ) as response:
+            async for block in response.content.iter_chunked(MIB):
+                digest.update(block)
+                size += len(block)
+            return response.status, digest.hexdigest(), size
+
+
+def session(secret: str) -> aiohttp.ClientSession:
+    return aiohttp.ClientSession(
+        headers={"Authorization": f"Bearer {secret}"},
+        connector=aiohttp.TCPConnector(force_close=True),
+    )

@@ -1,0 +1,255 @@
+"""A depot with realistic content, for tests of the web pages and for looking at them:
+
+    python -m tests.support.depot.example_depot        # serves it, and prints the address and
+        the accounts
+
+It has an origin with all roles, a package with 60 releases, private, yanked and deprecated ones, a
+release that waits for a second approval, a signed channel, tokens about to expire, and texts with
+markup, from right to left and with emoji.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from depot import routes
+from depot.channel_state import ChannelState, sign
+from depot.server.accounts_and_login import passwords
+from depot.server.store import now_us
+from hart.ident import Ident
+from hart.keys.cache import SecretSigningKey, generate_signing_pair
+from tests.support.depot.artifacts import KEY, RELEASE, artifact
+from tests.support.depot.running_depot import RunningDepot, parts, running_depot
+
+PASSWORD: Final = "only for looking"
+HOUR_US: Final = 3_600_000_000
+MARKUP: Final = "<img src=x onerror=alert(1)> <b>bold</b> & \"quotes\" 'too'"
+LONG: Final = "a-package-whose-name-is-as-long-as-somebody-could-make-it-without-thinking-of-phones"
+ROLES: Final = {
+    "bob": "maintainer",
+    "carol": "administrator",
+    "dave": "member",
+    "eve": "readonly_member",
+}
+STABLE: Final = {"origin": "acme", "channel": "stable"}
+
+
+@dataclass(frozen=True, slots=True)
+class Example:
+    """Tokens by account; `releases` of acme/web, oldest first."""
+
+    tokens: dict[str, str]
+    releases: list[Ident]
+
+
+def manifest(name: str, description: str) -> str:
+    return (
+        f"# {name}\n{description}\n\n* __Maintainer__: Ada <ada@example.org>\n* __Upstream URL__: https://example.org/{MARKUP}\n"
+        "* __License__: MIT Apache-2.0\n"
+    )
+
+
+class Publisher:
+    def __init__(
+        self, depot: RunningDepot, folder: Path, key: SecretSigningKey, token: str
+    ) -> None:
+        self._depot, self._folder, self._key, self._token = depot, folder, key, token
+
+    async def publish(
+        self,
+        name: str,
+        version: str,
+        about: str,
+        *channels: str,
+        release: str = RELEASE,
+        **fields: Any,
+    ) -> Ident:
+        of = Ident(self._key.key.name, name, version, release)
+        made = artifact(
+            self._folder,
+            of,
+            key=self._key,
+            manifest=manifest(f"{of.origin} / {name}", about),
+            **fields,
+        )
+        assert (await self._depot.upload(made, self._token)).status == 201
+        for channel in channels:
+            assert (await self._depot.promote(made, channel, self._token)).status == 200
+        return of
+
+
+async def fill(depot: RunningDepot, folder: Path, *, releases: int = 60) -> Example:
+    tokens = {"ada": await depot.acme("ada")}
+    for account, role in ROLES.items():
+        tokens[account] = await depot.token(account)
+        asked = {"token": tokens["ada"], "origin": "acme", "user": account, "query": {"role": role}}
+        invited = await depot.ask(routes.INVITE, **asked)
+        accepted = await depot.ask(
+            routes.INVITATION_ACCEPT,
+            token=tokens[account],
+            origin="acme",
+            invitation=invited.json["id"],
+        )
+        assert accepted.status == 204
+    tokens["mallory"] = await depot.token("mallory")
+    invitation = await depot.ask(
+        routes.INVITE, token=tokens["ada"], origin="acme", user="mallory", query={"role": "member"}
+    )
+    assert invitation.status == 201
+    made = await _acme(depot, Publisher(depot, folder, KEY, tokens["ada"]), tokens["ada"], releases)
+    await _others(depot, folder, tokens)
+    await depot.token("ada", "publish:acme", "promote:acme/stable")
+    hashed = passwords.hash_password(PASSWORD)
+    await depot.store.write(
+        lambda writer: [passwords.store_hash(writer, each, hashed) for each in tokens],
+        by="(console)",
+    )
+    await _let_time_pass(depot)
+    return Example(tokens, made)
+
+
+async def _acme(depot: RunningDepot, acme: Publisher, token: str, releases: int) -> list[Ident]:
+    lib = await acme.publish(
+        "openssl", "3.0.1", "Cryptography and TLS", "stable", default_config='title = "<script>"\n'
+    )
+    needs = {
+        "deps": (lib,),
+        "tdeps": (lib,),
+        "exposes": (8080, 8443),
+        "svc_user": "web",
+        "is_service": True,
+    }
+    text = f"The shop's web application 🚀 {MARKUP}"
+    assert (
+        await depot.ask(routes.CHANNEL_CREATE, token=token, origin="acme", channel="acceptance")
+    ).status == 201
+    web = []
+    for number in range(releases):
+        into = (
+            ("acceptance", "stable")
+            if number < releases - 2
+            else ("acceptance",)
+            if number < releases - 1
+            else ()
+        )
+        web.append(
+            await acme.publish(
+                "web", f"1.{number}.0", text, *into, release=str(int(RELEASE) + number), **needs
+            )
+        )
+    await acme.publish(
+        LONG, "2026.12.21.1234567890", "A long name. " * 30, "stable", release="20260102030406"
+    )
+    await acme.publish(
+        "shalom", "1.0", "שלום עולם: חבילה עם טקסט מימין לשמאל (עם סימני פיסוק)!", "stable"
+    )
+    await acme.publish("cache", "6.2.1", "Keeps what was asked for already", "stable")
+    await acme.publish(
+        "cache", "6.2.2", "Keeps what was asked for already", "stable", release="20260102030406"
+    )
+    secret = await acme.publish("billing", "0.9", "Invoices, for members only")
+    old = await acme.publish("old-web", "0.1", "The shop's first web application", "stable")
+    assert (
+        await depot.ask(routes.VISIBILITY, token=token, visibility="private", **parts(secret))
+    ).status == 200
+    notice = {"reason": "It loses data when the disk is full.", "successor": None}
+    yanked = Ident("acme", "cache", "6.2.2", "20260102030406")
+    assert (
+        await depot.ask(routes.RELEASE_NOTICE, token=token, json=notice, **parts(yanked))
+    ).status == 204
+    notice = {"reason": "It has a successor.", "successor": "acme/web"}
+    assert (
+        await depot.ask(
+            routes.PACKAGE_NOTICE,
+            token=token,
+            json=notice,
+            **parts(replace(old, version=None, release=None)),
+        )
+    ).status == 204
+    assert (
+        await depot.ask(routes.CHANNEL_RULES_CHANGE, token=token, json={"approvals": 2}, **STABLE)
+    ).status == 200
+    target = {"target": "x86_64-linux"}
+    assert (
+        await depot.ask(
+            routes.PROMOTE, token=token, query=target, channel="stable", **parts(web[-2])
+        )
+    ).status == 409, "it waits"
+    return web
+
+
+async def _others(depot: RunningDepot, folder: Path, tokens: dict[str, str]) -> None:
+    """An origin with a signed channel, one with a single package, and an empty one."""
+    for origin, account in (("harbor", "bob"), ("tools", "carol"), ("empty", "ada")):
+        key = generate_signing_pair(origin, RELEASE, seed=origin.encode().ljust(32))
+        token = tokens[account]
+        assert (
+            await depot.ask(routes.ORIGIN_CREATE, token=token, json={"name": origin})
+        ).status == 201
+        place = {"origin": origin, "revision": key.key.revision}
+        assert (
+            await depot.ask(routes.KEY_UPLOAD, token=token, data=key.public.text(), **place)
+        ).status == 201
+        if origin == "empty":
+            continue
+        publisher = Publisher(depot, folder, key, token)
+        made = await publisher.publish(
+            "redis",
+            "7.2.4",
+            "An in-memory database",
+            "stable",
+            exposes=(6379,),
+            svc_user="redis",
+            is_service=True,
+        )
+        if origin == "harbor":
+            await publisher.publish(
+                "redis", "7.4.0", "An in-memory database", release="20260102030406"
+            )
+            of = {"x86_64-linux": frozenset({made})}
+            lasts = {"expires_us": now_us() + 9 * 24 * HOUR_US, "lasts_days": 9}
+            state = ChannelState(origin=origin, channel="stable", version=1, releases=of, **lasts)
+            signed = await depot.ask(
+                "/depot/channels/harbor/stable/state",
+                method="PUT",
+                token=token,
+                data=sign(state, key),
+            )
+            assert signed.status == 201
+
+
+async def _let_time_pass(depot: RunningDepot) -> None:
+    """Publish each package earlier than the next, and let the newest token of ada expire
+    tomorrow.
+    """
+    tomorrow_us = now_us() + 20 * HOUR_US
+    await depot.store.write(
+        lambda writer: (
+            writer.execute(
+                "UPDATE packages SET created_us = created_us - ((SELECT max(id) FROM packages) - "
+                f"id) * {7 * HOUR_US}"
+            ),
+            writer.execute(
+                "UPDATE tokens SET expires_us = ? WHERE scopes LIKE '%publish:acme%'", tomorrow_us
+            ),
+        ),
+        by="(console)",
+    )
+
+
+async def main() -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        async with running_depot(Path(folder) / "depot") as depot:
+            made = await fill(depot, Path(folder) / "made")
+            print(
+                f"{depot.url}   accounts: {', '.join(made.tokens)}   password of each: {PASSWORD}"
+            )
+            await asyncio.Event().wait()
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

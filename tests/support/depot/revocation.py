@@ -1,0 +1,18 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+from depot import channel_state, routes
+from depot.channel_state import ChannelState
+from hart.keys.cache import generate_signing_pair
+from tests.support.depot.artifacts import ident
+from tests.support.depot.trust import NEW, OLD, Company
+
+FRESH = generate_signing_pair("acme", "20980101000000", bytes(32))
+TRUST = {key.key: key.public for key in (OLD, NEW, FRESH)}.__getitem__
+GOOD, PLANTED = ident(version="1.0"), ident(version="6.6")
+
+
+async def fetch_state(acme: Company, channel: str = "stable") -> ChannelState:
+    response = await acme.depot.ask(routes.CHANNEL_STATE, origin="acme", channel=channel)
+    return channel_state.read(response.data, "acme", channel, TRUST)

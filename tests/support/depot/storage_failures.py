@@ -1,0 +1,40 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from depot import routes
+from depot.server.storage import locations
+from depot.server.storage.locations import StorageLocations
+from tests.support.depot.artifacts import artifact
+from tests.support.depot.fake_store import FakeStore, fake_store
+from tests.support.depot.running_depot import RunningDepot, running_depot
+
+
+@asynccontextmanager
+async def filled(tmp_path: Path) -> AsyncIterator[tuple[RunningDepot, str]]:
+    async with running_depot(tmp_path / "data") as depot:
+        owner = await depot.acme()
+        assert (await depot.upload(artifact(tmp_path / "w"), owner)).status == 201
+        assert (await depot.ask(routes.KEY_GENERATE, token=owner, origin="acme")).status == 201
+        yield depot, owner
+
+
+@asynccontextmanager
+async def in_object_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[tuple[FakeStore, RunningDepot, str]]:
+    pytest.importorskip("obstore", reason="obstore is not installed")
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.setenv(name, "test")
+    async with fake_store() as objects:
+        monkeypatch.setattr(
+            locations, "load_locations", lambda _directory: StorageLocations(blobs=objects.url)
+        )
+        async with filled(tmp_path) as (depot, owner):
+            yield objects, depot, owner

@@ -1,0 +1,23 @@
+"""A client for tests of the control API of the gateway."""
+
+from __future__ import annotations
+
+import secrets
+
+from supervisor.base import clock
+from supervisor.base.control.messages import OperatorRole
+from supervisor.ring.remote_commands import operators
+from supervisor.ring.remote_commands.operators import TOKEN_FORMAT, OperatorToken
+from tests.support.gateway.fake_host import FakeHost
+
+
+def operator(found: FakeHost, role: OperatorRole = OperatorRole.VIEW) -> str:
+    """A token that the ring knows."""
+    text = TOKEN_FORMAT.mint(secrets.token_bytes(10), secrets.token_bytes(32))
+    presented = TOKEN_FORMAT.present(text)
+    assert presented is not None
+    made = OperatorToken(
+        name="ann", role=role, digest=presented.digest, expires_at=round(clock.wall() + 600)
+    )
+    found.ring.put(operators.DOCUMENT, operators.encode_tokens({presented.public_id: made}))
+    return text

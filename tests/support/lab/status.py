@@ -1,0 +1,62 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from contextlib import contextmanager
+
+from tests.support.lab.deployments import DOMAIN
+from tests.support.lab.lab import Lab
+
+
+def services(lab: Lab, host: str) -> dict[str, dict]:
+    return {
+        row["service"]: row for row in json.loads(lab.run(host, "stead svc status --json").stdout)
+    }
+
+
+READ_REQUEST = "while (my $line = <$client>)"
+FAILS = r"""my $request = <$client> // "";
+    if (CONDITION) {
+        while (<$client>) { last if $_ eq "\r\n" }
+        print $client "HTTP/1.1 STATUS No\r\nConnection: close\r\n\r\nbroken";
+        close $client;
+        next;
+    }
+    """
+
+
+def break_server(ann, condition, status=500):
+    code = FAILS.replace("STATUS", str(status)).replace("CONDITION", condition)
+    ann.commit("server.pl", READ_REQUEST, code + READ_REQUEST)
+
+
+@contextmanager
+def load(lab, hosts, rate):
+    """Request /cart from each host `rate` times per second, and collect the status codes."""
+    codes, clients = [], []
+    for host in hosts:
+        command = [
+            *("curl", "-s", "--noproxy", "*", "--cacert", lab.folder / "root.pem"),
+            *("--resolve", f"{DOMAIN}:443:{lab.address(host)}", "--rate", f"{rate * 60:.0f}/m"),
+            *("-w", "%{stderr}%{http_code}\n", f"https://{DOMAIN}/cart?[1-{rate * 900:.0f}]"),
+        ]
+        log = (lab.folder / f"{host}.codes").open("w+")
+        client = subprocess.Popen([*lab.nsenter, *command], stdout=subprocess.DEVNULL, stderr=log)
+        clients.append((client, log))
+    try:
+        yield codes
+    finally:
+        for client, log in clients:
+            client.terminate()
+            client.wait()
+            with log:
+                log.seek(0)
+                codes += log.read().split()
+
+
+def read_status(ann):
+    process = ann.start("status")
+    output, _ = process.communicate()
+    return process.returncode, output

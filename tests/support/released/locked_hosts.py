@@ -1,0 +1,92 @@
+"""Real hosts of several releases in one ring, with the commands of an operator who has a key."""
+
+import json
+import os
+import socket
+import subprocess
+
+from hart.keys.cache import KeyCache, generate_ring_key
+from hart.root import Root
+from tests.support.paths import PROJECT
+from tests.support.ports import free_port
+from tests.support.released.releases import STEAD, code_of, python_for
+from tests.support.supervisor.real_supervisor import lay_package, supervised
+from tests.support.waiting import until
+
+PRESENT, PREVIOUS = "present", "89ebd8b4"
+
+
+class Installations(dict):
+    """The interpreter of each version, which is installed on first use."""
+
+    def __init__(self, directory):
+        self._directory = directory
+
+    def __missing__(self, version):
+        code = PROJECT if version == PRESENT else code_of(version, self._directory)
+        self[version] = python_for(code, self._directory / f"python-{version}")
+        return self[version]
+
+
+class Machine:
+    """A root directory, with the version and the supervisor that it currently runs."""
+
+    def __init__(self, path, pythons, stack, peer=None):
+        self.root, self._pythons, self._stack = Root(path), pythons, stack
+        self.key = peer.key if peer else generate_ring_key("prod", "20260101000000")
+        self.address = f"127.0.0.1:{free_port()}"
+        self.options = ["--own-user", "--no-mdns", "--http-disable"]
+        self.options.append(f"--listen-gossip={self.address}")
+        if peer:
+            self.options.append(f"--peer={peer.address}")
+        KeyCache.choose(self.root, {}).store(self.key)
+
+    def install(self, *names):
+        for name in names:
+            lay_package(self.root, f"t/{name}/1/20260101000000")
+
+    def boot(self, version, *options):
+        self.version = version
+        options = (*self.options, f"--hostname={self.root.path.name}", *options)
+        self.host = self._stack.enter_context(
+            supervised(self.root, *options, stead=(self._pythons[version], *STEAD))
+        )
+
+    def fail_to_boot(self, version):
+        """Start a supervisor whose gossip port is taken, and stop it when it has reported that."""
+        log = self.root.path / "failure.log"
+        with socket.create_server(("127.0.0.1", 0)) as taken, log.open("w") as output:
+            port = str(taken.getsockname()[1])
+            command = [self._pythons[version], *STEAD, "sup", "run", f"--root={self.root.path}"]
+            command += [*self.options, f"--listen-gossip=127.0.0.1:{port}"]
+            with subprocess.Popen(command, stdout=output, stderr=output) as holder:
+                try:
+                    until("it has failed", lambda: port in log.read_text(), details=log.read_text)
+                finally:
+                    holder.terminate()
+
+    def run(self, *arguments, version=None, code=0, **env):
+        result = subprocess.run(
+            [self._pythons[version or self.version], *STEAD, *arguments],
+            env={**os.environ, **env, "STEAD_ROOT": str(self.root.path)},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=180,
+            check=False,
+        )
+        assert result.returncode == code, result.stderr
+        return result.stdout
+
+    def switch(self, version, *, client=None, code=0):
+        python = f"--python={self._pythons[version]}"
+        self.run("sup", "upgrade", python, version=client or version, code=code)
+        if not code:
+            self.version = version
+
+    def until_serving(self, name, word):
+        path = self.root.service(name) / "config/service.json"
+        self.host.until(
+            f"{name} serves {word}",
+            lambda: json.loads(path.read_text())["word"] == word and self.host.row(name)["ready"],
+        )

@@ -1,0 +1,58 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, kw_only=True)
+class Recording:
+    """The expected values that differ between the recorded projects."""
+
+    certificate_authority: str
+    backup_ids: list[str]
+    metrics_at: str
+    metrics: dict[str, float]
+
+
+RECORDINGS = {
+    "ef783e63": Recording(
+        certificate_authority="https://ca.test:11748/dir",
+        backup_ids=["c34e7870", "74584c0b"],
+        metrics_at="2026-12-26T21:39:00Z",
+        metrics={
+            "processor": 0.002166847,
+            "memory": 8146944,
+            "restarts": 5,
+            "requests": 0.3666972,
+            "errors": 0,
+            "latency": 0.0008049091,
+        },
+    ),
+    "d3c39a4f": Recording(
+        certificate_authority="https://ca.test:16932/dir",
+        backup_ids=["b2f195c4", "5905899d"],
+        metrics_at="2026-12-29T07:54:00Z",
+        metrics={
+            "processor": 0.001500256,
+            "memory": 8355840,
+            "restarts": 4,
+            "requests": 0.1833646,
+            "errors": 0,
+            "latency": 0.00075,
+        },
+    ),
+    "89ebd8b4": Recording(
+        certificate_authority="https://ca.test:22393/dir",
+        backup_ids=["59325680", "f56f93f5", "4e300361"],
+        metrics_at="2026-12-31T15:48:00Z",
+        metrics={
+            "processor": 0.001999989,
+            "memory": 8298496,
+            "restarts": 4,
+            "requests": 0.1999989,
+            "errors": 0,
+            "latency": 0.0008370834,
+        },
+    ),
+}

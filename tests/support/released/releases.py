@@ -1,0 +1,93 @@
+"""The releases whose promises are kept: each has a file `surface-RELEASE.jsonl` here, and RELEASE
+is a commit or tag.
+"""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import PROJECT
+
+HERE = PROJECT / "tests/released"
+RELEASES = sorted(path.stem.partition("-")[2] for path in HERE.glob("surface-*.jsonl"))
+FIRST = "79fb560"  # it reads only Habitat's package format, and knows no alarms
+STEAD = ("-P", "-c", "import stead; stead.main()")  # not the one in the current directory
+# Releases up to ef783e63 have `stead.py` instead of the packages `stead` and `steadlib`.
+SOURCE_PATHS = ("stead.py", "stead", "steadlib", "hart", "depot", "builder", "supervisor")
+
+
+def code_of(release: str, folder: Path) -> Path:
+    """The code of a release, in a folder of its own; without the history that has it, the test is
+    skipped.
+    """
+    git = ("git", "-C", str(PROJECT))
+    listing = subprocess.run(
+        [*git, "ls-tree", "--name-only", release, *SOURCE_PATHS],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if listing.returncode != 0:
+        pytest.skip(f"this checkout does not have the history up to {release}")
+    packed = subprocess.run(
+        [*git, "archive", release, *listing.stdout.split()], capture_output=True, check=True
+    )
+    code = folder / release
+    code.mkdir()
+    subprocess.run(["tar", "-x", "-C", str(code)], input=packed.stdout, check=True)
+    if release == FIRST:
+        # This release reads its version from the installed metadata, which would otherwise be ours.
+        metadata = code / "stead-0.1.0.dist-info"
+        metadata.mkdir()
+        (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: stead\nVersion: 0.1.0\n")
+    return code
+
+
+def python_for(code: Path, program: Path) -> str:
+    """A program that stands for the Python of an installation of this code."""
+    program.write_text(f'#!/bin/sh\nPYTHONPATH="{code}" exec "{sys.executable}" "$@"\n')
+    program.chmod(0o755)
+    return str(program)
+
+
+def build_release(release: str, work: Path, destination: Path, env: dict[str, str]) -> None:
+    """Run a release's own release script. Skip the test if the git history lacks the commit."""
+    code = work / "code"
+    subprocess.run(
+        ["git", "clone", "--quiet", "--shared", "--no-checkout", PROJECT, code], check=True
+    )
+    if (
+        subprocess.run(
+            ["git", "checkout", "--quiet", "--detach", release], cwd=code, check=False
+        ).returncode
+        != 0
+    ):
+        pytest.skip(f"this checkout does not have the history up to {release}")
+    program = work / "stead"  # the script expects `python` beside it
+    program.write_text(
+        f'#!/bin/sh\nexec {shlex.join([python_for(code, work / "python"), *STEAD])} "$@"\n'
+    )
+    program.chmod(0o755)
+    command = [code / "plans/stead/release", program, destination]
+    if not command[0].exists():  # Later releases have a module instead of the script.
+        command = [program.with_name("python"), "-m", "stead.bundle.publish", destination]
+    result = subprocess.run(
+        command,
+        cwd=code,
+        env=env,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert result.returncode == 0, result.stderr
+
+
+@pytest.fixture
+def first_release(tmp_path: Path) -> Path:
+    """The code of the first release."""
+    return code_of(FIRST, tmp_path)

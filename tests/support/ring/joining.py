@@ -1,0 +1,58 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+from hart.keys.cache import KeyCache, generate_ring_key
+from hart.root import Root
+from tests.support import forked
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import Supervised, supervised
+
+STEAD = str(Path(sys.executable).with_name("stead"))
+LOCAL = ("--local-gossip-mode", "--no-mdns", "--network=local", "--listen-http=127.0.0.1:0")
+KEY = generate_ring_key("prod", "20260101000000")
+
+
+def port_of(host: Supervised) -> str:
+    found: str = host.ask("ring status")["address"]
+    return found
+
+
+def member(path: Path, *options: str) -> AbstractContextManager[Supervised]:
+    root = Root(path)
+    KeyCache(root.keys).store(KEY)
+    # the same after a restart
+    return supervised(root, f"--listen-gossip=127.0.0.1:{free_port()}", *LOCAL[1:], *options)
+
+
+def stead(host: Supervised, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return forked.stead(
+        *arguments, env={**os.environ, "STEAD_ROOT": str(host.root.path)}, timeout_s=60
+    )
+
+
+def said(command: list[str], environ: dict[str, str], words: str) -> str:
+    """What a command writes until these words; then it is ended."""
+    text = ""
+    with subprocess.Popen(
+        command, env={**os.environ, **environ}, stderr=subprocess.PIPE, text=True
+    ) as process:
+        assert process.stderr is not None
+        try:
+            while words not in text:
+                line = process.stderr.readline()
+                assert line, f"it ended without {words!r}: {text}"
+                text += line
+        finally:
+            process.terminate()
+    return text
+
+
+def journal(host: Supervised) -> str:
+    return host.settings.journal.read_text()

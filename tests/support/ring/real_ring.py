@@ -1,0 +1,76 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from hart.keys.cache import KeyCache, RingKey, generate_ring_key
+from hart.root import Root
+from tests.support.ports import free_port
+from tests.support.supervisor.real_supervisor import Supervised, supervised
+
+KEY = generate_ring_key("prod", "20260101000000")
+RUN = "#!/bin/sh\nexec sleep 1000\n"
+DB = {
+    "default.toml": "port = 7000\n",
+    "EXPORTS": "port=port\n",
+    "config/db.conf": "port={{cfg.port}}\n",
+    "config/service.json": "",
+    "service.toml": "",
+    "hooks/run": RUN,
+}
+APP = {
+    "BINDS": "db=port\n",
+    "config/app.conf": "{{#each bind.db.members as |m|}}db={{m.sys.ip}}:{{m.cfg.port}}\n{{/each}}",
+    "config/service.json": "",
+    "service.toml": "",
+    "hooks/run": RUN,
+    "hooks/reconfigure": "#!/bin/sh\ntrue\n",
+}
+
+
+class Rack:
+    """Hosts that are told of the first one's address."""
+
+    def __init__(self, path: Path, stack: ExitStack, *, key: RingKey | None = KEY) -> None:
+        self.path, self._stack, self._key = path, stack, key
+        self.ports: dict[str, int] = {}
+
+    def root(self, name: str) -> Root:
+        return Root(self.path / name)
+
+    def start(self, name: str, *arguments: str) -> Supervised:
+        root = self.root(name)
+        if self._key is not None:
+            KeyCache(root.keys).store(self._key)
+        port = self.ports.setdefault(name, free_port())
+        first = next(iter(self.ports.values()))
+        options = [
+            f"--listen-gossip=127.0.0.1:{port}",
+            f"--peer=127.0.0.1:{first}",
+            "--no-mdns",
+            "--http-disable",
+            "--network=local",
+        ]
+        return self._stack.enter_context(supervised(root, *options, *arguments))
+
+
+@contextmanager
+def rack(path: Path, **options: RingKey | None) -> Iterator[Rack]:
+    with ExitStack() as stack:
+        yield Rack(path, stack, **options)
+
+
+def healths(host: Supervised) -> dict[str, str]:
+    """What a host believes of each member."""
+    return {row["member"]: row["health"] for row in host.ask("ring members")["rows"]}
+
+
+def until_together(*hosts: Supervised) -> None:
+    for host in hosts:
+        host.until(
+            f"{len(hosts)} are alive",
+            lambda host=host: list(healths(host).values()).count("alive") >= len(hosts),
+        )

@@ -1,0 +1,38 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hart.ident import Ident
+from supervisor.cluster.rollout.core.document import Result, Rollout
+from supervisor.cluster.rollout.core.steps import RevisionId
+from supervisor.cluster.rollout.core.target import RolloutTarget
+from supervisor.gossip.messages import Record, RecordVersion
+from supervisor.model.spec.spec import ServiceGroup
+
+GROUP = ServiceGroup("web", "default")
+
+
+def state(number: int, config: int = 0) -> RolloutTarget:
+    return RolloutTarget(Ident.parse(f"t/web/1.0/{20260101000000 + number}"), config)
+
+
+def rollout(number: int, result: Result = Result.DONE, config: int = 0) -> list[Rollout]:
+    """Both revisions of the rollout to a release, from second 100 * number for 10 s."""
+    made = Rollout(
+        group=GROUP,
+        id=f"r{number}",
+        target=state(number, config),
+        base=state(number - 1),
+        roster=(),
+        proposed_at=100.0 * number,
+    )
+    ended = replace(
+        made, revision_id=RevisionId(2 * number, b""), result=result, ended_at=made.proposed_at + 10
+    )
+    return [replace(made, revision_id=RevisionId(2 * number - 1, b"")), ended]
+
+
+def record(body: bytes) -> Record:
+    return Record("ring/history/web.default", RecordVersion(1, 0), b"", b"", body)

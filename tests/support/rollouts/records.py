@@ -1,0 +1,20 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+from supervisor.cluster.rollout.core import document
+from supervisor.gossip.keys.identity import MemberKey, sign_record
+from supervisor.gossip.messages import Record, RecordVersion
+from tests.support.rollouts.situations import CHANGE
+
+KEY = MemberKey(bytes(32))
+
+
+def record(body: bytes | None) -> Record:
+    return sign_record(
+        KEY,
+        ring=bytes(8),
+        record_key=document.key_of(CHANGE.group),
+        version=RecordVersion(5, 0),
+        body=body,
+    )

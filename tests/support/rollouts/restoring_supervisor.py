@@ -1,0 +1,147 @@
+"""A simulated supervisor that keeps histories and carries out restores, with what its processes
+run.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from hart.root import Root
+from supervisor.api.restore.driver import RestoreDriver
+from supervisor.api.restore.recorder import HistoryRecorder
+from supervisor.base import clock
+from supervisor.cluster.rollout.channel_poller import ChannelPoller
+from supervisor.model.groups.web_routes import web_routes
+from tests.support.supervisor.real_supervisor import DEFAULT, lay_package
+from tests.support.supervisor.simulated_depot import SimulatedDepot
+from tests.support.supervisor.simulated_supervisor import Simulated, simulated
+
+
+class Running(NamedTuple):
+    """What the process of a service was started with, and where requests go; no history has a part
+    in it.
+    """
+
+    release: int
+    word: str
+    domains: tuple[str, ...] = ()
+
+
+def ident(name: str, number: int) -> str:
+    return f"t/{name}/1.0/{20260101000000 + number}"
+
+
+def lay(
+    root: Root, name: str, number: int, *, binds: str = "", schema: dict[str, Any] | None = None
+) -> str:
+    """Its process notes `RELEASE:WORD` when it starts."""
+    template = (
+        f'{{"word": "{number}:{{{{cfg.word}}}}", "crash": {{{{toJson cfg.crash}}}}, "stubborn": '
+        "false }\n"
+    )
+    files = {
+        "config/service.json": template,
+        "default.toml": f"{DEFAULT}port = 8000\n",
+        "service.toml": "",
+    }
+    files |= {"config.schema.json": json.dumps(schema)} if schema else {}
+    lay_package(
+        root,
+        ident(name, number),
+        files=files,
+        metafiles={"EXPORTS": "port=port\n", "BINDS": f"{binds}=port\n" if binds else ""},
+    )
+    return ident(name, number)
+
+
+class Scene:
+    def __init__(self, host: Simulated, min_healthy_time: str) -> None:
+        self.host, self._policy = host, {"min_healthy_time": min_healthy_time, "deadline": "5s"}
+
+    def load(
+        self,
+        name: str,
+        *,
+        strategy: str = "rolling",
+        binds: str = "",
+        schema: dict[str, Any] | None = None,
+    ) -> None:
+        lay(self.host.root, name, 1, binds=binds, schema=schema)
+        self.host.load(
+            f"t/{name}",
+            strategy=strategy,
+            policy=self._policy,
+            binds=[f"{binds}:{binds}.default"] if binds else [],
+        )
+
+    def deploy(
+        self, name: str, number: int, *, binds: str = "", wait_s: float = 60, **fields: Any
+    ) -> None:
+        self.host.ask(
+            "deploy start",
+            group=name,
+            release=lay(self.host.root, name, number, binds=binds),
+            wait_s=wait_s,
+            **fields,
+        )
+
+    def configure(self, name: str, text: str, **fields: Any) -> None:
+        self.host.ask("config apply", group=name, body=text.encode(), **fields)
+
+    def moment(self) -> str:
+        """A moment between two quiet seconds."""
+        self.host.wait(3)
+        found = clock.format_timestamp(math.floor(clock.wall()))
+        self.host.wait(1)
+        return found
+
+    def difference(self, at: str, **fields: Any) -> dict[str, Any]:
+        """The rows by the name of their service."""
+        found = self.host.ask("deploy restore difference", at=at, **fields)
+        return {row["group"].partition(".")[0]: row for row in found["groups"]}
+
+    def restore(self, at: str = "", *, wait_s: float = 120, **fields: Any) -> Any:
+        return self.host.ask("deploy restore", at=at, wait_s=wait_s, by="ann", **fields)
+
+    def running(self, name: str) -> Running:
+        notes = (self.host.root.service(name) / "data" / "notes").read_bytes()[-300:].decode()
+        release, word = re.findall(r"start (\d+):(\S+) ", notes)[-1]
+        inside = self.host.inside
+        routes = [
+            route
+            for route in web_routes(inside.census, inside.sys.member_id)
+            if route.group == f"{name}.default"
+        ]
+        return Running(
+            int(release), word, tuple(domain for route in routes for domain in route.domains)
+        )
+
+
+@contextmanager
+def scene(
+    path: Path,
+    depot: SimulatedDepot | None = None,
+    *,
+    min_healthy_time: str = "0s",
+    **settings: Any,
+) -> Iterator[Scene]:
+    """Without a depot no channel is followed."""
+    channels = (
+        [lambda host: ChannelPoller(host, host.rollouts, host.proposer)]
+        if depot is not None
+        else []
+    )
+    with simulated(
+        Root(path),
+        in_ring=True,
+        depot=depot,
+        parts=[HistoryRecorder, RestoreDriver, *channels],
+        **settings,
+    ) as host:
+        yield Scene(host, min_healthy_time)

@@ -1,0 +1,50 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+import json
+
+from supervisor.model.secrets import sealed
+
+GROUP = "web.default"
+# The service rejects the value "wrong", and needs 30 s to accept the value "slow".
+CHECK = 'test "{0}" = wrong && exit 1\ntest "{0}" = slow && sleep 30\n'
+VALUES = ("{{cfg.word}}", "{{cfg.password}}", "{{pkg.version}}", "$(cat {{pkg.svc_data_path}}/x)")
+PICKY = {
+    "hooks/init": "#!/bin/sh\n" + "".join(map(CHECK.format, VALUES)) + "true\n",
+    "hooks/file-updated": "#!/bin/sh\n"
+    + CHECK.format("$(cat {{pkg.svc_files_path}}/x)")
+    + "true\n",
+}
+
+
+def start_group(fleet, count=2, strategy="rolling", files=PICKY):
+    fleet.publish("t/web/1", files)
+    fleet.load("t/web", strategy=strategy)
+    hosts = fleet.add_hosts(count)
+    fleet.until_serving()
+    fleet.wait(3)
+    readers = ",".join(host.name for host in hosts)
+    assert set_secret(hosts[0], "initial", "--for", readers).returncode == 0
+    fleet.wait(12)
+    return hosts
+
+
+def set_secret(host, value, *options):
+    return host.stead(
+        "config", "apply", "--secret", GROUP, "password", "--json", *options, stdin=value
+    )
+
+
+def upload(host, value, *options):
+    path = host.root.path / "x"
+    path.write_text(value)
+    return host.stead("file", "upload", GROUP, str(path), "--json", *options)
+
+
+def get_error_code(result):
+    return json.loads(result.stderr[result.stderr.index("{") :])["error_code"]
+
+
+def read_secret(host):
+    return sealed.read(host.inside.records, host.inside.ring.identity.key, f"{GROUP}/password")

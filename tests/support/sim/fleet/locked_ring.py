@@ -1,0 +1,45 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.ring.operator_keys import People
+from tests.support.sim.fleet.aws import SECRET_RULES
+from tests.support.sim.fleet.commands import (
+    GROUP,
+    run,
+)
+from tests.support.sim.fleet.fleet import simulated_fleet
+
+
+@pytest.fixture
+def people(tmp_path, monkeypatch):
+    return People(tmp_path / "people", monkeypatch)
+
+
+@pytest.fixture
+def fleet(tmp_path, people):
+    with simulated_fleet(tmp_path) as fleet:
+        yield fleet
+
+
+def lock(host, people, *names, **settings):
+    """Set the operators. The first list accepts that Auto Scaling's hosts need a permit."""
+    host.wait(2)
+    if not host.inside.ring.lock.is_locked:
+        settings.setdefault("extra", "permitted-hosts *")
+    run(host, "ring", "lock", people.write_file(*(names or ["ann"]), **settings))
+
+
+def list_documents(host):
+    return {record for record in host.inside.records.iter_all() if record.key[:7] != "member/"}
+
+
+def list_members(host, group=GROUP):
+    return sorted(member.sys.hostname for member in host.inside.census.reachable_members(group))
+
+
+def allow_new_hosts(host, tmp_path):
+    (tmp_path / "rules").write_text(SECRET_RULES)
+    run(host, "config", "secret-readers", GROUP, "--rules", str(tmp_path / "rules"))

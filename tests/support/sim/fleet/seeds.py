@@ -1,0 +1,117 @@
+"""Run generated histories of a fleet of whole supervisors, and check its promises.
+
+python -m tests.support.sim.fleet.seeds --from 0 --count 2000 --jobs 2
+python -m tests.support.sim.fleet.seeds --seed 17 --log
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import sys
+import tempfile
+import traceback
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import pytest
+
+from tests.support.ring.operator_keys import People
+from tests.support.sim import seed_runner
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.lock_scenario import LockScenario, LockSetup
+from tests.support.sim.fleet.scenario import Scenario, Setup
+
+MODULE: Final = "tests.support.sim.fleet.seeds"
+MEMORY_DIRECTORY: Final = Path("/dev/shm")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outcome:
+    """The result of one seed. `error` is None if the fleet kept all its promises."""
+
+    seed: int
+    error: Exception | None
+    trace_hash: str
+    duration_s: float
+    most_unavailable: int
+    log: list[str]
+
+    def describe(self) -> str:
+        if self.error is None:
+            return (
+                f"seed {self.seed}: {self.duration_s:.0f} s, at most {self.most_unavailable} "
+                f"unavailable, trace {self.trace_hash}"
+            )
+        summary = str(self.error).partition("\n")[0]
+        return (
+            f"seed {self.seed}: {summary}\n"
+            f"replay: python -m {MODULE} --seed {self.seed} --log\n"
+            f"{''.join(traceback.format_exception(self.error))}"
+        )
+
+
+def run_seed(seed: int, *, is_varied: bool = True, may_lock: bool = True) -> Outcome:
+    """Run one history.
+
+    Unless `is_varied` is set, it has a rolling group, temporary faults and an unlocked ring.
+    """
+    chance = Random(f"scenario {seed}")
+    setup = Setup.choose(chance)
+    if is_varied:
+        setup = setup.vary(Random(f"variation {seed}"))
+    lock = LockSetup.choose(Random(f"lock {seed}")) if is_varied and may_lock else None
+    if lock is not None:
+        setup = lock.adapt(setup)
+    parent = MEMORY_DIRECTORY if os.access(MEMORY_DIRECTORY, os.W_OK) else None
+    error = None
+    with (
+        tempfile.TemporaryDirectory(prefix="stead-fleet-", dir=parent) as directory,
+        pytest.MonkeyPatch.context() as monkeypatch,
+    ):
+        try:
+            with simulated_fleet(Path(directory), seed=seed, snapshot=setup.has_snapshot) as fleet:
+                if lock is None:
+                    scenario = Scenario(fleet, setup, chance)
+                else:
+                    people = People(Path(directory, "people"), monkeypatch)
+                    scenario = LockScenario(fleet, setup, chance, lock, people)
+                scenario.run()
+        except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
+            error = failure
+    return Outcome(
+        seed=seed,
+        error=error,
+        trace_hash=fleet.trace.hash,
+        duration_s=fleet.now,
+        most_unavailable=scenario.budget.most_unavailable,
+        log=fleet.log,
+    )
+
+
+def describe_failure(seed: int) -> str:
+    """Return the report of a seed that fails, or "" if it passes."""
+    outcome = run_seed(seed)
+    return "" if outcome.error is None else outcome.describe()
+
+
+def main(arguments: list[str]) -> int:
+    parser = seed_runner.arguments(MODULE, "Simulate fleets with random changes and faults.")
+    parser.add_argument("--log", action="store_true", help="with --seed, print all journals")
+    parser.add_argument("--plain", action="store_true", help="with --seed, do not vary the setup")
+    parser.add_argument("--unlocked", action="store_true", help="with --seed, never lock the ring")
+    options = parser.parse_args(arguments)
+    gc.freeze()  # The imported modules would slow down every full collection.
+    if options.seed is None:
+        return seed_runner.run_many(options, describe_failure)
+    outcome = run_seed(options.seed, is_varied=not options.plain, may_lock=not options.unlocked)
+    if options.log:
+        print("\n".join(outcome.log))
+    print(outcome.describe())
+    return int(outcome.error is not None)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

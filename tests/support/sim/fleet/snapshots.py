@@ -1,0 +1,45 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+import json
+from contextlib import contextmanager
+from unittest.mock import patch
+
+from hart.keys.cache import generate_ring_key
+from hart.root import Root
+from tests.support.supervisor import simulated_supervisor
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.supervisor.secret_service import FILES, WEB, password
+
+KEY = generate_ring_key("t", "20260101000000")
+NEWER = "t/web/2.0/20260102000000"
+
+
+@contextmanager
+def new_host(path, *releases, key=KEY, **options):
+    for release in (WEB, *releases):
+        lay_package(Root(path), release, files=FILES)
+    with (
+        patch.object(simulated_supervisor, "generate_ring_key", lambda *_: key),
+        simulated_supervisor.simulated(Root(path), in_ring=True, keyed=True, **options) as host,
+    ):
+        yield host
+
+
+def run(host, *words, stdin="", code=0):
+    result = host.stead(*map(str, words), stdin=stdin)
+    assert result.returncode == code, result.stderr
+    return result.stdout + result.stderr
+
+
+def set_up_web(host):
+    run(host, "config", "apply", "web.default", "word=saved")
+    run(host, "config", "apply", "--secret", "web.default", "password", stdin="first-value")
+    host.ask("file upload", group="web.default", name="motd", data=b"welcome", wait_s=0)
+    host.load("t/web", strategy="rolling")
+
+
+def read_web(host):
+    word = json.loads((host.root.service("web") / "config/public.json").read_text())["word"]
+    return host.row("web")["release"], word, password(host.root)

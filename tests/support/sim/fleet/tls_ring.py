@@ -1,0 +1,82 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+from stead.project.steps.authority import PROXY_GROUP
+from steadlib.errors import DeniedError
+from steadlib.messages import from_plain
+from supervisor.base import clock
+from supervisor.cluster.certificates.core.order_messages import OrderEvent
+from supervisor.model.secrets import sealed
+from supervisor.monitoring.incidents.finding_watch import check_certificates
+
+CA = "https://ca.test/directory"
+TOKEN = "abcdefghijklmnopqrstuvwxyz"
+
+
+class Ring:
+    """The fleet and its CA. `orders` holds the host and the domain of each order."""
+
+    def __init__(self, fleet):
+        self.fleet, self.orders, self.lifetime_s = fleet, [], 90 * 86_400
+        self.challenged = {}  # The hosts that served the challenge of each domain's last order.
+
+    @asynccontextmanager
+    async def begin_order(self, request, _):
+        if request.renewal_of:
+            events = [{"renewal": {"at": 0, "retry_s": 0}}]
+        else:
+            self.orders.append((asyncio.get_running_loop().machine.name, request.name))
+            certificate = {
+                "chain": f"chain {len(self.orders)}",
+                "key": f"key {len(self.orders)}",
+                "begins": clock.wall(),
+                "ends": clock.wall() + self.lifetime_s,
+                "issuer": request.directory,
+            }
+            events = [{"answers": {TOKEN: request.name}}, {"certificate": certificate}]
+
+        async def get_next():
+            return from_plain(events.pop(0), OrderEvent, thing="event")
+
+        async def confirm():
+            self.challenged[request.name] = self.list_hosts_with(f"challenges/{TOKEN}")
+
+        yield SimpleNamespace(next=get_next, confirm_challenges=confirm)
+
+    def list_hosts_with(self, path):
+        return [
+            host.name
+            for host in self.fleet.hosts
+            if (host.root.service("web-server") / "data" / path).exists()
+        ]
+
+    def list_readers(self, key):
+        """Return the hosts that can decrypt a secret of the reverse proxy."""
+        names = []
+        for host in self.fleet.hosts:
+            try:
+                sealed.read(
+                    host.inside.records, host.inside.ring.identity.key, f"{PROXY_GROUP}/{key}"
+                )
+            except DeniedError:
+                continue
+            names.append(host.name)
+        return names
+
+    def expect(self, domain, *hosts):
+        """Assert that exactly these hosts have a domain's key, and that no host has a problem."""
+        self.fleet.wait(25)
+        name, names = domain.replace("*", "_"), [host.name for host in hosts]
+        assert self.list_readers(f"certificate.{name}") == names
+        assert self.list_hosts_with(f"certificates/{name}/privkey.pem") == names
+        for host in self.fleet.hosts:
+            assert not list(check_certificates(host.inside))
+            assert not any(row["warning"] for row in host.ask("certificate list")["rows"])
+
+    def list_orders(self, domain):
+        return [host for host, name in self.orders if name == domain]

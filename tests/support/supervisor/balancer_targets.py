@@ -1,0 +1,19 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+from supervisor.service.balancers.core.stale_targets import (
+    HostTargets,
+)
+
+A, B, C, D = (bytes([number]) * 16 for number in range(1, 5))
+WEB = "aws-target-group:web"
+
+
+def host(*targets, instance="i-0", balancer=WEB):
+    return HostTargets(
+        instance=instance,
+        account="1",
+        region="eu-west-1",
+        targets=tuple((balancer, target) for target in targets),
+    )

@@ -1,0 +1,40 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from typing import Any
+
+from hart.ident import Ident
+from supervisor.gossip.messages import MemberHealth
+from supervisor.model.groups.census import Census, GroupMember, ServiceFailure, Sys, build_census
+from supervisor.model.spec.spec import ServiceGroup
+
+SICK = {
+    "state": "ready",
+    "health": "unhealthy",
+    "failure": ServiceFailure(
+        reason="HTTP 500", since=1000, last_change="release 2", changed_at=900
+    ),
+}
+WELL = {"state": "ready", "health": "healthy", "serving": True}
+STARTS = {"state": "starting", "health": "unknown"}
+LOST = {**WELL, "host_health": MemberHealth.DEAD}
+DRAINS = {"state": "draining", "health": "healthy"}
+
+
+def census(*members: Mapping[str, Any]) -> Census:
+    member = GroupMember(
+        group=ServiceGroup.parse("web.default"),
+        pkg=Ident.parse_full("me/web/2/20260101000000"),
+        sys=Sys(version="", member_id="", ip="10.0.0.1", hostname=""),
+    )
+    return build_census(
+        dataclasses.replace(
+            member,
+            **fields,
+            sys=dataclasses.replace(member.sys, member_id=f"{number}", hostname=f"h{number}"),
+        )
+        for number, fields in enumerate(members, start=1)
+    )

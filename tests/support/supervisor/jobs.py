@@ -1,0 +1,30 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+from hart.root import Root
+from tests.support.supervisor.real_supervisor import lay_package
+
+JOB = "t/job/1.0/20260101000000"
+# Notes that it runs, waits until `go` is there when it is told to, and exits as it is told to.
+RUN = """#!/bin/sh
+echo "run $*" >> {{pkg.svc_data_path}}/notes
+echo "output of $*"
+case "$1" in
+  wait) while ! test -e {{pkg.svc_data_path}}/go; do sleep 0.02; done; exit "${2:-0}";;
+  signal) kill -"$2" $$;;
+  *) exit "${1:-0}";;
+esac
+"""
+FILES = {"hooks/run": RUN, "service.toml": "", "config/service.json": ""}
+
+
+def lay(root: Root, ident: str = JOB, **hooks: str) -> None:
+    lay_package(
+        root,
+        ident,
+        files={
+            **FILES,
+            **{f"hooks/{name.replace('_', '-')}": text for name, text in hooks.items()},
+        },
+    )

@@ -1,0 +1,13 @@
+"""A sample service for tests of zero-downtime updates."""
+
+from __future__ import annotations
+
+from tests.support.supervisor.simulated_supervisor import Simulated
+
+WEB, WEB_2, WEB_3 = (f"t/web/1.{number}/2026010{number + 1}000000" for number in range(3))
+
+
+def serving(host: Simulated) -> str:
+    """The release that gets the requests, as other hosts see it; empty: none does."""
+    member = host.member("web")
+    return str(member.pkg) if member is not None and member.serving else ""

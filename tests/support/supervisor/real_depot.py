@@ -1,0 +1,140 @@
+"""A real depot of its own for tests, with an origin, its key, and releases of the test service."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from hart.archive import extract
+from hart.archive.pack import pack_blocks
+from hart.artifact import sign_blocks, sign_payload
+from hart.ident import Ident
+from hart.keys.cache import KeyCache
+from hart.keys.format import generate_signing_pair
+from hart.root import Root
+from hart.target import host_target
+from tests.support import forked
+from tests.support.supervisor.real_supervisor import lay_package
+from tests.support.waiting import until
+
+KEY = generate_signing_pair("t", "20260101000000", seed=bytes(32))
+
+
+@dataclass(slots=True)
+class TestDepot:
+    """`bench` is the root where packages are made; hosts have others."""
+
+    __test__ = False
+    url: str
+    bench: Root
+    env: Mapping[str, str]
+    process: forked.Forked
+
+    def restart(self) -> None:
+        """On the same port and data."""
+        self.process.terminate()
+        assert self.process.wait(timeout=30) == 0
+        self.process, _ = _serve(self.bench.path.parent, self.url.removeprefix("http://"))
+
+    def stead(self, *arguments: str) -> str:
+        done = forked.stead(*arguments, env=self.env)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def publish(
+        self,
+        ident: str,
+        channel: str = "stable",
+        *,
+        files: Mapping[str, str] | None = None,
+        both: bool = False,
+    ) -> None:
+        """Lay the test service out, pack, sign, upload and promote it. `both`: also in Stead's
+        format.
+        """
+        parsed = lay_package(self.bench, ident, files=files, metafiles={"RELOCATABLE": "yes\n"})
+        if both:
+            self.pack_in_stead(parsed)
+        self.upload(parsed, channel)
+
+    def pack_in_stead(self, parsed: Ident) -> Path:
+        """The artifact in Stead's format, where an upload of the one in Habitat's finds it."""
+        payload = self.bench.path / "payload"
+        with payload.open("wb") as out:
+            beginning, _ = pack_blocks(self.bench.package(parsed), parsed, out, mtime=1_700_000_000)
+        artifact = self.bench.path / "stead" / parsed.archive_name(str(host_target()))
+        artifact.parent.mkdir(exist_ok=True)
+        sign_blocks(beginning, payload, artifact, KEY)
+        return artifact
+
+    def upload(self, parsed: Ident, channel: str) -> None:
+        """The same for a package that is laid out at the bench."""
+        payload = self.bench.path / "payload"
+        with payload.open("wb") as out:
+            extract.pack(self.bench.package(parsed), parsed, out, mtime=1_700_000_000, level=0)
+        artifact = self.bench.path / parsed.archive_name(str(host_target()))
+        sign_payload(payload, artifact, KEY)
+        self.stead("pkg", "upload", str(artifact), "--channel", channel)
+
+    def trusted_by(self, root: Root) -> None:
+        """Put the origin's public key into a host's key cache."""
+        KeyCache(root.keys).store(KEY.public)
+
+    def demote(self, ident: str, channel: str = "stable") -> None:
+        self.stead("pkg", "demote", str(Ident.parse(ident)), channel)
+
+
+@contextmanager
+def depot(directory: Path) -> Iterator[TestDepot]:
+    """A depot with the origin `t`; ended at the end."""
+    bench = Root(directory / "bench")
+    bench.path.mkdir(parents=True)
+    KeyCache(bench.keys).store(KEY)
+    KeyCache(bench.keys).store(KEY.public)
+    clean = _clean()
+    data = ["--data", str(directory / "data")]
+    token = json.loads(
+        forked.stead(
+            "depot", "token", "create", *data, "--account", "me", "--json", env=clean
+        ).stdout
+    )["token"]
+    process, url = _serve(directory, "127.0.0.1:0")
+    env = {**clean, "STEAD_ROOT": str(bench.path), "STEAD_DEPOT_URL": url, "STEAD_TOKEN": token}
+    made = TestDepot(url, bench, env, process)
+    try:
+        made.stead("origin", "create", "t")
+        yield made
+    finally:
+        made.process.terminate()
+        made.process.wait(timeout=30)
+
+
+def _serve(directory: Path, listen: str) -> tuple[forked.Forked, str]:
+    """The process of a depot that listens, and its URL."""
+    log = directory / "depot.log"
+    with log.open("wb") as out:
+        process = forked.start(
+            ["depot", "serve", "--data", str(directory / "data"), "--listen", listen],
+            _clean(),
+            out.fileno(),
+        )
+
+    def find_url() -> re.Match[str] | None:
+        assert process.poll() is None, f"the depot has exited: {log.read_text()}"
+        return re.search(r"http://127\.0\.0\.1:[1-9][0-9]*", log.read_text())
+
+    found = until(
+        "the depot listens", find_url, retry_on=(), interval_s=0.01, details=log.read_text
+    )
+    return process, found.group()
+
+
+def _clean() -> dict[str, str]:
+    return {
+        name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
+    }

@@ -1,0 +1,31 @@
+"""DESCRIBE ME."""
+
+from __future__ import annotations
+
+import secrets
+from typing import Any
+
+from steadlib.messages import to_plain
+from supervisor.model.messages.logs import LogQuery
+from tests.support.supervisor.simulated_supervisor import Simulated
+
+
+class Operator:
+    """Commands of an operator, which the supervisor carries out itself."""
+
+    def __init__(self, host: Simulated, role: str) -> None:
+        self._host, self._token = host, host.ask("sup token create", name=role, role=role)["token"]
+
+    def ask(self, command: str, **fields: Any) -> Any:
+        return self._host.ask("remote", call=self._call(command, fields))
+
+    def logs(self, name: str) -> str:
+        parts = self.ask("logs", name=name, query=to_plain(LogQuery()))
+        return b"".join(raw for part in parts for _, _, raw in part).decode()
+
+    def _call(self, command: str, fields: dict[str, Any]) -> dict[str, Any]:
+        return {
+            "token": self._token,
+            "id": secrets.token_hex(16),
+            "request": {"command": command, **fields},
+        }

@@ -1,0 +1,29 @@
+"""A sample service whose configuration contains a secret."""
+
+from __future__ import annotations
+
+import json
+
+from hart.root import Root
+from tests.support.supervisor.real_supervisor import DEFAULT, config
+
+WEB = "t/web/1.0/20260101000000"
+SCHEMA = {
+    "properties": {"password": {"type": "string", "minLength": 4, "maxLength": 40}},
+    "additionalProperties": True,
+}
+FILES = {
+    "config/service.json": config(', "password": {{toJson cfg.password}}'),
+    "config/public.json": '{"word": {{toJson cfg.word}}}',
+    "default.toml": f'password = "none"\n{DEFAULT}',
+    "config.schema.json": json.dumps(SCHEMA),
+}
+
+
+def password(root: Root) -> str:
+    found: str = json.loads((root.service("web") / "config/service.json").read_text())["password"]
+    return found
+
+
+def mode(root: Root, name: str) -> str:
+    return oct((root.service("web") / "config" / name).stat().st_mode & 0o777)

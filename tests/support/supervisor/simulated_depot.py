@@ -1,0 +1,114 @@
+"""A depot for simulated hosts: channels in a table. What it installs is laid out at once. Install
+hooks run as they always do.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+from depot.client.artifacts import Downloading
+from depot.client.install import Watch
+from hart.ident import Ident
+from hart.installed.tree import InstalledPackage
+from hart.version import ident_key
+from steadlib.errors import NotFoundError, UnavailableError
+from supervisor.base import clock
+from supervisor.service.depot.depot_access import Depots
+from tests.support.supervisor.real_supervisor import lay_package
+
+
+class SimulatedDepot:
+    """`answers` False: nobody does."""
+
+    def __init__(self) -> None:
+        self.answers = True
+        self.files: dict[str, Mapping[str, str]] = {}  # of each release
+        self._channels: dict[str, set[str]] = {}
+
+    def publish(
+        self, ident: str, channel: str = "stable", *, files: Mapping[str, str] | None = None
+    ) -> None:
+        self.files[ident] = files or {}
+        self.promote(ident, channel)
+
+    def promote(self, ident: str, channel: str = "stable") -> None:
+        self._channels.setdefault(channel, set()).add(ident)
+
+    def demote(self, ident: str, channel: str = "stable") -> None:
+        self._channels[channel].remove(ident)
+
+    def head(self, wanted: Ident, channel: str) -> Ident | None:
+        if not self.answers:
+            raise UnavailableError("depot", "no depot is listening")
+        found = [
+            ident
+            for text in self._channels.get(channel, ())
+            if (ident := Ident.parse_full(text)).satisfies(wanted)
+        ]
+        return max(found, key=ident_key, default=None)
+
+
+class SimulatedDepots(Depots):
+    """As a host asks it."""
+
+    def __init__(self, host: Depots, depot: SimulatedDepot) -> None:
+        super().__init__(host.tree, host.keys, {}, switch=False)
+        self._depot = depot
+
+    async def fetch_latest(self, url: str | None, wanted: Ident, *, channel: str) -> Ident | None:
+        return self._depot.head(wanted, channel)
+
+    async def poll_latest(
+        self, url: str | None, wanted: Ident, *, channel: str, known: Ident | None, wait_s: float
+    ) -> Ident | None:
+        return self._depot.head(wanted, channel)
+
+    async def has_release(self, url: str | None, release: Ident) -> bool:
+        self._depot.head(release, "stable")  # This raises if the depot is unreachable.
+        return str(release) in self._depot.files
+
+    async def is_in_channel(self, url: str | None, release: Ident, *, channel: str) -> bool:
+        return self._depot.head(release, channel) is not None
+
+    async def check_channel(self, url: str | None, origin: str, channel: str) -> str:
+        return ""
+
+    async def _fetch(
+        self, url: str | None, wanted: Ident, channel: str, progress: Watch
+    ) -> InstalledPackage:
+        head = self._depot.head(wanted, channel)  # This raises if the depot is unreachable.
+        ident = wanted if wanted.is_full else head
+        if ident is None:
+            raise NotFoundError(f"package {wanted}", f"is not in channel {channel}")
+        if not self.tree.root.package(ident).exists():
+            if str(ident) not in self._depot.files:
+                raise NotFoundError(f"package {ident}", "is not in the depot")
+            files = self._depot.files[str(ident)]
+            for release in (*map(Ident.parse, files.get("TDEPS", "").split()), ident):
+                self._download(release, progress)
+        return self.tree.get(ident)
+
+    def _download(self, ident: Ident, progress: Watch) -> None:
+        root = self.tree.root
+        if root.package(ident).exists():
+            return
+        progress(Downloading(ident=ident, done=0, total=None))
+        root.artifacts.mkdir(parents=True, exist_ok=True)
+        (root.artifacts / ident.archive_name(self.tree.target)).touch()
+        lay_package(root, str(ident), files=self._depot.files[str(ident)])
+        (root.package(ident) / "IDENT").touch()  # Newer files would count as added by the service.
+
+
+class LongPollingDepots(SimulatedDepots):
+    """A host's access to a depot that delays its response until the channel changes."""
+
+    async def poll_latest(
+        self, url: str | None, wanted: Ident, *, channel: str, known: Ident | None, wait_s: float
+    ) -> Ident | None:
+        deadline = clock.now() + wait_s
+        while True:
+            head = self._depot.head(wanted, channel)
+            if head != known or clock.now() >= deadline:
+                return head
+            await asyncio.sleep(1.0)

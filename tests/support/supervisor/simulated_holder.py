@@ -1,0 +1,255 @@
+"""The holder of a simulated host: its processes are starts, signals, output and ends in virtual
+time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+from steadlib.errors import ServiceError
+from supervisor.base import clock
+from supervisor.holder.client.connection import (
+    Exited,
+    HolderEvent,
+    HolderInfo,
+    SaidReady,
+    SaidStatus,
+)
+from supervisor.holder.log_writer import format_timestamp, prefix_lines
+from supervisor.holder.protocol import HeldProcess, StartRequest
+from supervisor.service.lifecycle_hooks.running_init_hooks import RELEASE_PREFIX, SEPARATOR
+from supervisor.service.run.hook_runner import HookOutcome, build_outcome, describe_exit
+from supervisor.service.run.probe import SHELL
+from supervisor.service.run.process import TICKS_PER_SECOND
+from tests.support.supervisor.simulated_programs import Program, Shell, note, word
+
+BOOT_ID = "simulated"
+FIRST_PID = 1 << 30  # beyond what Linux gives a process
+PIDS = count(FIRST_PID)
+
+
+@dataclass(frozen=True, slots=True)
+class Start:
+    """A process or a hook was started, `at` seconds after the beginning of the simulation."""
+
+    at: float
+    env: Mapping[str, str]
+
+
+class SimulatedHolder:
+    """Has the methods of HolderClient that a supervisor uses, and runs hooks in place of
+    hook_runner.run.
+    """
+
+    identity = f"{BOOT_ID} 1 1"
+    supports_promotion = supports_shared_ports = supports_views = True
+
+    def __init__(self, pids: Iterator[int] = PIDS) -> None:
+        self._pids = pids
+        self.starts = defaultdict[tuple[str, str], list[Start]](list)  # by service and hook
+        # by a test, in place of their scripts
+        self._told: dict[tuple[str, str], list[Program]] = {}
+        self._began, self._boots = clock.now(), 0
+        self._held: dict[str, HeldProcess] = {}
+        self._does: dict[str, Program] = {}  # by start id
+        self._events = asyncio.Queue[HolderEvent]()
+
+    def connect(self) -> None:
+        """From another supervisor, whose loop is not that of the last one."""
+        self._events = asyncio.Queue()
+        for held in self._held.values():
+            self._end_later(held)
+
+    # --- as the supervisor sees it
+
+    info = None  # The real client keeps the reply to `hello` here.
+
+    async def hello(self) -> HolderInfo:
+        return HolderInfo(
+            version=1, boot_id=f"{BOOT_ID} {self._boots}" if self._boots else BOOT_ID, pid=1
+        )
+
+    async def start(self, name: str, request: StartRequest) -> HeldProcess:
+        if name in self._held and self._held[name].running:
+            raise ServiceError(name, "already running")
+        service, sign, mark = name.partition("._")[0].partition(SEPARATOR)
+        hook = "run" if not sign else "release" if mark.startswith(RELEASE_PREFIX) else "init"
+        pid, program = self._run(service, hook, request.argv, request.env)
+        held = HeldProcess(
+            service=name,
+            start_id=f"start-{pid}",
+            pid=pid,
+            boot_id=BOOT_ID,
+            start_time=round(clock.now() * TICKS_PER_SECOND),
+            started_at=clock.wall(),
+            running=True,
+        )
+        self._held[name], self._does[held.start_id] = held, program
+        write_log(Path(request.log), program.output)
+        self._end_later(held)
+        return held
+
+    async def signal(self, name: str, start_id: str, number: int, *, group: bool = True) -> bool:
+        held = self._held.get(name)
+        if held is None or held.start_id != start_id or not held.running:
+            return False
+        if number:
+            asyncio.get_running_loop().call_soon(self._receive, held, number)
+        return True
+
+    async def list(self) -> list[HeldProcess]:
+        return list(self._held.values())
+
+    async def forget(self, name: str, start_id: str) -> None:
+        held = self._held.get(name)
+        if held is not None and held.start_id == start_id:
+            if held.running:
+                raise ServiceError(name, "is still running")
+            del self._held[name]
+
+    async def promote(self, service: str, *, by: str, former: str) -> None:
+        names = {service: former, by: service}
+        assert by in self._held
+        left = self._held.pop(former, None)
+        assert left is None or not left.running
+        held = {names.get(name, name): each for name, each in self._held.items()}
+        self._held = {name: replace(each, service=name) for name, each in held.items()}
+
+    def is_alive(self, pid: int) -> bool:
+        return any(held.pid == pid and held.running for held in self._held.values())
+
+    async def events(self) -> AsyncIterator[HolderEvent]:
+        while True:
+            yield await self._events.get()
+
+    async def run_hook(
+        self,
+        argv: Sequence[str],
+        *,
+        name: str,
+        cwd: Path,
+        env: Mapping[str, str],
+        timeout_s: float | None,
+        redact: Any = str,
+        **_: Any,
+    ) -> HookOutcome:
+        _, program = self._run(cwd.name, name, argv, env)
+        late = program.after_s is None or (timeout_s is not None and program.after_s > timeout_s)
+        seconds = timeout_s if late else program.after_s
+        await (
+            asyncio.sleep(seconds)
+            if seconds is not None
+            else asyncio.get_running_loop().create_future()
+        )
+        because = (
+            f"timed out after {timeout_s:g} s and was killed"
+            if late
+            else describe_exit(program.code, program.signal)
+        )
+        return build_outcome(
+            None if late else program.code, because, redact(program.output), seconds or 0.0
+        )
+
+    def running(self) -> dict[str, str]:
+        """The start of each process that runs, by its name."""
+        return {name: held.start_id for name, held in self._held.items() if held.running}
+
+    # --- as the processes see it
+
+    def tell(self, service: str, hook: str, *programs: Program) -> None:
+        """What its next starts do; the last one stays."""
+        self._told[service, hook] = list(programs)
+
+    def forget_told(self, service: str, hook: str) -> None:
+        """Its next starts do what its script says."""
+        self._told.pop((service, hook), None)
+
+    def exit(self, name: str, code: int | None = None, number: int | None = None) -> None:
+        """The process ends with this code, or by this signal."""
+        held = self._held[name]
+        assert held.running, f"{name} does not run"
+        self._end(held, code, number)
+
+    def lose_power(self) -> None:
+        """Forget all processes, as a reboot does."""
+        self._held.clear()
+        self._boots += 1
+
+    def say_ready(self, name: str) -> None:
+        """Over its notify socket."""
+        self._held[name] = replace(self._held[name], ready=True)
+        self._events.put_nowait(SaidReady(service=name, start_id=self._held[name].start_id))
+
+    def say_status(self, name: str, text: str) -> None:
+        self._events.put_nowait(
+            SaidStatus(service=name, start_id=self._held[name].start_id, text=text)
+        )
+
+    def _end_later(self, held: HeldProcess) -> None:
+        program = self._does[held.start_id]
+        if program.after_s is not None:
+            at = held.start_time / TICKS_PER_SECOND + program.after_s
+            asyncio.get_running_loop().call_at(at, self._end, held, program.code, program.signal)
+
+    def _run(
+        self, service: str, hook: str, argv: Sequence[str], env: Mapping[str, str]
+    ) -> tuple[int, Program]:
+        pid = next(self._pids)
+        self.starts[service, hook].append(Start(round(clock.now() - self._began, 3), env))
+        if told := self._told.get((service, hook)):
+            return pid, told.pop(0) if len(told) > 1 else told[0]
+        script = argv[2] if argv[0] == SHELL else Path(argv[0]).read_text()
+        return pid, Shell(pid, self._kill).run(script)
+
+    def _kill(self, pid: int, number: int) -> None:
+        for held in list(self._held.values()):
+            if held.pid == pid and held.running:
+                self._receive(held, number)
+
+    def _receive(self, held: HeldProcess, number: int) -> None:
+        does = self._does[held.start_id]
+        if number == signal.SIGKILL:
+            self._end(held, None, number)
+        elif does.service is None:
+            if number != signal.SIGTERM or not does.ignores_term:
+                self._end(held, None, number)
+        elif number == signal.SIGHUP:
+            note(does, held.pid, f"hup {word(does)}")
+        else:
+            note(does, held.pid, "term")
+            if not does.ignores_term:
+                self._end(held, 0, None)
+
+    def _end(self, held: HeldProcess, code: int | None, number: int | None) -> None:
+        current = next(
+            (each for each in self._held.values() if each.start_id == held.start_id), None
+        )
+        if current is None or not current.running:
+            return
+        self._held[current.service] = replace(current, running=False, code=code, signal=number)
+        self._events.put_nowait(
+            Exited(
+                service=current.service,
+                start_id=held.start_id,
+                code=code,
+                signal=number,
+                is_status_unknown=False,
+            )
+        )
+
+
+def write_log(path: Path, output: str) -> None:
+    """As the holder writes what a process says."""
+    with path.open("ab") as log:
+        log.write(
+            prefix_lines(
+                f"{output}\n".encode() if output else b"", 0, format_timestamp(clock.wall())
+            )[0]
+        )
