@@ -13,6 +13,11 @@ class Group(NamedTuple):
     synonyms: str = ""
 
 
+# `stead --help` lists these first: those of a project, then those of a fleet.
+COMMON_COMMANDS: Final = (
+    *("up", "status", "logs", "set", "rollback"),
+    *("pkg build", "pkg upload", "sup run", "svc load", "svc status"),
+)
 GROUPS: Final = {
     "": Group(
         "Stead packages applications and runs them on plain Linux hosts.\n\n"

@@ -9,7 +9,7 @@ from typing import Any, Final
 import click
 
 from stead.cli import index
-from stead.cli.groups import FORMER_NAMES, GROUPS
+from stead.cli.groups import COMMON_COMMANDS, FORMER_NAMES, GROUPS
 from stead.cli.index import VERBS
 from stead.cli.suggestions import suggest_command
 from steadlib.cli.declare import Section
@@ -84,11 +84,15 @@ class LazyGroup(click.Group):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         words = self.list_commands(ctx)
         width = max(map(len, words))
+        common = () if self._path else COMMON_COMMANDS
+        if common:
+            with formatter.section("Common commands"):
+                formatter.write_dl([(path.ljust(width), get_summary(path)) for path in common])
         for section in (*Section, None):
             paths = {
                 word: self._children[word]
                 for word in words
-                if get_section(self._children[word]) == section
+                if get_section(self._children[word]) == section and word not in common
             }
             if paths:
                 with formatter.section(section or "Commands"):
@@ -115,8 +119,23 @@ def get_summary(path: str) -> str:
     return GROUPS[path].summary if path in GROUPS else VERBS[path]["summary"]
 
 
+def print_version(ctx: click.Context, _: click.Parameter, is_requested: bool) -> None:
+    if is_requested and not ctx.resilient_parsing:
+        from steadlib.about import build  # Other commands start faster without hashlib.
+
+        click.echo(f"stead {VERSION} (build {build()})")
+        ctx.exit()
+
+
 def command_tree() -> click.Group:
     """Return the root group with its options."""
     root = LazyGroup("")
     root.params.append(click.Option(["--on"], metavar="HOST", help=ON_HELP))
-    return click.version_option(VERSION, prog_name="stead", message="%(prog)s %(version)s")(root)
+    return click.option(
+        "--version",
+        is_flag=True,
+        is_eager=True,
+        expose_value=False,
+        callback=print_version,
+        help="Show the version and the build ID, and exit.",
+    )(root)
