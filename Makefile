@@ -27,7 +27,7 @@ endif
 .PHONY: help docs screenshots demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds fleet-seeds rollouts benchmarks fix lock release clean
 
 help:
-	@echo "make demo            Run services on three local hosts and roll out releases (3 minutes)"
+	@echo "make demo            Roll back a bad release on three local hosts; FULL=1 runs the whole tour"
 	@echo "make test            Run make check, the simulations, the tutorials and the stored formats"
 	@echo "make check           Run the linter, the type checker, the import rules and the fast tests"
 	@echo "make docs            Build the manual in site/ and check its links"
@@ -68,7 +68,7 @@ $(AWS): $(READY) requirements/aws-test.lock
 	@touch $(AWS)
 
 demo: $(READY)
-	@$(BIN)/python examples/demo/demo.py
+	@$(BIN)/python examples/demo/demo.py $(if $(FULL),--full)
 
 check: $(AWS)
 	@$(MAKE) --no-print-directory --jobs 2 --output-sync --keep-going test-fast lint types docs

@@ -7,6 +7,7 @@ and it stops all processes that it started.
 
 from __future__ import annotations
 
+import argparse
 import json
 import shutil
 import signal
@@ -59,17 +60,21 @@ def run_steps(demo: Demo) -> None:
     )
     fingerprint = ensure_origin_key(demo)
     depot = start_depot(demo)
-    supervisor = start_supervisor(demo, depot, fingerprint, ports)
     redis, guestbook = build_both(demo)
     publish_both(demo, redis, guestbook, depot)
+    supervisor = start_supervisor(demo, depot, fingerprint, ports)
+    if demo.is_full_tour:
+        run_first_service(demo, depot)
     load_both(demo, depot["STEAD_DEPOT_URL"], ports)
-    visitor = use_guestbook(demo, ports)
-    reconfigure(demo, ports)
-    move_to_second_release(demo, depot, ports, visitor)
+    if demo.is_full_tour:
+        visitor = use_guestbook(demo, ports)
+        reconfigure(demo, ports)
+        move_to_second_release(demo, depot, ports, visitor)
     others = grow_to_three(demo, depot, ports)
-    roll_out(demo, depot, ports)
     roll_back_bad_release(demo, depot, ports)
-    roll_back_bad_configuration(demo, ports)
+    roll_out(demo, depot, ports)
+    if demo.is_full_tour:
+        roll_back_bad_configuration(demo, ports)
     stop_everything(demo, [*others, supervisor], ports)
 
 
@@ -153,8 +158,7 @@ def publish_both(demo: Demo, redis: str, guestbook: str, depot: dict[str, str]) 
     """Publish both packages to the unstable and stable channels."""
     demo.step(
         "Publish both packages",
-        "Packages are uploaded to the unstable channel, then promoted to stable, which hosts "
-        "follow.",
+        "Hosts follow a channel of the depot, in this case `stable`.",
     )
     publish(demo, redis, depot)
     publish(demo, guestbook, depot)
@@ -163,16 +167,8 @@ def publish_both(demo: Demo, redis: str, guestbook: str, depot: dict[str, str]) 
 def start_supervisor(
     demo: Demo, depot: dict[str, str], fingerprint: str, ports: Ports
 ) -> subprocess.Popen[bytes]:
-    """Start a supervisor that trusts the origin key, and run a minimal service on it."""
+    """Start a supervisor that trusts the origin key."""
     depot_url = depot["STEAD_DEPOT_URL"]
-    demo.step(
-        "Build a first service",
-        "`stead plan init` writes a plan that prints a greeting. The build takes a few seconds.",
-    )
-    shutil.rmtree(HOME / "plans" / "hello", ignore_errors=True)
-    demo.stead("plan", "init", str(HOME / "plans" / "hello"), root=BUILD)
-    hello = build(demo, HOME / "plans" / "hello")
-    publish(demo, hello, depot)
     demo.step(
         "Start a supervisor",
         "The supervisor runs unprivileged in its own root directory. "
@@ -207,6 +203,19 @@ def start_supervisor(
     )
     demo.stead("sup", "status", "--wait", f"{WAIT_S:g}", "--json", root=HOST)
     demo.claim("the supervisor responds on its socket")
+    return supervisor
+
+
+def run_first_service(demo: Demo, depot: dict[str, str]) -> None:
+    """Generate a minimal plan, and run it as a service."""
+    demo.step(
+        "Build a first service",
+        "`stead plan init` writes a plan that prints a greeting. The build takes a few seconds.",
+    )
+    shutil.rmtree(HOME / "plans" / "hello", ignore_errors=True)
+    demo.stead("plan", "init", str(HOME / "plans" / "hello"), root=BUILD)
+    hello = build(demo, HOME / "plans" / "hello")
+    publish(demo, hello, depot)
     demo.stead("svc", "load", f"{ORIGIN}/hello", "--wait", f"{WAIT_S:g}", root=HOST)
     demo.wait_until(
         "the service has printed its greeting",
@@ -215,7 +224,6 @@ def start_supervisor(
     demo.run_and_print("svc", "logs", "hello", root=HOST)
     demo.claim("the first service is running, and its log contains the greeting")
     demo.stead("svc", "unload", "hello", root=HOST)
-    return supervisor
 
 
 def load_both(demo: Demo, depot_url: str, ports: Ports) -> None:
@@ -370,7 +378,11 @@ def lock_demo_directory() -> Iterator[None]:
 
 
 def main() -> int:
-    demo = Demo()
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument(
+        "--full", action="store_true", help="add more steps, and show the output of each command"
+    )
+    demo = Demo(is_full_tour=parser.parse_args().full)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(143))
     print(demo.colorize("1", "Stead: from two plans to running, healthy services."), flush=True)
@@ -389,7 +401,7 @@ def main() -> int:
     seconds = time.monotonic() - demo.started_s
     print(
         f"\n{demo.colorize('1;32', f'All {demo.claims} claims checked')} in {seconds:.0f} s. Next: "
-        "the tour in README.md."
+        + ("docs/index.md" if demo.is_full_tour else "make demo FULL=1, or docs/index.md")
     )
     return 0
 

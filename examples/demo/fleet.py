@@ -1,4 +1,4 @@
-"""Roll out a good release, a broken release and a bad configuration to three hosts under load."""
+"""Roll out a broken release, a good release and a bad configuration to three hosts under load."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ from stage import (
     Ports,
     build,
     check,
+    get_services,
     make_broken_release,
+    make_corrected_release,
     make_environment,
-    make_third_release,
     publish,
     request_page,
     set_host_port,
@@ -60,6 +61,7 @@ def grow_to_three(demo: Demo, depot: dict[str, str], ports: Ports) -> list[subpr
         )
         url = ("--own-user", "--update-period", "1", "--url", depot["STEAD_DEPOT_URL"])
         started.append(demo.serve("sup", "run", *url, *where, root=root, log=f"{root.name}.log"))
+    for root in HOSTS[1:]:
         demo.stead("sup", "status", "--wait", f"{WAIT_S:g}", "--json", root=root, show=False)
     demo.wait_until("all three hosts have joined the ring", lambda: ring_size() == 3)
     rolling = (
@@ -156,14 +158,14 @@ def watch_rollout(demo: Demo, target: str) -> dict[str, object]:
 def roll_out(demo: Demo, depot: dict[str, str], ports: Ports) -> None:
     """Roll out a working release under load."""
     demo.step(
-        "Roll out a release under load",
+        "Roll out a corrected release under load",
         "One host polls the depot and tells the ring. Each host in turn drains, switches and "
         "passes its health checks.",
     )
-    third = build(demo, make_third_release())
+    corrected = build(demo, make_corrected_release())
     with Visitors(ports) as visitors:
-        publish(demo, third, depot)
-        rollout = watch_rollout(demo, third)
+        publish(demo, corrected, depot)
+        rollout = watch_rollout(demo, corrected)
     check(
         rollout["result"] == "done",
         f"the rollout's result is {rollout['result']}: {rollout['because']}",
@@ -182,7 +184,7 @@ def roll_out(demo: Demo, depot: dict[str, str], ports: Ports) -> None:
         "not all hosts run the new release",
     )
     demo.claim(
-        f"{third} runs on all three hosts; {visitors.request_count} requests, none failed, and at "
+        f"{corrected} runs on all three hosts; {visitors.request_count} requests, none failed, and at "
         "least two hosts were always serving"
     )
 
@@ -191,10 +193,11 @@ def roll_back_bad_release(demo: Demo, depot: dict[str, str], ports: Ports) -> No
     """Check that a broken release is rolled back automatically after the first host."""
     demo.step(
         "Publish a broken release",
-        "The release starts but never becomes ready. The first host rolls back immediately, and "
+        "The release starts but never becomes ready. The first host rolls back at its deadline, "
+        "and "
         "the others never start it.",
     )
-    before = get_rollout(demo)["to"]
+    before = get_services(demo)["guestbook"]["release"]
     broken = build(demo, make_broken_release())
     with Visitors(ports) as visitors:
         publish(demo, broken, depot)
@@ -213,7 +216,7 @@ def roll_back_bad_release(demo: Demo, depot: dict[str, str], ports: Ports) -> No
         for root in HOSTS
     }
     check(
-        str(before).startswith(str(running.pop())) and not running,
+        running == {before},
         f"not all hosts rolled back: {running}",
     )
     demo.claim(

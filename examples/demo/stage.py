@@ -42,7 +42,8 @@ class ClaimError(Exception):
 class Demo:
     """A demo run, which prints its progress and tracks the servers that it started."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_full_tour: bool) -> None:
+        self.is_full_tour = is_full_tour
         self.started_s = time.monotonic()
         self.steps = 0
         self.claims = 0
@@ -82,9 +83,9 @@ class Demo:
     def stead(
         self, *args: str, root: Path, stdin: str | None = None, show: bool = True, **env: str
     ) -> str:
-        """Run a command without a timeout and return its stdout. Its stderr is passed through.
+        """Run a command without a timeout and return its stdout.
 
-        With --json, an error is a JSON document, which is converted to text.
+        Its stderr is shown in the full tour, and after a failure.
         """
         if show:
             self.show(*args, stdin=stdin)
@@ -92,7 +93,7 @@ class Demo:
             [*STEAD, *args],
             input=stdin,
             stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE if "--json" in args else None,
+            stderr=subprocess.PIPE if "--json" in args or not self.is_full_tour else None,
             text=True,
             cwd=HOME,
             env=make_environment(root, **env),
@@ -103,7 +104,7 @@ class Demo:
                 f"stead {shlex.join(args)} exited with "
                 f"{done.returncode}{format_errors(done.stderr or '')}"
             )
-        if show and done.stderr:
+        if show and self.is_full_tour and done.stderr:
             print(done.stderr, end="", file=sys.stderr, flush=True)
         return done.stdout
 
@@ -167,8 +168,8 @@ class Demo:
     def deadline_s(self) -> float:
         """Return a host's health deadline, scaled so that a slow machine causes no rollback."""
         began = time.monotonic()
-        self.stead("--version", root=BUILD, show=False)
-        return min(300.0, max(20.0, 100 * (time.monotonic() - began)))
+        self.stead("--help", root=BUILD, show=False)
+        return min(300.0, max(15.0, 100 * (time.monotonic() - began)))
 
     def stop(self) -> None:
         """Stop the servers in reverse order with SIGTERM, then SIGKILL after 30 seconds."""
@@ -251,6 +252,8 @@ def build(demo: Demo, plan: Path) -> str:
         for line in (HOME / "results" / "last_build.env").read_text().splitlines()
     )
     artifact = BUILD / "cache" / "artifacts" / build_info["pkg_artifact"]
+    if not demo.is_full_tour:
+        return build_info["pkg_ident"]
     demo.stead("pkg", "verify", str(artifact), root=BUILD)
     demo.claim(
         f"{build_info['pkg_ident']} is built and its signature verifies "
@@ -261,6 +264,9 @@ def build(demo: Demo, plan: Path) -> str:
 
 def publish(demo: Demo, ident: str, depot: dict[str, str]) -> None:
     artifact = BUILD / "cache" / "artifacts" / f"{ident.replace('/', '-')}-{target()}.hart"
+    if not demo.is_full_tour:
+        demo.stead("pkg", "upload", str(artifact), "--channel", "stable", root=BUILD, **depot)
+        return
     demo.stead("pkg", "upload", str(artifact), root=BUILD, **depot)
     demo.stead("pkg", "promote", ident, "stable", root=BUILD, **depot)
     rows = json.loads(
@@ -299,10 +305,10 @@ def make_second_release() -> Path:
     )
 
 
-def make_third_release() -> Path:
+def make_corrected_release() -> Path:
     """Create a release whose page includes a greeting."""
     return copy_plan_with_change(
-        "1.2.0",
+        "1.3.0",
         '"entries": entries,',
         '"entries": entries,\n                "greeting": "welcome",',
     )
@@ -311,7 +317,7 @@ def make_third_release() -> Path:
 def make_broken_release() -> Path:
     """Create a release with a mistyped key: it serves the page but never becomes ready."""
     return copy_plan_with_change(
-        "1.3.0", 'return {"redis": "answers"}', 'return {"redis": config["reddis"]}'
+        "1.2.0", 'return {"redis": "answers"}', 'return {"redis": config["reddis"]}'
     )
 
 

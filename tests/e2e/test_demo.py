@@ -1,4 +1,4 @@
-"""`make demo` itself: as a user without privileges and as root, a first time and again."""
+"""`make demo` works in a new clone, and again without network access."""
 
 import os
 import re
@@ -15,11 +15,12 @@ from tests.support.fleet.demo_stages import running_under
 from tests.support.paths import PROJECT
 
 NOBODY = 65534
+SHORT_DEMO_LINES_MAX = 150  # About three screens.
 pytestmark = [pytest.mark.network, pytest.mark.slow, pytest.mark.timeout(900)]
 
 
-def environment(home: Path) -> dict[str, str]:
-    """What a login shell would have, and how this host reaches its package indexes."""
+def build_environment(home: Path) -> dict[str, str]:
+    """Return the variables of a new login, and the settings for the package registries."""
     kept = re.compile(
         r"CONDA_|PIP_|UV_|NPM_|npm_|SSL_|REQUESTS_|https?_proxy|no_proxy|HTTPS?_PROXY|NO_PROXY"
     )
@@ -28,12 +29,10 @@ def environment(home: Path) -> dict[str, str]:
     return passed | {"HOME": str(home), "PATH": path, "LANG": "C.UTF-8", "TERM": "dumb"}
 
 
-def test_the_demo_checks_every_claim_and_builds_nothing_twice(
-    request: pytest.FixtureRequest,
-) -> None:
-    """The README's command in a clone that belongs to a user without privileges, no file of root's
-    in reach; then the same demo once more as whoever runs the tests: no step of a build runs again,
-    and no packet leaves this machine.
+def test_the_demo_runs_unprivileged_and_reuses_its_builds(request: pytest.FixtureRequest) -> None:
+    """An unprivileged user runs the full tour in a new clone, and then we run the short demo.
+
+    The second run must build no package and send no packet to another machine.
     """
     isolation = request.config.stash[ISOLATION]
     home = Path("/tmp") / f"stead-demo-{os.getpid()}"
@@ -41,40 +40,44 @@ def test_the_demo_checks_every_claim_and_builds_nothing_twice(
     unprivileged: dict[str, Any] = (
         {"user": NOBODY, "group": NOBODY, "extra_groups": []} if os.getuid() == 0 else {}
     )
-    claims = set()
     try:
-        clone = cloned(home / "project")
+        clone = copy_checkout(home / "project")
         if unprivileged:
             for path in (home, *home.rglob("*")):
                 os.chown(path, NOBODY, NOBODY, follow_symlinks=False)
-        again = [str(clone / ".venv/bin/python"), "examples/demo/demo.py"]
-        for run, user, within in ((["make", "demo"], unprivileged, None), (again, {}, isolation)):
-            with within.entered() if within is not None else nullcontext():
-                done = subprocess.run(
-                    run,
-                    cwd=clone,
-                    env=environment(home),
-                    stdin=subprocess.DEVNULL,
-                    capture_output=True,
-                    text=True,
-                    timeout=850,
-                    check=False,
-                    **user,
-                )
-            assert done.returncode == 0, done.stdout + done.stderr
-            assert "\x1b[" not in done.stdout + done.stderr, "colour where nobody looks"
-            assert within is None or within.sent() == []
-            claims.add(re.findall(r"All (\d+) claims checked", done.stdout)[0])
-            assert not running_under(home), "left running"
-            artifacts = list((clone / ".demo/build/cache/artifacts").glob("*.hart"))
-            assert len(artifacts) == 7, f"{run} built {artifacts}"
-        assert len(claims) == 1
+        run_demo(["make", "demo", "FULL=1"], clone, **unprivileged)
+        with isolation.entered() if isolation is not None else nullcontext():
+            output = run_demo([str(clone / ".venv/bin/python"), "examples/demo/demo.py"], clone)
+        assert isolation is None or isolation.sent() == []
+        assert len(output.splitlines()) <= SHORT_DEMO_LINES_MAX
     finally:
         shutil.rmtree(home)
 
 
-def cloned(clone: Path) -> Path:
-    """The files that git knows, as they are now."""
+def run_demo(command: list[str], clone: Path, **user: Any) -> str:
+    """Run the demo, check what it leaves behind, and return its output."""
+    result = subprocess.run(
+        command,
+        cwd=clone,
+        env=build_environment(clone.parent),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=850,
+        check=False,
+        **user,
+    )
+    output = result.stdout + result.stderr
+    assert result.returncode == 0, output
+    assert "\x1b[" not in output, "The output has colors, although it is not a terminal."
+    assert re.search(r"All \d+ claims checked", output)
+    assert not running_under(clone.parent)
+    assert len(list((clone / ".demo/build/cache/artifacts").glob("*.hart"))) == 7
+    return output
+
+
+def copy_checkout(clone: Path) -> Path:
+    """Copy the current content of all tracked files."""
     files = subprocess.run(
         ["git", "ls-files", "-z"], cwd=PROJECT, capture_output=True, check=True, text=True
     ).stdout.split("\0")
