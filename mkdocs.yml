@@ -27,6 +27,20 @@ theme:
 plugins:
   - search
   - meta  # .meta.yml files rank guides above reference pages in search results.
+  - offline
+
+hooks:
+  - docs/site_hooks.py
+
+exclude_docs: |
+  site_hooks.py
+  __pycache__/
+
+extra:
+  # site_hooks.py writes this file. Unless a name here contains "iframe-worker", the offline plugin
+  # loads that library from a CDN.
+  polyfills:
+    - assets/javascripts/iframe-worker-replacement.js
 
 markdown_extensions:
   - pymdownx.highlight
@@ -93,6 +107,8 @@ nav:
           - reference/compatibility.md
           - reference/habitat.md
           - reference/other-tools.md
+          - SECURITY.md
+          - CHANGELOG.md
       - Projects:
           - reference/projects.md
           - reference/databases.md

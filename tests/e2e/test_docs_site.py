@@ -1,0 +1,34 @@
+"""The built manual works when it is opened from disk."""
+
+import asyncio
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.browser import browser_page, needs_chromium
+from tests.support.paths import PROJECT
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Path:
+    command = [sys.executable, "-m", "mkdocs", "build", "--quiet", "--site-dir", str(tmp_path)]
+    subprocess.run(command, cwd=PROJECT, check=True)
+    return tmp_path
+
+
+async def search(site: Path, query: str) -> str:
+    """Return the URL of the best result. Fail if the page requests anything outside the site."""
+    async with browser_page(site.as_uri(), expected="blob:") as page:
+        await page.goto((site / "guides/install.html").as_uri())
+        await page.get_by_role("textbox", name="Search").press_sequentially(query)
+        result = page.locator(f".md-search-result a[href*='h={query}']").first
+        return await result.get_attribute("href") or ""
+
+
+@pytest.mark.slow
+@needs_chromium
+def test_offline_search_finds_the_security_policy_and_the_changelog(site: Path) -> None:
+    assert "/SECURITY.html" in asyncio.run(search(site, "secrecy"))
+    assert "/CHANGELOG.html" in asyncio.run(search(site, "changelog"))
