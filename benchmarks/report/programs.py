@@ -38,7 +38,7 @@ PROGRAMS: Final = {
     "image-update": Program("Update of a 300 MB image", "benchmarks/large/image_update.py"),
     "change": Program("Time from a code change to the new response", "benchmarks/change.py"),
     "workspace": Program("Parallel workspace builds", "benchmarks/workspace.py --plans 40"),
-    "start-up": Program("Start-up", "benchmarks/large/start_up.py --instructions", long=True),
+    "start-up": Program("Start-up", "benchmarks/start_up.py --instructions", long=True),
     "template": Program("Templates", "benchmarks/template.py"),
     "supervisors": Program("Supervision", "benchmarks/supervisors.py --periods 3"),
     "promotions": Program(
@@ -64,12 +64,10 @@ PROGRAMS: Final = {
     ),
     "image": Program("Running an image", "benchmarks/isolation/image.py", long=True),
     "up": Program("`stead up`", "benchmarks/up.py greeter --against 89ebd8b4", long=True),
-    "idle-host": Program(
-        "An idle host", "benchmarks/isolation/idle_host.py --against 89ebd8b4", long=True
-    ),
+    "idle-host": Program("An idle host", "benchmarks/idle_host.py --against 89ebd8b4", long=True),
     "set": Program("`stead set --from`", "benchmarks/set_variables.py", long=True),
     "bundle": Program(
-        "Host bundle with cold caches", "benchmarks/large/bundle.py --baseline 89ebd8b4", long=True
+        "Host bundle with cold caches", "benchmarks/bundle.py --baseline 89ebd8b4", long=True
     ),
     "log-archive": Program(
         "Log archive of PostgreSQL", "benchmarks/restore/log_archive.py", long=True

@@ -1,1 +1,1 @@
-"""The supervisor's CLI commands, with one module for each command group."""
+"""The supervisor's CLI commands, grouped by feature, and the modules that they share."""

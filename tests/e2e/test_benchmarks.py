@@ -16,7 +16,7 @@ from tests.support.paths import PROJECT
 PARTS = (PROJECT / "benchmarks" / "README.md").read_text().split("\n## ")
 OTHERS = ("demo", *(f"test-{name}" for name in SUITES))  # The suites run these targets.
 FETCHING_COMMANDS = (
-    "benchmarks/large/bundle.py --baseline 89ebd8b4",
+    "benchmarks/bundle.py --baseline 89ebd8b4",
     "benchmarks/large/image_update.py",
     "benchmarks/isolation/cost.py",
     "benchmarks/isolation/image.py",

@@ -10,7 +10,7 @@ import pytest
 import stead
 from depot.cli.binlink import choose_link_directory
 from hart.root import Root
-from supervisor.cli.sup_options import build_http_settings, build_ring_settings
+from supervisor.cli.host.sup_options import build_http_settings, build_ring_settings
 
 RING = {
     "ring": None,

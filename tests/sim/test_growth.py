@@ -18,7 +18,7 @@ from hart.keys.cache import KeyCache
 from hart.root import Root
 from steadlib.wire import encode
 from supervisor import daemon
-from supervisor.api.commands import config_secret
+from supervisor.api.commands.configuration import config_secret
 from supervisor.base import clock
 from supervisor.gossip.concurrency.conflicts import list_open_conflicts
 from supervisor.gossip.concurrency.lineage import decode_fields

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from hart.root import Root
-from supervisor.cli.svc_exec.command import rewrite_run_hook
+from supervisor.cli.services.svc_exec import rewrite_run_hook
 from tests.support import forked
 from tests.support.supervisor.real_supervisor import lay_package, supervised
 

@@ -38,11 +38,16 @@ from steadlib.files import write_atomic
 from steadlib.limits import TOML_MAX
 from steadlib.linux.account import HABITAT_USER
 from supervisor.base.control.names import parse_service_name
-from supervisor.cli.host_file import apply_plan, await_ready, fetch_host_state, validate_and_install
-from supervisor.cli.host_plan import DesiredHost, build_plan, keep_group_config, parse
+from supervisor.cli.host.host_file import (
+    apply_plan,
+    await_ready,
+    fetch_host_state,
+    validate_and_install,
+)
+from supervisor.cli.host.host_plan import DesiredHost, build_plan, keep_group_config, parse
 from supervisor.cli.options import choose_root, seconds_option, send
 from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, set_up_host
-from supervisor.cli.systemd_unit import render_unit
+from supervisor.cli.systemd.systemd_unit import render_unit
 from supervisor.clouds.aws.ring_key import get_or_create_key
 from supervisor.clouds.aws.scaling.core.launch import require_healthy
 from supervisor.model.messages.service_status import GetStatus

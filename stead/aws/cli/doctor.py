@@ -12,7 +12,7 @@ from steadlib.cli import declare
 from steadlib.cli.options import json_option, root_option
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import UsageError
-from supervisor.cli.doctor import show_findings
+from supervisor.cli.monitoring.doctor import show_findings
 from supervisor.cli.options import choose_root
 from supervisor.clouds.aws.permissions import load_permissions
 

@@ -36,7 +36,7 @@ from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import TrustError, UsageError
 from steadlib.limits import KEY_TEXT_MAX
 from steadlib.text import decode_text
-from supervisor.cli.host_plan import DesiredHost, parse
+from supervisor.cli.host.host_plan import DesiredHost, parse
 from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION, option_spec, with_options
 from supervisor.clouds.aws.permissions import load_permissions
 from supervisor.model.lock.operator_list import matches_any

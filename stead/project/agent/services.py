@@ -11,8 +11,8 @@ from stead.project.agent.control import send
 from stead.project.agent_protocol.operations import ReadLogs, RunJob
 from stead.project.agent_protocol.protocol import CHUNK_SIZE
 from steadlib.errors import ConflictError, ServiceError
-from supervisor.cli.job import send_with_retries
-from supervisor.cli.logs import build_query, require_logs
+from supervisor.cli.services.job import send_with_retries
+from supervisor.cli.services.logs import build_query, require_logs
 from supervisor.model.lifecycle.job_runs import UNFINISHED
 from supervisor.model.messages.service import RunOnce
 from supervisor.model.messages.service_status import GetStatus

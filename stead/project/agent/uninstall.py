@@ -37,7 +37,7 @@ from supervisor.cli.systemd.host_setup import (
     SystemPaths,
     run_system_command,
 )
-from supervisor.cli.systemd_unit import find_unit_root
+from supervisor.cli.systemd.systemd_unit import find_unit_root
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.ring import netlink

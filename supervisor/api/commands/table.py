@@ -21,8 +21,8 @@ from typing import Any, Final
 from steadlib.errors import ErrorCode, NotFoundError, one_of
 from steadlib.messages import from_plain, to_plain
 from supervisor.api.commands import name_suggestions
-from supervisor.api.commands.fleet import events
 from supervisor.api.commands.handlers import HANDLERS, Handler, find_handler
+from supervisor.api.commands.monitoring import events
 from supervisor.api.host import Host
 from supervisor.api.permits import granting_permits
 from supervisor.base.control.client import ProgressCallback

@@ -6,7 +6,7 @@ from typing import Final
 
 from hart.toml import dumps
 from steadlib.errors import NotFoundError
-from supervisor.api.commands.config import format_author
+from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.handlers import handler
 from supervisor.api.conflicts import resolution
 from supervisor.api.conflicts.core import config_merge

@@ -10,8 +10,8 @@ from typing import Final
 
 from hart.toml import dumps
 from steadlib.errors import ConflictError, SteadError
-from supervisor.api.commands.config import apply_change
-from supervisor.api.commands.config_change import ConfigEdit, read_table_or_empty
+from supervisor.api.commands.configuration.config import apply_change
+from supervisor.api.commands.configuration.config_change import ConfigEdit, read_table_or_empty
 from supervisor.api.conflicts.core import config_merge
 from supervisor.api.conflicts.core.ancestry import find_branch
 from supervisor.api.conflicts.core.rollouts import is_request_met, is_reverting

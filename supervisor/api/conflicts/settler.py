@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from steadlib.errors import InputError, SteadError
-from supervisor.api.commands.ring_expel import replace_keys
+from supervisor.api.commands.rings.ring_expel import replace_keys
 from supervisor.api.conflicts import resolution
 from supervisor.api.host import Host
 from supervisor.base import clock

@@ -24,7 +24,11 @@ from steadlib.cli.duration import describe_duration
 from steadlib.errors import ConflictError, LimitError, NotFoundError, ServiceError, UnavailableError
 from steadlib.limits import HISTORY_GROUPS, RESTORE_POLL_S
 from steadlib.messages import to_plain
-from supervisor.api.commands.config import choose_disclosure, format_author, resolve_policy
+from supervisor.api.commands.configuration.config import (
+    choose_disclosure,
+    format_author,
+    resolve_policy,
+)
 from supervisor.api.commands.deploy_view import (
     NUMBER_PATTERN,
     redact_reason,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from supervisor.cli.config_secret import build_secret_request
+from supervisor.cli.configuration.config_secret import build_secret_request
 from supervisor.cli.options import send
 from supervisor.model.messages.config import ApplySecret
 

@@ -9,7 +9,7 @@ from hart.config.secret_names import generate_secret, is_internal_secret, is_sec
 from steadlib.cli.console import say, standard_input
 from steadlib.errors import ConfigError
 from supervisor.cli.backing_services.passwords import store_secret
-from supervisor.cli.config import assignments_to_toml
+from supervisor.cli.configuration.config import assignments_to_toml
 from supervisor.cli.options import send
 from supervisor.model.messages.config import ApplyConfig
 from supervisor.model.messages.service import ServiceResult

@@ -23,7 +23,7 @@ from supervisor.cli.backup.entries import (
     Value,
     plan_restorations,
 )
-from supervisor.cli.config_secret import build_secret_request
+from supervisor.cli.configuration.config_secret import build_secret_request
 from supervisor.cli.options import choose_root, send
 from supervisor.model.messages.file import UploadFile
 from supervisor.model.messages.host_file import GetBackup, RestoreDocument

@@ -17,7 +17,7 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from supervisor.base import clock
 from supervisor.cli.certificate.sealing import build_sealed_fields, for_option, import_pem_module
-from supervisor.cli.config_secret import read_secret
+from supervisor.cli.configuration.config_secret import read_secret
 from supervisor.cli.options import send
 from supervisor.cluster.certificates.core.documents import (
     ACCOUNT_SECRET,

@@ -14,7 +14,7 @@ import click
 
 from steadlib.about import advise_extra
 from steadlib.errors import UsageError
-from supervisor.cli.config_secret import build_secret_request
+from supervisor.cli.configuration.config_secret import build_secret_request
 
 for_option = click.option(
     "--for",

@@ -38,9 +38,9 @@ from steadlib.errors import (
 from steadlib.messages import from_plain, to_plain
 from supervisor.base.control.messages import Reply, Request
 from supervisor.cli.fleet.parallel import CommandResult, capture_stdout, run_in_threads
-from supervisor.cli.ring import complete_member_list
+from supervisor.cli.rings.ring import complete_member_list
+from supervisor.cli.services.svc_status import FailedName, show_status
 from supervisor.cli.status_format import TableRow, describe_problems
-from supervisor.cli.svc_status import FailedName, show_status
 from supervisor.model.messages.ring import GetRingStatus, ListMembers, MemberRow
 from supervisor.model.settings import Settings
 from supervisor.ring.remote_commands.client import run_on_host

@@ -19,7 +19,7 @@ from steadlib.linux.account import HABITAT_USER
 from steadlib.linux.needrestart import NEEDRESTART_CONFIG, NEEDRESTART_PATH
 from steadlib.linux.program import run_program
 from steadlib.linux.service_user import NO_LOGIN
-from supervisor.cli.systemd_unit import adapt_to_selinux
+from supervisor.cli.systemd.systemd_unit import adapt_to_selinux
 
 USER_COMMENT: Final = "Stead services"  # Records that Stead has created the user.
 

@@ -17,7 +17,7 @@ The ring, the cluster of supervisors, replicates the configuration in the docume
 - Concurrent writes can give one number to two texts. Whatever must find a text again therefore
   stores its hash too (see `ConfigId`). Never show the hash, which could confirm a guessed password.
 - A document is always complete, because the writing host merges and validates the configuration
-  first (see commands/config.py).
+  first (see commands/configuration/config.py).
 - Records from other hosts may contain anything. An unreadable body becomes a document that no
   member can apply.
 - A member uses a `rolled` document only after a rollout has pinned the member to that version. Any

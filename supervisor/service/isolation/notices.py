@@ -18,7 +18,7 @@ from supervisor.base import clock
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.model.messages.service_status import IsolationNotice
 from supervisor.model.template_rendering.release import PreparedRelease
-from supervisor.service.isolation.core import refused_writes
+from supervisor.service.isolation import refused_writes
 
 LOG_TAIL: Final = 256 * KIB  # Each status reads this much of each log.
 REFUSED_WRITE_SHOWN_S: Final = 24 * 3600.0

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from supervisor.cli.systemd_unit import render_unit
+from supervisor.cli.systemd.systemd_unit import render_unit
 from tests.support.lab.lab import Lab
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]

@@ -17,7 +17,7 @@ from hart.keys.cache import generate_ring_key
 from hart.root import Root
 from stead.aws.cli.bootstrap import RETRY_DELAY_S, BootstrapSettings, install_ring_key, write_unit
 from steadlib.clouds.aws.client import with_aws
-from supervisor.cli.host_plan import DesiredHost
+from supervisor.cli.host.host_plan import DesiredHost
 from supervisor.cli.systemd.host_setup import SystemPaths
 from supervisor.model.storage.announced_services import read_announced_services
 from tests.support import forked

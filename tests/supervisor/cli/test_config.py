@@ -6,7 +6,7 @@ import pytest
 
 from hart.toml import loads
 from steadlib.errors import FormatError
-from supervisor.cli.config import assignments_to_toml, is_assignment
+from supervisor.cli.configuration.config import assignments_to_toml, is_assignment
 
 
 def test_words_become_a_document() -> None:

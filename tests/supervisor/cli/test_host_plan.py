@@ -18,8 +18,8 @@ from hart.toml import dumps, loads
 from steadlib.errors import FormatError, InputError, LimitError, StorageError
 from steadlib.limits import SERVICES_MAX
 from supervisor.base.control.messages import Request
-from supervisor.cli import host_file
-from supervisor.cli.host_plan import (
+from supervisor.cli.host import host_file
+from supervisor.cli.host.host_plan import (
     AppliedConfig,
     CurrentHost,
     DesiredHost,

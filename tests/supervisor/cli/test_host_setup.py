@@ -8,9 +8,9 @@ import pytest
 
 from steadlib.errors import ServiceError
 from steadlib.linux.needrestart import NEEDRESTART_CONFIG
-from supervisor.cli import sup
+from supervisor.cli.host import sup
 from supervisor.cli.systemd.host_setup import SystemPaths, set_up_host
-from supervisor.cli.systemd_unit import (
+from supervisor.cli.systemd.systemd_unit import (
     adapt_to_selinux,
     find_unit_program,
     find_unit_root,

@@ -1,4 +1,4 @@
-"""`stead svc logs` without a supervisor (supervisor/cli/logs.py)."""
+"""`stead svc logs` without a supervisor (supervisor/cli/services/logs.py)."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from supervisor.api.commands.sup_token import OPERATOR_NAME_PATTERN
+from supervisor.api.commands.rings.sup_token import OPERATOR_NAME_PATTERN
 from supervisor.cli.options import get_login_name
 from supervisor.model.settings import Settings, check_name
 

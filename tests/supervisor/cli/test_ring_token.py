@@ -8,9 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from steadlib.errors import FormatError, UsageError
-from supervisor.cli import ring_token
-from supervisor.cli.fleet import ring_join_rules
 from supervisor.cli.options import get_login_name
+from supervisor.cli.rings import ring_join_rules, ring_token
 from supervisor.ring.admission.core.tokens import JoinToken
 
 

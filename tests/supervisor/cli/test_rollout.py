@@ -1,4 +1,4 @@
-"""Options and messages of `stead deploy …` and `stead rehearse` (supervisor/cli/rollout.py)."""
+"""Options and messages of `stead deploy …` and `stead rehearse` (supervisor/cli/rollouts/rollout.py)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 import stead
 from supervisor.base.control import client
-from supervisor.cli import rollout
+from supervisor.cli.rollouts import rollout
 from supervisor.model.messages.deploy import GetRollout
 
 OPEN: dict[str, Any] = {"group": "web.default", "result": "turning back", "open": True, "rows": []}

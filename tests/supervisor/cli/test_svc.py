@@ -1,4 +1,4 @@
-"""Warnings of `stead svc …` (supervisor/cli/svc.py)."""
+"""Warnings of `stead svc …` (supervisor/cli/services/svc.py)."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ import stead
 from steadlib.limits import COMMAND_WAIT_S
 from steadlib.messages import to_plain
 from supervisor.base.control.messages import Request
-from supervisor.cli import svc
 from supervisor.cli.load_options import LOAD_OPTIONS, POLICY_OPTIONS
 from supervisor.cli.sections import get_parameter_names
+from supervisor.cli.services import svc
 from supervisor.model.messages.service import (
     AbsentService,
     BundleRow,
@@ -75,7 +75,8 @@ def test_every_command_for_services_can_wait_or_not(
         )
 
     group, name, *rest = command.split()
-    monkeypatch.setattr(f"supervisor.cli.{group}.send", send)
+    module = {"svc": "services.svc", "sup": "host.sup"}[group]
+    monkeypatch.setattr(f"supervisor.cli.{module}.send", send)
     done = CliRunner().invoke(
         stead.load(f"{group} {name}"), [*rest, *words], catch_exceptions=False
     )

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from steadlib.errors import UsageError
-from supervisor.cli.systemd_unit import PROGRAM_PLACEHOLDER, TEMPLATE_DIR, render_unit
+from supervisor.cli.systemd.systemd_unit import PROGRAM_PLACEHOLDER, TEMPLATE_DIR, render_unit
 from tests.support.paths import PROJECT
 
 PAGES = "\n".join(page.read_text() for page in sorted((PROJECT / "docs").rglob("*.md")))

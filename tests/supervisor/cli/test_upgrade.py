@@ -1,9 +1,9 @@
 """An upgrade notices a systemd unit that would undo it."""
 
 from hart.root import Root
+from supervisor.cli.host.upgrade import is_unit_outdated
 from supervisor.cli.systemd.host_setup import SystemPaths
-from supervisor.cli.systemd_unit import render_unit
-from supervisor.cli.upgrade import is_unit_outdated
+from supervisor.cli.systemd.systemd_unit import render_unit
 
 
 def test_a_unit_is_outdated_if_it_starts_another_version_on_this_root(tmp_path):

@@ -12,7 +12,7 @@ import pytest
 from hart.keys.cache import KeyCache, generate_ring_key, generate_signing_pair
 from hart.root import Root
 from steadlib.errors import NotFoundError, TrustError, UsageError
-from supervisor.cli.sup_options import (
+from supervisor.cli.host.sup_options import (
     RUN_OPTION_NAMES,
     build_http_settings,
     build_ring_settings,

@@ -309,7 +309,7 @@ def test_a_revert_waits_for_no_download(made) -> None:
 
     with (
         patch.object(depots, "install", install),
-        patch("supervisor.api.commands.deploy_request.refuse_unknown_release"),
+        patch("supervisor.api.commands.rollouts.deploy_request.refuse_unknown_release"),
     ):
         assert (
             seconds_of_a_revert_beside(

@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 from msgspec.structs import replace
 
-from supervisor.api.commands.file import describe_rejection_outcome
+from supervisor.api.commands.configuration.file import describe_rejection_outcome
 from supervisor.base import clock
 from supervisor.model.groups.acknowledgements import Tally
 from supervisor.model.groups.census import FileReport

@@ -50,7 +50,7 @@ from steadlib.files import fsync_dir, write_atomic
 from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import run_system_command
-from supervisor.cli.systemd_unit import SELINUX_LAUNCHER
+from supervisor.cli.systemd.systemd_unit import SELINUX_LAUNCHER
 from supervisor.model.messages.deploy import IgnoreLostMembers
 from supervisor.model.messages.file import RemoveFile, UploadFile
 from supervisor.model.messages.host_file import GetGroupDocuments, GetHostState

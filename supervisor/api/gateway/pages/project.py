@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from steadlib.errors import NotFoundError
-from supervisor.api.commands.fleet.incident import list_symptoms
+from supervisor.api.commands.monitoring.incident import list_symptoms
 from supervisor.api.gateway.pages import metrics
 from supervisor.api.gateway.pages.context import PageContext
 from supervisor.base import clock

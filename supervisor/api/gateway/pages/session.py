@@ -18,7 +18,7 @@ from aiohttp import web
 
 from steadlib.errors import SteadError
 from steadlib.web.cookie import put_cookie, remove_cookie
-from supervisor.api.commands.sup_token import update_tokens
+from supervisor.api.commands.rings.sup_token import update_tokens
 from supervisor.api.gateway.pages.context import COOKIE
 from supervisor.base import clock
 from supervisor.ring.remote_commands import operators

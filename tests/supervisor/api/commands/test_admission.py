@@ -9,7 +9,7 @@ import pytest
 from hart.ident import Ident
 from steadlib.errors import FormatError
 from steadlib.messages import from_plain
-from supervisor.api.commands.admission import follows_other_channel, with_options
+from supervisor.api.commands.services.admission import follows_other_channel, with_options
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.spec.spec import ReconcileAction, ServiceSpec, reconcile
 

@@ -9,13 +9,13 @@ import pytest
 
 from hart.config.layers import key_path, redact
 from steadlib.errors import ConflictError, DeniedError, FormatError, InputError, NotFoundError
-from supervisor.api.commands.config_change import (
+from supervisor.api.commands.configuration.config_change import (
     ConfigEdit,
     compose_document,
     describe_empty_input,
     remove_keys,
 )
-from supervisor.api.commands.config_view import list_layer_values
+from supervisor.api.commands.configuration.config_view import list_layer_values
 from supervisor.model.groups.config import ConfigDocument
 from tests.support.ring.records import WEB
 

@@ -3,7 +3,7 @@
 import pytest
 
 from steadlib.errors import ConfigError
-from supervisor.api.commands.config_change import ConfigEdit, compose_document
+from supervisor.api.commands.configuration.config_change import ConfigEdit, compose_document
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.spec.spec import ServiceGroup
 

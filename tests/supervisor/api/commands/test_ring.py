@@ -18,7 +18,7 @@ from supervisor.api.commands.handlers import HANDLERS
 from supervisor.api.commands.table import run_handler
 from supervisor.base import clock
 from supervisor.cli.fleet import all_hosts
-from supervisor.cli.ring import format_ring_status, ring_members
+from supervisor.cli.rings.ring import format_ring_status, ring_members
 from supervisor.gossip.keys import key_rotation
 from supervisor.gossip.keys.key_rotation import MISSED_ROTATION_ERROR
 from supervisor.gossip.messages import MemberHealth
@@ -239,7 +239,7 @@ async def test_the_commands_name_the_dead_of_a_full_ring_too(
         f"ring {command}": (await told(found, command))[0] for command in ("members", "status")
     }
     monkeypatch.setattr(
-        "supervisor.cli.ring.send",
+        "supervisor.cli.rings.ring.send",
         lambda _, request: request.read_reply(answers[request.command_name()]),
     )
     monkeypatch.setattr(

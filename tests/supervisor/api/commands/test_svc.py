@@ -1,5 +1,5 @@
 """`stead svc …` against a real supervisor: what is said, and the exit code
-(supervisor/api/commands/svc.py, supervisor/cli/svc.py).
+(supervisor/api/commands/services/svc.py, supervisor/cli/services/svc.py).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import SteadError
-from supervisor.api.commands.svc import SLOW_START_S
+from supervisor.api.commands.services.svc import SLOW_START_S
 from supervisor.base.control.progress import WarningEvent, get_event
 from tests.support.supervisor.real_command import STEAD, stead
 from tests.support.supervisor.real_supervisor import (

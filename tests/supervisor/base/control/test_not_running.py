@@ -25,8 +25,8 @@ from supervisor.base.control.not_running import (
     describe_start_problem,
     find_running_roots,
 )
-from supervisor.cli.logs import logs
-from supervisor.cli.why import why
+from supervisor.cli.monitoring.why import why
+from supervisor.cli.services.logs import logs
 from supervisor.holder.main import acquire_lock
 from tests.support.ports import free_port
 from tests.support.supervisor.real_command import STEAD, stead

@@ -8,7 +8,7 @@ from msgspec import convert
 from rich.console import Console
 
 from steadlib.errors import UnavailableError
-from supervisor.cli.fleet.rollout_watch import (
+from supervisor.cli.rollouts.rollout_watch import (
     OUTAGE_S,
     REFRESH_S,
     EventLog,

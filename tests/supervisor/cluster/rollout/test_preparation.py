@@ -17,7 +17,9 @@ def test_a_rollout_whose_configuration_never_arrives_ends(tmp_path: Path) -> Non
     """
     with scene(tmp_path) as made:
         made.load("api")
-        with patch("supervisor.api.commands.deploy_request.store_for_release", return_value=1):
+        with patch(
+            "supervisor.api.commands.rollouts.deploy_request.store_for_release", return_value=1
+        ):
             made.deploy("api", 2, body=b'word = "new"', wait_s=0)
         made.host.wait(60)
         assert made.host.ask("deploy status", group="api")["open"], "it may still arrive"

@@ -6,7 +6,7 @@ import pytest
 
 from hart.ident import Ident
 from steadlib.errors import FormatError
-from supervisor.api.commands.admission import with_options
+from supervisor.api.commands.services.admission import with_options
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import ReconcileAction, ServiceSpec, reconcile

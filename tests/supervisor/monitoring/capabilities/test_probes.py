@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from supervisor.api.commands import capabilities
+from supervisor.api.commands.services import capabilities
 from supervisor.model.messages.capabilities import GetCapabilities, HostCapabilities
 from supervisor.monitoring.capabilities import probes
 

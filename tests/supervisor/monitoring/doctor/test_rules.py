@@ -18,7 +18,7 @@ from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
 from steadlib.limits import GIB, MIB
 from steadlib.schedules.schedule import Schedule
-from supervisor.cli.doctor import doctor, format_finding
+from supervisor.cli.monitoring.doctor import doctor, format_finding
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.monitoring.doctor import doctor_probes

@@ -11,7 +11,7 @@ import pytest
 from hart.config.layers import dotted, merge
 from hart.config.schema import Schema
 from steadlib.errors import FormatError
-from supervisor.api.commands.config_change import remove_keys
+from supervisor.api.commands.configuration.config_change import remove_keys
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.monitoring.fleet.config_form import (
     ConfigEdit,

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from steadlib.errors import ConflictError, DeniedError, FormatError
-from supervisor.api.commands import sup_token
+from supervisor.api.commands.rings import sup_token
 from supervisor.base import clock
 from supervisor.base.control.messages import OperatorRole
 from supervisor.gossip.keys.identity import MemberKey, sign_record

@@ -11,7 +11,7 @@ from typing import Any
 from stead.aws.cli.template import render_operators, render_service_table
 from stead.aws.template.fleet import Fleet as Stack
 from stead.aws.template.user_data import OPERATORS_FILE, list_supervisor_options
-from supervisor.cli import host_plan, sup_run
+from supervisor.cli.host import host_plan, sup_run
 from supervisor.model.lock.operators_file import parse_operators
 from tests.support.sim.fleet.aws import SNAPSHOT_URL
 

@@ -13,9 +13,9 @@ import pytest
 from hart.ident import Ident
 from hart.root import Root
 from steadlib.errors import InputError
-from supervisor.cli import host_plan
 from supervisor.cli.backup.entries import EntryId, EntryKind, HostEntries
-from supervisor.cli.sup_run import preload_service
+from supervisor.cli.host import host_plan
+from supervisor.cli.host.sup_run import preload_service
 from supervisor.cluster.census_sync import CensusSync
 from supervisor.cluster.rollout.core.document import QuarantinedRelease, Result, Rollout
 from supervisor.cluster.rollout.core.joining import choose_first_state

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from supervisor.cli.fleet.metrics import render_sparkline
+from supervisor.cli.monitoring.metrics import render_sparkline
 from supervisor.monitoring.metrics.core.graph import build_graphs, build_svg_paths
 from supervisor.monitoring.metrics.core.recent_responses import MAX_ENTRIES, TTL_S, ResponseCache
 from supervisor.monitoring.metrics.core.series import (

@@ -1,6 +1,6 @@
 import pytest
 
-from supervisor.service.isolation.core.refused_writes import find_refused_path, suggest_setting
+from supervisor.service.isolation.refused_writes import find_refused_path, suggest_setting
 
 PACKAGE = "/hab/pkgs/t/web/1/2"
 

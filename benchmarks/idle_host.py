@@ -1,0 +1,138 @@
+"""Measure the CPU time and memory of all Stead processes on idle hosts after `stead up`.
+
+    python benchmarks/idle_host.py [--against COMMIT] [APPLICATION]
+
+Requires root. The hosts have the default settings, which include isolation, a reverse proxy with a
+certificate, and a tunnel. With `--against`, the hosts of both versions idle side by side.
+"""
+
+from __future__ import annotations
+
+import argparse
+import ctypes
+import re
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from benchmarks.quick import parse_arguments
+from benchmarks.report.figure import RATIO
+from benchmarks.up import APPLICATIONS, report, time_up
+from tests.support import debian, release_builds
+from tests.support.lab.lab import INSTALL_ON_DEMAND, PACKAGES, find_skip_reason, lab
+from tests.support.lab.laptop import Laptop, naming
+from tests.support.released.releases import code_of, python_for
+
+STEAD_PROGRAM = re.compile(r"/hab/pkgs/stead/|/pg_receivewal$")
+
+
+class Usage(NamedTuple):
+    """The CPU time and the proportional set size of a host's processes, by command line."""
+
+    cpu_ms: Counter[str]
+    memory_mib: Counter[str]
+
+
+def read_cpu_ms(pid: int) -> float:
+    """Return the CPU time of a process, including its finished threads and children."""
+    clock_id = ctypes.c_int()
+    if ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock_id)):
+        raise ProcessLookupError(pid)
+    child_ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
+    return 1000 * time.clock_gettime(clock_id.value) + 10 * sum(map(int, child_ticks))
+
+
+def read_usage(namespace: Path) -> Usage:
+    usage = Usage(Counter(), Counter())
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            is_on_host = (process / "ns/net").samefile(namespace)
+            if is_on_host and STEAD_PROGRAM.search(str((process / "exe").readlink())):
+                words = (process / "cmdline").read_text().split("\0")
+                name = " ".join([process.name, *(Path(word).name for word in words)])
+                pss_kib = (process / "smaps_rollup").read_text().partition("Pss:")[2].split()[0]
+                usage.cpu_ms[name] = read_cpu_ms(int(process.name))
+                usage.memory_mib[name] = int(pss_kib) / 1024
+    assert usage.cpu_ms, "Stead is not running"
+    return usage
+
+
+@contextmanager
+def deploy(commit: str | None, args: argparse.Namespace) -> Iterator[list[Path]]:
+    """Deploy with a release or the working tree, and yield the hosts' network namespaces."""
+    (_, response, options), domain = APPLICATIONS[args.application], f"{args.application}.test"
+    with tempfile.TemporaryDirectory(prefix="stead-idle-") as temporary:
+        directory = Path(temporary)
+        if commit:
+            python = python_for(code_of(commit, directory), directory / "python")
+            release = release_builds.build_released(commit)
+        else:
+            python, release = sys.executable, args.release or release_builds.build_current()
+        (directory / "lab").mkdir()
+        with lab(directory / "lab", debian.minimal_system(*PACKAGES)) as network:
+            hosts = network.boot(args.hosts)
+            network.point(domain, *hosts)
+            for host in hosts:  # Earlier releases do not install nftables themselves.
+                network.feed(host, INSTALL_ON_DEMAND, b"")
+            laptop = Laptop(network, release.absolute(), directory / "laptop")
+            laptop.create(args.application)
+            time_up(laptop, python, *naming(hosts), f"--domain={domain}", *options)
+            yield [network.get_namespace(host) for host in hosts]
+            assert all(network.get(host, domain).startswith(response) for host in hosts)
+
+
+def measure(namespaces: list[Path], seconds: float) -> tuple[list[float], list[float]]:
+    """Return each host's CPU time per second and its memory, and print those of each process."""
+    earlier = [read_usage(namespace) for namespace in namespaces]
+    time.sleep(seconds)
+    rates, sizes = [], []
+    for number, (namespace, before) in enumerate(zip(namespaces, earlier, strict=True), 1):
+        after = read_usage(namespace)
+        used_ms = after.cpu_ms - before.cpu_ms
+        for name, size in after.memory_mib.items():
+            line = f"{used_ms[name] / seconds:5.2f} ms/s {size:5.1f} MiB {name:.70}"
+            print(f"host {number}: {line}", file=sys.stderr)
+        rates.append(used_ms.total() / seconds)
+        sizes.append(after.memory_mib.total())
+    return rates, sizes
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("application", nargs="?", default="greeter", choices=APPLICATIONS)
+    parser.add_argument("--release", type=Path, help="the output of `make release`")
+    parser.add_argument("--against", metavar="COMMIT", help="also measure this release")
+    parser.add_argument("--hosts", type=int, default=3)
+    parser.add_argument("--settle", type=float, default=90, metavar="SECONDS")
+    parser.add_argument("--seconds", type=float, default=60)
+    args = parse_arguments(parser, hosts=1, settle=0, seconds=1, against=None)
+    if skip_reason := find_skip_reason():
+        print(skip_reason, file=sys.stderr)
+        sys.exit(0 if args.quick else 1)
+    with ExitStack() as stack, redirect_stdout(sys.stderr):
+        namespaces = stack.enter_context(deploy(None, args))
+        if args.against:
+            namespaces += stack.enter_context(deploy(args.against, args))
+        time.sleep(args.settle)
+        rates, sizes = measure(namespaces, args.seconds)
+    for name, samples, unit, goal in (
+        ("CPU time", rates, "ms/s", 0.4),
+        ("Memory", sizes, "MiB", 1),
+    ):
+        current, former = samples[: args.hosts], samples[args.hosts :]
+        label = f"{name} of Stead on an idle host"
+        report(label, current, unit)
+        if former:
+            ratios = [new / old for new, old in zip(current, former, strict=True)]
+            report(f"{label}, relative to {args.against}", ratios, RATIO, goal)
+
+
+if __name__ == "__main__":
+    main()

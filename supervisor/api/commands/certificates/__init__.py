@@ -1,0 +1,1 @@
+"""Handlers for the `stead certificate` commands."""

@@ -1,0 +1,1 @@
+"""Handlers for a service group's configuration, secrets and files."""

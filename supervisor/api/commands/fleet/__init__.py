@@ -1,1 +1,0 @@
-"""Commands for operating a fleet: certificates, events, incidents, metrics and pipelines."""

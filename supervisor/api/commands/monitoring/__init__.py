@@ -1,0 +1,1 @@
+"""Handlers for events, incidents, metrics, logs and drift checks."""

@@ -1,0 +1,1 @@
+"""Handlers for a ring's members, keys, tokens and leases."""

@@ -1,0 +1,1 @@
+"""Handlers for the `stead rollout` and `stead pipeline` commands."""

@@ -1,0 +1,1 @@
+"""Handlers that load, control and inspect the services of this host."""

@@ -1,0 +1,1 @@
+"""The `stead config` and `stead file` commands, which configure a service group."""

@@ -1,0 +1,1 @@
+"""The commands that install, run, configure and upgrade a host's supervisor."""

@@ -1,0 +1,462 @@
+"""The `stead apply` and `stead export` commands, which manage a host through a TOML file.
+
+`apply` prints its plan and validates it before making changes. Each step sends the same request as
+`svc load`, `config apply`, `svc start`, `svc stop` or `svc unload`. If a step fails, the command
+stops and lists the completed and remaining steps. Running it again resumes at the failed step.
+
+`export` includes secrets only when it writes to a file, which gets mode 0600, or when
+`--with-secrets` is given. Such an export is a backup (see the `backup` package).
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+from msgspec.structs import replace
+
+from hart.toml import dumps, loads
+from steadlib.cli import declare, questions
+from steadlib.cli.console import format_value, say, show_json, show_lines, show_toml, warn
+from steadlib.cli.file_arguments import read_argument_bytes
+from steadlib.cli.options import json_option, root_option
+from steadlib.errors import EXIT_DIFFERS, ConflictError, SteadError, UnavailableError
+from steadlib.files import write_atomic
+from steadlib.limits import HOST_FILE_MAX
+from supervisor.base.control.messages import Request
+from supervisor.cli.backup import transfer
+from supervisor.cli.backup.entries import describe_entries
+from supervisor.cli.backup.this_host import LOCAL_KINDS
+from supervisor.cli.backup.transfer import restore
+from supervisor.cli.configuration.config_view import format_config_value
+from supervisor.cli.host.host_plan import (
+    AppliedConfig,
+    CurrentHost,
+    DesiredHost,
+    HostAction,
+    HostPlan,
+    HostStep,
+    build_plan,
+    depends_on_ring,
+    keep_group_config,
+    parse,
+    refuse_empty,
+    render_host_file,
+)
+from supervisor.cli.options import require_isolation_support, seconds_option, send
+from supervisor.model.messages.config import ApplyConfig
+from supervisor.model.messages.host_file import CheckSpec, GetHostState
+from supervisor.model.messages.service import LoadSpec, StartService, StopService, UnloadService
+from supervisor.model.messages.service_status import GetStatus
+from supervisor.model.messages.supervisor import GetSupervisorStatus
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+
+
+@declare.command(
+    "apply", "Configure this host from a file", section=declare.Section.RUN, scope="host"
+)
+@click.argument("file", metavar="FILE|-")
+@root_option
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Show the plan without applying it. Exit with 12 if there are changes.",
+)
+@click.option(
+    "-y", "--yes", is_flag=True, help="Do not ask for confirmation (implied without a terminal)."
+)
+@click.option(
+    "--prune",
+    is_flag=True,
+    help="Unload services that are not in the file. Their data and logs are kept.",
+)
+@click.option(
+    "--keep-config",
+    is_flag=True,
+    help="Configure only groups that have no configuration yet; use it on new hosts.",
+)
+@seconds_option(
+    "--wait",
+    "wait_s",
+    "Wait up to SECONDS for all services to be ready with their configuration [default: 0].",
+)
+@json_option
+def apply(
+    file: str,
+    root: str | None,
+    dry_run: bool,
+    yes: bool,
+    prune: bool,
+    wait_s: float | None,
+    as_json: bool,
+    *,
+    keep_config: bool,
+) -> int:
+    """Configure this host to match FILE.
+
+    FILE describes the services, their binds, channels and start order, and the configuration of
+    their groups. You can create it with `stead export`. Anything that FILE does not mention is left
+    unchanged, and applying the same file again has no effect.
+
+    \b
+    Exit codes (in addition to the standard ones):
+       0  the host matches FILE
+       3  FILE, a bind or a configuration is invalid
+       6  another command made a conflicting change, or the plan was not confirmed
+      11  a service did not become ready in time
+      12  --dry-run found differences
+
+    \b
+    [service.web]                              # spec file keys; see stead export for more
+    ident = "acme/web"
+    binds = ["redis:redis.default"]
+    [config."web.default"]                     # the group's complete configuration
+    port = 8080
+    """
+    source_name = "standard input" if file == "-" else file
+    desired = parse(read_host_file(file), thing=source_name)
+    if prune:
+        refuse_empty(desired, source_name)
+    can_prompt = not (yes or as_json or file == "-")
+    confirm = confirm_steps if can_prompt else skip_confirmation
+    current_state = fetch_initial_state(
+        root, desired, file, skip_confirmation if dry_run else confirm, may_restore=not dry_run
+    )
+    notes: list[str] = []
+    if keep_config:
+        desired, notes = keep_group_config(desired, current_state)
+    host_plan = build_plan(desired, current_state, prune=prune)
+    host_plan = replace(host_plan, notes=(*notes, *host_plan.notes))
+    if not as_json:
+        show_plan(host_plan)
+    for note in host_plan.notes:
+        warn(note)
+    # Restore the local entries first, because installing packages requires the restored keys. The
+    # user confirms the whole plan once, before the first change.
+    local_plan, remaining_plan = split_local_steps(host_plan)
+    if local_plan.steps and not dry_run:
+        confirm(len(host_plan.steps))
+        confirm = skip_confirmation
+        apply_plan(root, local_plan, file)
+    validate_and_install(root, desired, remaining_plan, dry_run=dry_run)
+    result = {
+        "steps": [step.to_json_row() for step in host_plan.steps],
+        "untouched": list(host_plan.unlisted_services),
+        "notes": list(host_plan.notes),
+    }
+    if dry_run:
+        if as_json:
+            show_json({**result, "applied": False})
+        return EXIT_DIFFERS if host_plan.steps else 0
+    confirm(len(remaining_plan.steps))
+    apply_plan(root, remaining_plan, file)
+    if wait_s:
+        await_ready(
+            root, desired, _list_configured_groups(desired, current_state, host_plan), wait_s
+        )
+    if as_json:
+        show_json({**result, "applied": True})
+    elif host_plan.steps:
+        say(f"done: {len(host_plan.steps)} steps" if len(host_plan.steps) > 1 else "done")
+    return 0
+
+
+def _list_configured_groups(
+    desired: DesiredHost, initial_state: CurrentHost, host_plan: HostPlan
+) -> set[str]:
+    """Return the file's groups that have a configuration once the plan has been applied."""
+    already_configured = [
+        str(group)
+        for group in desired.config
+        if group in initial_state.config and initial_state.config[group].version
+    ]
+    newly_configured = [step.subject for step in host_plan.steps if step.config_table is not None]
+    return {*already_configured, *newly_configured}
+
+
+def read_host_file(file: str) -> bytes:
+    return read_argument_bytes(file, limit=HOST_FILE_MAX)
+
+
+def fetch_host_state(root: str | None, *, await_ring: bool = False) -> CurrentHost:
+    """Fetch the host's current state, and warn about unreadable spec files."""
+    state = send(root, GetHostState(await_ring=await_ring))
+    for name, error in state.complaints.items():
+        warn(f"{name}: {error}")
+    config = {}
+    for name, group_config in state.config.items():
+        table = (
+            loads(group_config.text, thing=f"configuration of {name}")
+            if group_config.text is not None
+            else None
+        )
+        config[ServiceGroup.parse(name)] = AppliedConfig(
+            version=group_config.version,
+            table=table,
+            secret_keys=frozenset(group_config.secrets),
+            declared_keys=frozenset(group_config.declared),
+            has_local_service=group_config.known,
+            has_schema=group_config.schema,
+        )
+    services = {
+        name: ServiceSpec.parse(text, thing=f"service {name}")
+        for name, text in state.services.items()
+    }
+    return CurrentHost(services=services, config=config)
+
+
+def show_plan(host_plan: HostPlan) -> None:
+    """Print each step of the plan, followed by the changes that it makes."""
+    symbols = {"restore": "+", "load": "+", "unload": "-"}
+    for step in host_plan.steps:
+        symbol = symbols.get(step.action, "~")
+        lines = [f"{symbol} {step.action} {step.subject}: {format_value(step.reason)}"]
+        for change in step.changes:
+            old_value = format_value(format_config_value(change.before))
+            new_value = format_value(format_config_value(change.after))
+            lines.append(f"    {change.key}: {old_value} → {new_value}")
+        show_lines(lines)
+    for name in host_plan.unlisted_services:
+        say(f"{name} is not in the file: unchanged; --prune would unload it")
+    if not host_plan.steps:
+        say("nothing to do: the host matches the file")
+
+
+def fetch_initial_state(
+    root: str | None,
+    desired: DesiredHost,
+    file: str,
+    confirm: Callable[[int], None],
+    *,
+    may_restore: bool,
+) -> CurrentHost:
+    """Return the host's current state, including backup entries if the file contains any.
+
+    If no supervisor is running, restore the entries that it needs in order to start (provided that
+    `may_restore` is true), and re-raise the UnavailableError.
+    """
+    try:
+        send(root, GetSupervisorStatus())
+    except UnavailableError as error:
+        if desired.entries and may_restore:
+            transfer.restore_without_supervisor(root, desired.entries, file, error, confirm)
+        raise
+    state = fetch_host_state(root, await_ring=depends_on_ring(desired))
+    if not desired.entries:
+        return state
+    return replace(state, entries=transfer.read_current_entries(root, desired.entries))
+
+
+def split_local_steps(host_plan: HostPlan) -> tuple[HostPlan, HostPlan]:
+    """Split a plan into the steps that restore local files and users, and the other steps."""
+    local_steps = [
+        step
+        for step in host_plan.steps
+        if step.restoration is not None and step.restoration.entry_id.kind in LOCAL_KINDS
+    ]
+    other_steps = tuple(step for step in host_plan.steps if step not in local_steps)
+    return replace(host_plan, steps=tuple(local_steps)), replace(host_plan, steps=other_steps)
+
+
+def skip_confirmation(_: int) -> None:
+    """Do nothing. This replaces `confirm_steps` when no confirmation is needed."""
+
+
+def confirm_steps(step_count: int) -> None:
+    """Ask the user to confirm the steps, and raise ConflictError if the user declines.
+
+    The prompt is skipped if there are no steps or no terminal.
+    """
+    if not step_count:
+        return
+    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr)):
+        return
+    description = "this step" if step_count == 1 else f"these {step_count} steps"
+    if not questions.confirm(f"apply {description}?"):
+        raise ConflictError("apply", "not confirmed; nothing was changed")
+
+
+def build_request(step: HostStep) -> Request[Any]:
+    """Build the request that executes a step.
+
+    Restore steps are not supported, because they need several requests.
+    """
+    if step.config_table is not None:
+        return build_config_request(step)
+    if step.spec is not None:
+        return LoadSpec(spec=step.spec.render(), release=step.release)
+    request_class = {
+        HostAction.START: StartService,
+        HostAction.STOP: StopService,
+        HostAction.UNLOAD: UnloadService,
+    }[step.action]
+    return request_class(name=step.subject, wait_s=0)
+
+
+def build_config_request(step: HostStep, *, dry_run: bool = False) -> ApplyConfig:
+    assert step.config_table is not None
+    body = dumps(step.config_table).encode()
+    return ApplyConfig(
+        group=step.subject,
+        body=body,
+        replace=True,
+        expected_version=step.expected_version,
+        operator_reason="stead apply",
+        wait_s=0,
+        dry_run=dry_run,
+    )
+
+
+def validate_and_install(
+    root: str | None, desired: DesiredHost, host_plan: HostPlan, *, dry_run: bool
+) -> None:
+    """Validate all steps and install missing packages, before anything changes.
+
+    A new configuration is validated together with its service if the plan loads or changes that
+    service, and otherwise in a dry run.
+    """
+    configs = {
+        step.subject: build_config_request(step).body
+        for step in host_plan.steps
+        if step.action is HostAction.CONFIGURE
+    }
+    specs = [step.spec for step in host_plan.steps if step.spec is not None]
+    if any(spec.isolate for spec in specs):
+        require_isolation_support(root)
+    loaded_groups = {str(spec.service_group) for spec in specs}
+    for step in host_plan.steps:
+        if step.spec is not None:
+            config = configs.get(str(step.spec.service_group))
+            checked = send(
+                root,
+                CheckSpec(
+                    spec=step.spec.render(), release=step.release, config=config, dry_run=dry_run
+                ),
+            )
+            if checked.release is None and dry_run:
+                # Older supervisors do not report the desired release.
+                wanted_release = checked.wanted or step.spec.ident
+                say(
+                    f"{step.subject}: {wanted_release} would be installed from channel "
+                    f"{step.spec.channel}; not validated yet"
+                )
+        elif step.action is HostAction.CONFIGURE and step.subject not in loaded_groups:
+            for effect in send(root, build_config_request(step, dry_run=True)).effects:
+                say(f"{effect.service}: {effect.effect}: {effect.reason}")
+
+
+def apply_plan(root: str | None, host_plan: HostPlan, file: str = "") -> None:
+    """Execute the steps of a plan, stopping at the first failure.
+
+    The raised error lists the completed and remaining steps. `file` is used to suggest the command
+    that resumes the plan.
+    """
+    for index, step in enumerate(host_plan.steps):
+        try:
+            if step.restoration is not None:
+                restore(root, step.restoration)
+            else:
+                send(root, build_request(step))
+        except SteadError as error:
+            labels = [f"{other.action} {other.subject}" for other in host_plan.steps]
+            done = labels[:index]
+            failed = labels[index]
+            remaining = labels[index + 1 :]
+            say(f"done: {', '.join(done) or 'nothing'}")
+            not_done = f"; not done: {', '.join(remaining)}" if remaining else ""
+            say(f"failed: {failed}{not_done}")
+            error.data |= {"done": done, "failed": failed, "not_done": remaining}
+            if file:
+                resume_hint = f"run stead apply {file} to resume"
+                error.next = f"{error.next}; then {resume_hint}" if error.next else resume_hint
+            raise
+        # The supervisor reports loads and changes itself.
+        if str(step.action) not in ("load", "change"):
+            say(f"{step.action} {step.subject}")
+
+
+def await_ready(root: str | None, desired: DesiredHost, groups: set[str], wait_s: float) -> None:
+    """Wait until the services are ready and the groups have applied their configuration.
+
+    Services whose desired state is down are skipped.
+    """
+    deadline = time.monotonic() + wait_s
+    # An empty change creates no new version, but it waits until every member has acknowledged the
+    # current version.
+    for group in sorted(groups):
+        send(root, ApplyConfig(group=group, body=b"", wait_s=max(0.1, deadline - time.monotonic())))
+    for name, spec in sorted(desired.services.items()):
+        if spec.should_run:
+            send(root, GetStatus(name=name, wait_s=max(0.1, deadline - time.monotonic())))
+
+
+@declare.command(
+    "export",
+    "Export this host's services and configuration",
+    section=declare.Section.RUN,
+    scope="host",
+)
+@root_option
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(dir_okay=False),
+    metavar="FILE",
+    help="Write a full backup to FILE, with mode 0600.",
+)
+@click.option(
+    "--with-secrets",
+    is_flag=True,
+    help="Write a full backup, including secrets, to standard output.",
+)
+@json_option
+def export(root: str | None, output: str | None, with_secrets: bool, as_json: bool) -> None:
+    """Export this host's services and group configuration as a file for `stead apply`.
+
+    With --output, the file is a backup that contains everything the services need on an empty host:
+    passwords, uploaded files, keys, users, user.toml files, operators and the running releases.
+
+    By default, these items are omitted and listed in a warning. Secret settings are then named in
+    the [keep] table, so that applying the file leaves their values unchanged.
+
+    An export never includes service data or the supervisor's own options and environment.
+
+    \b
+    Examples:
+      stead export > host.toml
+      stead export --output backup.toml
+    """
+    is_backup = with_secrets or output is not None
+    groups, entries = transfer.collect_backup(root, include_values=is_backup)
+    state = replace(fetch_host_state(root), entries=entries, groups_to_back_up=groups)
+    text, omitted = render_host_file(state, secrets=is_backup)
+    local_groups = {spec.service_group for spec in state.services.values()}
+    for group in sorted(local_groups & state.config.keys()):
+        if state.config[group].table and not state.config[group].has_schema:
+            warn(
+                f"{group}: the package declares no secrets, so the export includes all "
+                "configuration values"
+            )
+    if output is not None:
+        write_atomic(Path(output), text.encode(), mode=0o600)
+        say(f"wrote {output} (readable only by you)")
+    elif as_json:
+        show_json(loads(text, thing="export", limit=len(text)))
+    else:
+        show_toml(text)
+    if omitted:
+        warn(
+            f"omitted secrets, which stead apply leaves unchanged: {', '.join(omitted)}; "
+            "use --with-secrets or --output FILE to include them"
+        )
+    if state.entries.values and not is_backup:
+        warn(
+            f"also omitted: {describe_entries(state.entries.values)}; "
+            "use --output FILE to include them"
+        )
+    for entry_id, reason in state.entries.read_errors.items():
+        warn(f"{entry_id} is not included: {reason}")

@@ -1,0 +1,1 @@
+"""The commands that show events, incidents and metrics, and that diagnose problems."""

@@ -1,1 +1,0 @@
-"""The `stead ring conflicts`, `resolve` and `expel` commands."""

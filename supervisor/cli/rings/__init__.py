@@ -1,0 +1,1 @@
+"""The commands that manage a ring's members, keys, tokens, lock, leases and snapshots."""

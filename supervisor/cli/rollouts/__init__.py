@@ -1,0 +1,1 @@
+"""The `stead rollout` and `stead pipeline` commands."""

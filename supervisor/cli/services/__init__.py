@@ -1,0 +1,1 @@
+"""The `stead svc` commands, which load, control and inspect services."""

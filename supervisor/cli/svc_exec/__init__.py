@@ -1,1 +1,0 @@
-"""The `stead svc exec` command, which runs a command in the environment of a service."""

@@ -1,1 +1,0 @@
-"""Decisions about isolated services. These modules perform no I/O."""
