@@ -87,7 +87,7 @@ class UpstreamQuery(Struct, frozen=True, kw_only=True):
     wait_s: float = 0.0
 
 
-class Mirror(Protocol):
+class UpstreamPort(Protocol):
     """The interface for mirroring an upstream depot, implemented in upstream.py."""
 
     async def sync(self, query: UpstreamQuery) -> bool: ...
@@ -102,7 +102,7 @@ class DepotServer(Struct, frozen=True, kw_only=True):
     publisher: UploadReceiver
     prefix: str = routes.DEFAULT_PREFIX
     openid: OpenIdProvider | None = None  # The identity provider through which users can sign in.
-    upstream: Mirror | None = None  # Another depot from which packages are fetched on demand.
+    upstream: UpstreamPort | None = None  # Another depot from which packages are fetched on demand.
     # Whether the object store or nginx sends packages (see delivery/direct_downloads.py).
     direct_downloads: bool = False
 

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from supervisor.service.depot.depot_access import Depots
 
 
-class Leadership(Protocol):
+class LeasesPort(Protocol):
     """The interface for looking up the leaders of service groups.
 
     `leader` returns the leader's member ID and lease token. `token` returns the lease token if this
@@ -60,7 +60,7 @@ class Leadership(Protocol):
     def get_member_name(self, member: MemberId) -> str: ...
 
 
-class Rollouts(Protocol):
+class RolloutDriverPort(Protocol):
     """The callbacks through which a service takes part in rollouts."""
 
     def get_role(self, group: ServiceGroup, /) -> RolloutRole: ...
@@ -70,7 +70,7 @@ class Rollouts(Protocol):
     def on_failure(self, service: Any, reason: str, /) -> None: ...
 
 
-class Sync(Protocol):
+class CensusSyncPort(Protocol):
     """The component that synchronizes the local services with the census.
 
     Attributes:
@@ -103,7 +103,7 @@ class Sync(Protocol):
     async def wait_for_initial_sync(self, timeout_s: float) -> None: ...
 
 
-class HostSecrets(Protocol):
+class SecretsPort(Protocol):
     """The secrets used by this host's services.
 
     `values` holds the current values for rendering, and `texts_to_redact` the strings to hide.
@@ -117,7 +117,7 @@ class HostSecrets(Protocol):
     async def read(self, references: Iterable[SecretReference], /) -> None: ...
 
 
-class InitHooks(Protocol):
+class InitHookRegistryPort(Protocol):
     """The init and release hooks that run in the holder. See `InitHookRegistry`.
 
     A hook that a previous supervisor started is unclaimed until its service takes it over.
@@ -129,7 +129,7 @@ class InitHooks(Protocol):
     async def wait_for_exit(self, start_id: str, timeout_s: float | None) -> Exited | None: ...
 
 
-class HostFirewall(Protocol):
+class FirewallPort(Protocol):
     """The component that closes the ports of isolated services. See `Firewall`."""
 
     @property
@@ -141,17 +141,17 @@ class HostFirewall(Protocol):
     async def prepare_start(self) -> None: ...
 
 
-class SiblingProcess(Protocol):
+class ServiceProcessPort(Protocol):
     @property
     def pid(self) -> int | None: ...
 
 
-class SiblingRun(Protocol):
+class ServiceRunPort(Protocol):
     @property
-    def process(self) -> SiblingProcess: ...
+    def process(self) -> ServiceProcessPort: ...
 
 
-class Sibling(Protocol):
+class SiblingServicePort(Protocol):
     """Another service on this host. `processes` excludes its main process."""
 
     @property
@@ -159,9 +159,9 @@ class Sibling(Protocol):
     @property
     def start_status(self) -> DependencyState: ...
     @property
-    def run(self) -> SiblingRun: ...
+    def run(self) -> ServiceRunPort: ...
     @property
-    def processes(self) -> Mapping[str, Sibling]: ...
+    def processes(self) -> Mapping[str, SiblingServicePort]: ...
 
 
 class HostPort(Protocol):
@@ -211,21 +211,21 @@ class HostPort(Protocol):
     @property
     def network_problem(self) -> str: ...
     @property
-    def secrets(self) -> HostSecrets: ...
+    def secrets(self) -> SecretsPort: ...
     @property
-    def services(self) -> Mapping[str, Sibling]: ...
+    def services(self) -> Mapping[str, SiblingServicePort]: ...
     @property
-    def leases(self) -> Leadership: ...
+    def leases(self) -> LeasesPort: ...
     @property
-    def rollout_driver(self) -> Rollouts: ...
+    def rollout_driver(self) -> RolloutDriverPort: ...
     @property
-    def init_hooks(self) -> InitHooks: ...
+    def init_hooks(self) -> InitHookRegistryPort: ...
     @property
     def census(self) -> Census: ...
     @property
-    def sync(self) -> Sync: ...
+    def sync(self) -> CensusSyncPort: ...
     @property
-    def firewall(self) -> HostFirewall: ...
+    def firewall(self) -> FirewallPort: ...
     def stop_services(self, reason: str) -> None: ...
     def set_unhealthy_targets(self, targets: frozenset[tuple[str, str]]) -> bool: ...
     def set_spec_errors(self, errors: dict[str, str]) -> None: ...

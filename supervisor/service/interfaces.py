@@ -1,9 +1,12 @@
 """Interfaces between a service and its components, which are called parts.
 
-`Service` (see instance.py) implements `ServicePort` and holds the list of parts. To add a part,
-subclass `ServicePart` in a new module and add it to that list. The other protocols describe single
-parts, so that parts can call each other without circular imports. Each of them names the class
-that implements it and documents its methods. In these names, "port" means an interface.
+`Service` (see instance.py) holds the list of parts. To add a part, subclass `ServicePart` in a new
+module and add it to that list. A part sees its service as a `ServicePort`, or as one of the
+`ServiceFor...` protocols, which add the members that one feature needs.
+
+The other protocols describe single parts, so that parts can call each other without circular
+imports. Each is named after the class that implements it and documents its methods: `TurnPort`
+describes `Turn`. In these names, "port" means an interface.
 """
 
 from __future__ import annotations
@@ -62,8 +65,8 @@ class ServicePart:
         """Clean up when the service is about to stop or its process has exited."""
 
 
-class Hooks(Protocol):
-    """The runner of a service's hooks. See `ServiceHooks`."""
+class ServiceHooksPort(Protocol):
+    """The runner of a service's hooks."""
 
     @property
     def names(self) -> frozenset[str]: ...
@@ -75,21 +78,21 @@ class Hooks(Protocol):
     ) -> HookOutcome: ...
 
 
-class InitRun(Protocol):
-    """The runner of the init hook. See `InitHook`."""
+class InitHookPort(Protocol):
+    """The runner of the init hook."""
 
     async def run(self) -> HookOutcome | None: ...
 
 
-class ReleaseRun(Protocol):
-    """The runner of the release hook. See `ReleaseHook`."""
+class ReleaseHookPort(Protocol):
+    """The runner of the release hook."""
 
     async def finish_adopted(self) -> HookOutcome | None: ...
     async def run_if_due(self) -> HookOutcome | None: ...
 
 
-class GroupFiles(Protocol):
-    """The writer of the files that were uploaded to the service group. See `GroupFileWriter`."""
+class GroupFileWriterPort(Protocol):
+    """The writer of the files that were uploaded to the service group."""
 
     @property
     def reports(self) -> Mapping[str, FileReport] | None: ...
@@ -101,8 +104,8 @@ class GroupFiles(Protocol):
     def refresh(self, prepared: PreparedRelease) -> None: ...
 
 
-class HealthMonitor(Protocol):
-    """The periodic probes and load balancer tasks. See `ServiceMonitor`."""
+class ServiceMonitorPort(Protocol):
+    """The periodic probes and load balancer tasks."""
 
     def check_health_now(self) -> None: ...
     def start_registration(
@@ -112,8 +115,8 @@ class HealthMonitor(Protocol):
     def list_probe_addresses(self) -> list[tuple[str, int]]: ...
 
 
-class LoadBalancers(Protocol):
-    """The service's registration with its load balancers. See `Registration`."""
+class RegistrationPort(Protocol):
+    """The service's registration with its load balancers."""
 
     @property
     def wait_reason(self) -> str: ...
@@ -122,8 +125,8 @@ class LoadBalancers(Protocol):
     async def deregister(self) -> None: ...
 
 
-class RestartTurn(Protocol):
-    """The service's turn to restart. See `Turn`."""
+class TurnPort(Protocol):
+    """The service's turn to restart."""
 
     @property
     def report(self) -> TurnReport: ...
@@ -137,8 +140,8 @@ class RestartTurn(Protocol):
     def cancel_request(self) -> None: ...
 
 
-class Conflict(Protocol):
-    """A conflict with another process over the service's port. See `PortConflict`."""
+class PortConflictPort(Protocol):
+    """A conflict with another process over the service's port."""
 
     reason: str
 
@@ -147,8 +150,8 @@ class Conflict(Protocol):
     def record_port(self, port: int) -> None: ...
 
 
-class LastStart(Protocol):
-    """The output of the latest start attempt. See `StartLog`."""
+class StartLogPort(Protocol):
+    """The output of the latest start attempt."""
 
     @property
     def displayed_lines(self) -> list[str]: ...
@@ -159,7 +162,7 @@ class LastStart(Protocol):
 
 
 class ConfigTrialPort(Protocol):
-    """The automatic rollback of a failing configuration. See `ConfigTrial`."""
+    """The automatic rollback of a failing configuration."""
 
     suggested_command: str
 
@@ -169,7 +172,7 @@ class ConfigTrialPort(Protocol):
 
 
 class SecretTrialPort(Protocol):
-    """The automatic rollback of a failing secret. See `SecretTrial`."""
+    """The automatic rollback of a failing secret."""
 
     @property
     def reports(self) -> Mapping[str, SecretReport]: ...
@@ -179,20 +182,20 @@ class SecretTrialPort(Protocol):
     def on_blocked_start(self, error: Exception) -> None: ...
 
 
-class Notices(Protocol):
-    """The warnings about a service's data. See `DataNotices`."""
+class DataNoticesPort(Protocol):
+    """The warnings about a service's data."""
 
     async def before_start(self, package: InstalledPackage) -> None: ...
 
 
-class Role(Protocol):
-    """The credentials of the service's AWS role. See `RoleCredentials`."""
+class RoleCredentialsPort(Protocol):
+    """The credentials of the service's AWS role."""
 
     async def before_start(self, account: Account) -> None: ...
 
 
-class ReleaseTrial(Protocol):
-    """The automatic rollback of a failing release or spec. See `StateTrial`."""
+class StateTrialPort(Protocol):
+    """The automatic rollback of a failing release or spec."""
 
     last_rollback: LocalRollback | None
 
@@ -202,8 +205,8 @@ class ReleaseTrial(Protocol):
     def on_failure(self, reason: str, *, started: bool = True) -> bool: ...
 
 
-class ServiceSecrets(Protocol):
-    """The secrets in the service's rendered files. See `SecretsInUse`."""
+class SecretsInUsePort(Protocol):
+    """The secrets in the service's rendered files."""
 
     stamps: Mapping[str, float]
 
@@ -219,8 +222,8 @@ class ServiceSecrets(Protocol):
     def redact(self, text: str) -> str: ...
 
 
-class Configuration(Protocol):
-    """The rendering of the service's configuration files. See `ServiceConfiguration`."""
+class ServiceConfigurationPort(Protocol):
+    """The rendering of the service's configuration files."""
 
     @property
     def state(self) -> ConfigState: ...
@@ -245,8 +248,8 @@ class Configuration(Protocol):
     def record_render_error(self, error: Exception) -> None: ...
 
 
-class OldInstance(Protocol):
-    """The instance that keeps serving during a zero-downtime update. See `Overlap`."""
+class OverlapPort(Protocol):
+    """The instance that keeps serving during a zero-downtime update."""
 
     rollback_reason: str
     failed_hook: str  # The hook in which the last new instance failed, if any.
@@ -261,8 +264,8 @@ class OldInstance(Protocol):
     def record_new_failure(self, reason: str) -> None: ...
 
 
-class StartPreparation(Protocol):
-    """The work that precedes a start. See `Preparation`."""
+class PreparationPort(Protocol):
+    """The work that precedes a start."""
 
     blocked_reason: str
     is_waiting: bool
@@ -270,8 +273,8 @@ class StartPreparation(Protocol):
     def find_package(self) -> InstalledPackage | None: ...
 
 
-class FileChanges(Protocol):
-    """The application of changed files to a running process. See `Reconfiguration`."""
+class ReconfigurationPort(Protocol):
+    """The application of changed files to a running process."""
 
     last_error: str
     is_hook_running: bool
@@ -284,7 +287,7 @@ class FileChanges(Protocol):
 
 
 class FailureReporterPort(Protocol):
-    """The failure that is published to other hosts. See `FailureReporter`."""
+    """The failure that is published to other hosts."""
 
     def get_current(self) -> ServiceFailure | None: ...
     def get_for_run(
@@ -292,8 +295,8 @@ class FailureReporterPort(Protocol):
     ) -> ServiceFailure | None: ...
 
 
-class Published(Protocol):
-    """The service's state as other hosts see it. See `PublishedState`."""
+class PublishedStatePort(Protocol):
+    """The service's state as other hosts see it."""
 
     last_member: GroupMember | None
 
@@ -308,18 +311,13 @@ class ExtraProcessPort(Protocol):
 
 
 class ServicePort(Protocol):
-    """The interface that a service offers to its components.
+    """The members of `Service` that every part can use.
 
     Attributes:
         records: The service's persistent state on this host.
         run: The current process, with its release and rendered files.
-        current_operation: The current background operation, such as preparing a start.
-        is_unloading: Whether the service is being unloaded.
-        failing_processes: The additional processes that have failed.
-        dependency_states: The states of the local services that must start before this one.
 
-    `apply_spec()` applies a new spec. `send()` and `post()` queue an event, and `post_result()`
-    queues the result of a background operation.
+    `send()` and `post()` queue an event.
     """
 
     spec: ServiceSpec
@@ -328,87 +326,48 @@ class ServicePort(Protocol):
     machine: StateMachine
     run: ServiceRun
     error_boundary: ErrorBoundary
-    current_operation: ServiceTask
-    rollout_check_period_s: float | None
     is_unloading: bool
-    out_of_rotation_reason: str
 
-    def use_run(self, run: ServiceRun) -> None: ...
-    def end_warm_up(self) -> None: ...
     def queue_rerender(self) -> None: ...
     @property
     def host(self) -> HostPort: ...
     @property
-    def job(self) -> object | None: ...
+    def hooks(self) -> ServiceHooksPort: ...
     @property
-    def hooks(self) -> Hooks: ...
+    def secrets(self) -> SecretsInUsePort: ...
     @property
-    def init_hook(self) -> InitRun: ...
+    def published(self) -> PublishedStatePort: ...
     @property
-    def release_hook(self) -> ReleaseRun: ...
+    def release(self) -> Ident | None: ...
+    def send(self, event: Event, because: str = "") -> None: ...
+    def post(self, event: ServiceEvent) -> None: ...
+
+
+class ServiceForPreparation(ServicePort, Protocol):
+    """What `Service` offers to the preparation of a start."""
+
+    current_operation: ServiceTask  # The background operation, such as preparing a start.
+
     @property
-    def files(self) -> GroupFiles: ...
+    def files(self) -> GroupFileWriterPort: ...
     @property
-    def secrets(self) -> ServiceSecrets: ...
+    def overlap(self) -> OverlapPort: ...
     @property
-    def overlap(self) -> OldInstance: ...
+    def configuration(self) -> ServiceConfigurationPort: ...
     @property
-    def preparation(self) -> StartPreparation: ...
+    def data_notices(self) -> DataNoticesPort: ...
     @property
-    def reconfiguration(self) -> FileChanges: ...
+    def role(self) -> RoleCredentialsPort: ...
     @property
-    def failure_reporter(self) -> FailureReporterPort: ...
-    @property
-    def configuration(self) -> Configuration: ...
-    @property
-    def published(self) -> Published: ...
-    @property
-    def data_notices(self) -> Notices: ...
-    @property
-    def role(self) -> Role: ...
-    @property
-    def monitor(self) -> HealthMonitor: ...
-    @property
-    def registration(self) -> LoadBalancers: ...
-    @property
-    def port_conflict(self) -> Conflict: ...
-    @property
-    def start_log(self) -> LastStart: ...
-    @property
-    def state_trial(self) -> ReleaseTrial: ...
-    @property
-    def config_trial(self) -> ConfigTrialPort: ...
+    def state_trial(self) -> StateTrialPort: ...
     @property
     def secret_trial(self) -> SecretTrialPort: ...
     @property
-    def turn(self) -> RestartTurn: ...
-    @property
-    def is_up_to_date(self) -> bool: ...
-    @property
-    def is_idle(self) -> bool: ...
-    @property
-    def serving(self) -> bool: ...
-    @property
-    def failing_processes(self) -> Sequence[ExtraProcessPort]: ...
-    @property
-    def starting_processes(self) -> Sequence[ExtraProcessPort]: ...
-    @property
     def are_extra_processes_down(self) -> bool: ...
-    @property
-    def are_all_processes_working(self) -> bool: ...
     @property
     def is_down(self) -> bool: ...
     @property
-    def has_workers(self) -> bool: ...
-    @property
-    def health(self) -> ServiceHealth: ...
-    @property
-    def release(self) -> Ident | None: ...
-    def apply_spec(self, spec: ServiceSpec) -> None: ...
-    @property
     def dependency_states(self) -> dict[str, DependencyState]: ...
-    def send(self, event: Event, because: str = "") -> None: ...
-    def post(self, event: ServiceEvent) -> None: ...
     def post_result(
         self,
         work_number: int,
@@ -419,6 +378,193 @@ class ServicePort(Protocol):
         broken: bool = False,
         out_of_memory: bool = False,
     ) -> None: ...
+    def set_state_reason(self, reason: str, *, level: Level | None = None) -> None: ...
+
+
+class ServiceForHooks(ServicePort, Protocol):
+    """What `Service` offers to its lifecycle hooks."""
+
+    current_operation: ServiceTask  # The background operation, such as preparing a start.
+
+    @property
+    def init_hook(self) -> InitHookPort: ...
+    @property
+    def release_hook(self) -> ReleaseHookPort: ...
+    @property
+    def start_log(self) -> StartLogPort: ...
+    def post_result(
+        self,
+        work_number: int,
+        event: Event,
+        because: str = "",
+        prepared: PreparedRelease | None = None,
+        *,
+        broken: bool = False,
+        out_of_memory: bool = False,
+    ) -> None: ...
+
+
+class ServiceForConfiguration(ServicePort, Protocol):
+    """What `Service` offers to the parts that render and apply its files."""
+
+    @property
+    def files(self) -> GroupFileWriterPort: ...
+    @property
+    def overlap(self) -> OverlapPort: ...
+    @property
+    def preparation(self) -> PreparationPort: ...
+    @property
+    def reconfiguration(self) -> ReconfigurationPort: ...
+    @property
+    def configuration(self) -> ServiceConfigurationPort: ...
+    @property
+    def monitor(self) -> ServiceMonitorPort: ...
+    @property
+    def start_log(self) -> StartLogPort: ...
+    @property
+    def config_trial(self) -> ConfigTrialPort: ...
+    @property
+    def secret_trial(self) -> SecretTrialPort: ...
+    @property
+    def turn(self) -> TurnPort: ...
+    @property
+    def are_all_processes_working(self) -> bool: ...
+    @property
+    def has_workers(self) -> bool: ...
+    @property
+    def dependency_states(self) -> dict[str, DependencyState]: ...
     def retry_or_rerender(self) -> None: ...
     def update_file_digests(self, before: Mapping[str, str], after: Mapping[str, str]) -> None: ...
+
+
+class ServiceForRollback(ServicePort, Protocol):
+    """What `Service` offers to the trials that roll back a failed change."""
+
+    @property
+    def job(self) -> object | None: ...
+    @property
+    def preparation(self) -> PreparationPort: ...
+    @property
+    def reconfiguration(self) -> ReconfigurationPort: ...
+    @property
+    def configuration(self) -> ServiceConfigurationPort: ...
+    @property
+    def port_conflict(self) -> PortConflictPort: ...
+    @property
+    def start_log(self) -> StartLogPort: ...
+    @property
+    def turn(self) -> TurnPort: ...
+    @property
+    def is_up_to_date(self) -> bool: ...
+    @property
+    def starting_processes(self) -> Sequence[ExtraProcessPort]: ...
+    def apply_spec(self, spec: ServiceSpec) -> None: ...
+    def retry_or_rerender(self) -> None: ...
+
+
+class ServiceForHealthChecks(ServicePort, Protocol):
+    """What `Service` offers to its probes and the detection of port conflicts."""
+
+    rollout_check_period_s: float | None
+
+    @property
+    def overlap(self) -> OverlapPort: ...
+    @property
+    def monitor(self) -> ServiceMonitorPort: ...
+    @property
+    def port_conflict(self) -> PortConflictPort: ...
+
+
+class ServiceForBalancers(ServicePort, Protocol):
+    """What `Service` offers to its registration with load balancers."""
+
+    current_operation: ServiceTask  # The background operation, such as preparing a start.
+
+    @property
+    def monitor(self) -> ServiceMonitorPort: ...
+    def post_result(
+        self,
+        work_number: int,
+        event: Event,
+        because: str = "",
+        prepared: PreparedRelease | None = None,
+        *,
+        broken: bool = False,
+        out_of_memory: bool = False,
+    ) -> None: ...
+
+
+class ServiceForJobs(ServicePort, Protocol):
+    """What `Service` offers to the part that runs it as a job."""
+
+    @property
+    def failure_reporter(self) -> FailureReporterPort: ...
+    @property
+    def state_trial(self) -> StateTrialPort: ...
+    @property
+    def is_idle(self) -> bool: ...
+
+
+class ServiceForReports(ServicePort, Protocol):
+    """What `Service` offers to the parts that report its state and failures."""
+
+    out_of_rotation_reason: str
+
+    @property
+    def files(self) -> GroupFileWriterPort: ...
+    @property
+    def overlap(self) -> OverlapPort: ...
+    @property
+    def preparation(self) -> PreparationPort: ...
+    @property
+    def failure_reporter(self) -> FailureReporterPort: ...
+    @property
+    def configuration(self) -> ServiceConfigurationPort: ...
+    @property
+    def registration(self) -> RegistrationPort: ...
+    @property
+    def start_log(self) -> StartLogPort: ...
+    @property
+    def secret_trial(self) -> SecretTrialPort: ...
+    @property
+    def turn(self) -> TurnPort: ...
+    @property
+    def serving(self) -> bool: ...
+    @property
+    def failing_processes(self) -> Sequence[ExtraProcessPort]: ...
+    @property
+    def health(self) -> ServiceHealth: ...
+    def retry_or_rerender(self) -> None: ...
+
+
+class ServiceForTurn(ServicePort, Protocol):
+    """What `Service` offers to the part that waits for its turn to restart."""
+
+    @property
+    def files(self) -> GroupFileWriterPort: ...
+    @property
+    def reconfiguration(self) -> ReconfigurationPort: ...
+    @property
+    def registration(self) -> RegistrationPort: ...
+    @property
+    def is_up_to_date(self) -> bool: ...
+    @property
+    def serving(self) -> bool: ...
+    @property
+    def failing_processes(self) -> Sequence[ExtraProcessPort]: ...
+    @property
+    def starting_processes(self) -> Sequence[ExtraProcessPort]: ...
+
+
+class ServiceForOverlap(ServicePort, Protocol):
+    """What `Service` offers to a zero-downtime update."""
+
+    rollout_check_period_s: float | None
+
+    def use_run(self, run: ServiceRun) -> None: ...
+    def end_warm_up(self) -> None: ...
+    @property
+    def registration(self) -> RegistrationPort: ...
+    @property
+    def start_log(self) -> StartLogPort: ...
     def set_state_reason(self, reason: str, *, level: Level | None = None) -> None: ...

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from copy import deepcopy
 from typing import Any, Final
 
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForHealthChecks, ServicePart
 from supervisor.service.run.port_owner_lookup import SEARCH_S, describe_listener, is_free
 
 BARE_KEY: Final = re.compile(r"[A-Za-z0-9_-]+")  # A TOML key that needs no quotes.
@@ -30,7 +30,7 @@ class PortConflict(ServicePart):
     `reason` is a message for the user, or empty if there is no conflict.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForHealthChecks) -> None:
         self._service = service
         self.reason = ""
         self._port = 0

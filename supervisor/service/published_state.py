@@ -23,7 +23,7 @@ from supervisor.model.lifecycle.events import UP_STATES, ServiceHealth, ServiceS
 from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.disclosure import public_exports
 from supervisor.model.template_rendering.rendering import build_own_member, read_exports
-from supervisor.service.interfaces import ServicePort
+from supervisor.service.interfaces import ServiceForReports
 
 
 class PublishedState:
@@ -33,7 +33,7 @@ class PublishedState:
     reason why that release is not being rolled out.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForReports) -> None:
         self._service = service
         self.last_member: GroupMember | None = None  # The entry that was last published.
         self.inactive_member: GroupMember | None = None  # What is published in its absence.

@@ -40,7 +40,7 @@ from supervisor.model.aws_role import (
 )
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.service.host_interfaces import HostPort
-from supervisor.service.interfaces import ServicePort
+from supervisor.service.interfaces import ServiceForPreparation
 
 # The expiry is polled, because a timer does not count the time for which a host is hibernated.
 POLL_S: Final = 60.0
@@ -59,7 +59,7 @@ async def assume_service_role(host: HostPort, spec: ServiceSpec) -> RoleSession:
 class RoleCredentials:
     """The credentials of one service's role. Its additional processes use the same files."""
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForPreparation) -> None:
         self._service = service
         self._role: str | None = None  # This is None until a spec has been applied.
         self._state: RoleState | None = None

@@ -18,7 +18,7 @@ from supervisor.model.groups.turns import HELD_STEPS, RolloutRole, TurnInputs, T
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.spec.spec import Strategy
 from supervisor.ring import permits
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForTurn, ServicePart
 
 POLL_S: Final = 0.5  # The interval between decisions while this member wants or holds a turn.
 # A reservation must last until the shutdown reaches the service. It expires if no reboot follows.
@@ -29,7 +29,7 @@ REBOOT_CAUSE: Final = "the host is about to reboot"
 class Turn(ServicePart):
     """The component that keeps a service's restarts within its group's `max-unavailable`."""
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForTurn) -> None:
         self._service = service
         record = service.records.current
         step = TurnStep.ACTIVE if record.holds_turn else TurnStep.IDLE

@@ -25,7 +25,7 @@ from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.model.aws_role import RoleSession
 from supervisor.monitoring.notifications.targets import Send
 from supervisor.service.host import HostResources
-from supervisor.service.host_interfaces import Sync
+from supervisor.service.host_interfaces import CensusSyncPort
 
 
 class AwsSecrets:
@@ -74,7 +74,7 @@ class AwsCloud:
     def lifecycle(
         self,
         host: HostResources,
-        sync: Sync,
+        sync: CensusSyncPort,
         rollouts: ObservedRollouts,
         stop: Callable[[str], None],
     ) -> AutoScaling:

@@ -53,12 +53,14 @@ CLAIM_MIN_S: Final = 1.0
 CHALLENGE_WAIT_S: Final = 30.0
 
 
-class Order(Protocol):
+class OrderProcessPort(Protocol):
     async def next(self) -> OrderEvent: ...
     async def confirm_challenges(self) -> None: ...
 
 
-BeginOrder = Callable[[OrderRequest, Mapping[str, str]], AbstractAsyncContextManager[Order]]
+BeginOrder = Callable[
+    [OrderRequest, Mapping[str, str]], AbstractAsyncContextManager[OrderProcessPort]
+]
 
 
 class RefusedError(Exception):

@@ -57,7 +57,7 @@ from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
-    from supervisor.service.host_interfaces import Sync
+    from supervisor.service.host_interfaces import CensusSyncPort
     from supervisor.service.instance import Service
 
 SUITABILITY_INTERVAL_S: Final = 10.0  # The interval between runs of the suitability hook.
@@ -130,7 +130,7 @@ class Leases(HostPart):
 
     name = "leases"
 
-    def __init__(self, host: HostResources, sync: Sync) -> None:
+    def __init__(self, host: HostResources, sync: CensusSyncPort) -> None:
         self.host = host
         self._sync = sync
         self.own_member_id = bytes.fromhex(host.sys.member_id)

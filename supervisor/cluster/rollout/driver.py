@@ -63,7 +63,7 @@ from supervisor.service.error_isolation import LoopErrorBoundary
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
-    from supervisor.service.host_interfaces import Sync
+    from supervisor.service.host_interfaces import CensusSyncPort
     from supervisor.service.instance import Service
 
 # The maximum number of decisions per pass. A rollout has fewer steps than this.
@@ -79,7 +79,7 @@ class RolloutDriver(HostPart):
     def __init__(
         self,
         host: HostResources,
-        sync: Sync,
+        sync: CensusSyncPort,
         observed: ObservedRollouts,
         proposer: Proposer,
         before_turn: Callable[[ServiceGroup], str],

@@ -50,7 +50,7 @@ from supervisor.model.spec.windows import explain_closed_windows
 if TYPE_CHECKING:
     from supervisor.cluster.rollout.traffic_gate import TrafficGate
     from supervisor.service.host import HostResources
-    from supervisor.service.host_interfaces import Sync
+    from supervisor.service.host_interfaces import CensusSyncPort
     from supervisor.service.instance import Service
 
 # The delay before a switching member publishes a new reason for waiting. Most states during a
@@ -65,7 +65,11 @@ class LocalMember:
     """The local host's persistent state and in-memory observations for one group's rollout."""
 
     def __init__(
-        self, host: HostResources, sync: Sync, group: ServiceGroup, observed: ObservedRollouts
+        self,
+        host: HostResources,
+        sync: CensusSyncPort,
+        group: ServiceGroup,
+        observed: ObservedRollouts,
     ) -> None:
         self.host = host
         self._sync = sync

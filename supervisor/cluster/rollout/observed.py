@@ -37,7 +37,7 @@ from supervisor.model.spec.spec import ServiceGroup
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
-    from supervisor.service.host_interfaces import Leadership
+    from supervisor.service.host_interfaces import LeasesPort
 
 REPORT_FACT_PREFIX = "change/"
 EMPTY_VIEW = View()
@@ -55,7 +55,7 @@ class RevisionSummary(NamedTuple):
 class ObservedRollouts:
     """All rollouts in this host's copy of the ring, even of groups it does not run."""
 
-    def __init__(self, host: HostResources, leases: Leadership) -> None:
+    def __init__(self, host: HostResources, leases: LeasesPort) -> None:
         self.leases = leases
         self.host = host
         self.own_member_id = bytes.fromhex(host.sys.member_id)

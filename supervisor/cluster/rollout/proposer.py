@@ -60,7 +60,7 @@ from supervisor.ring.write_retry import is_stale
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
-    from supervisor.service.host_interfaces import Sync
+    from supervisor.service.host_interfaces import CensusSyncPort
     from supervisor.service.instance import Service
 
 # How long a request is watched and repeated if another revision replaces it.
@@ -73,7 +73,9 @@ RenewConfig = Callable[[], Awaitable[int]]
 class Proposer:
     """The component that submits and tracks this host's rollout requests."""
 
-    def __init__(self, host: HostResources, sync: Sync, observed: ObservedRollouts) -> None:
+    def __init__(
+        self, host: HostResources, sync: CensusSyncPort, observed: ObservedRollouts
+    ) -> None:
         self.host = host
         self.observed = observed
         self.own_member_id = observed.own_member_id

@@ -14,14 +14,14 @@ from supervisor.model.template_rendering.core.restart_or_reload import (
 )
 
 if TYPE_CHECKING:
-    from supervisor.service.host_interfaces import Leadership
+    from supervisor.service.host_interfaces import LeasesPort
     from supervisor.service.instance import Service
 
 
 class LeaderStepDown:
     """One attempt to hand over before a switch. A failed election only delays the switch."""
 
-    def __init__(self, leases: Leadership) -> None:
+    def __init__(self, leases: LeasesPort) -> None:
         self._leases = leases
         self._deadline: float | None = None
 

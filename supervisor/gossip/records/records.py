@@ -104,7 +104,7 @@ class Refusal(StrEnum):
     UNAPPROVED = "unapproved"  # The ring is locked, and no operator has permitted the write.
 
 
-class Guard(Protocol):
+class RingLockPort(Protocol):
     """The component that decides which documents a locked ring accepts (see ring/lock/)."""
 
     @property
@@ -245,7 +245,7 @@ class Records:
         self.refusal_counts: Counter[str] = Counter()  # Rejection counts by `Refusal` value.
         self.changes = ChangeLog[str]()  # The keys whose stored versions have changed.
         self._verify = verify
-        self._guard: Guard | None = None
+        self._guard: RingLockPort | None = None
         self._discarded: list[Record] = []
         self._slots: dict[str, RecordSlot] = {}
         # The same slots by bucket number (see digest.py) and key hash.
@@ -277,7 +277,7 @@ class Records:
         """Return whether a member's facts about a group count (see groups/fact_view.py)."""
         return self._guard is None or self._guard.may_run(public_key, group)
 
-    def set_guard(self, guard: Guard) -> None:
+    def set_guard(self, guard: RingLockPort) -> None:
         self._guard = guard
 
     # --- Queries

@@ -63,7 +63,7 @@ class RecordReader(Protocol):
     def keys(self, prefix: str, /) -> list[str]: ...
 
 
-class MemberScreen(Protocol):
+class MembershipPort(Protocol):
     """The filter of a locked ring, which depends on permits and configurations."""
 
     def screen(self, fact: Record, member: GroupMember, /) -> GroupMember | None: ...
@@ -86,7 +86,7 @@ class CensusCache:
         self._health_change_reader = ChangeReader[MemberId]()
         self._errors: list[str] = []
         self._census = Census()
-        self._screen: MemberScreen | None = None
+        self._screen: MembershipPort | None = None
 
     def refresh(
         self,
@@ -95,7 +95,7 @@ class CensusCache:
         records: RecordReader,
         get_health: HealthLookup,
         health_changes: ChangeLog[MemberId] | None = None,
-        screen: MemberScreen | None = None,
+        screen: MembershipPort | None = None,
         *,
         network: PrivateNetwork = NO_NETWORK,
     ) -> Census:

@@ -26,7 +26,7 @@ from supervisor.model.groups.config import (
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.lifecycle.events import BACKOFF_STATES, Event
 from supervisor.model.spec.spec import Strategy
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForRollback, ServicePart
 
 DEFAULTS: Final = ConfigDocument(NO_REVISION, "")
 
@@ -108,7 +108,7 @@ class ConfigTrial(ServicePart):
     - `run.revision` is the version that the current process received.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForRollback) -> None:
         self._service = service
         # A command that would have fixed the last version that was rolled back.
         self.suggested_command = ""

@@ -29,7 +29,7 @@ from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.lifecycle.last_good import GoodState, LocalRollback, restore_spec
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.model.spec.spec import ServiceSpec
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForRollback, ServicePart
 
 
 class StateTrial(ServicePart):
@@ -38,7 +38,7 @@ class StateTrial(ServicePart):
     `last_rollback` describes the last rollback that this supervisor process performed.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForRollback) -> None:
         self._service = service
         record = service.records.current
         release = record.run.release

@@ -39,7 +39,7 @@ from supervisor.model.template_rendering.core.context import collect_exports
 from supervisor.model.template_rendering.hook_names import LB_IN, LB_OUT, balancer_kind
 from supervisor.service.balancers.core.stale_targets import strip_balancer_options
 from supervisor.service.balancers.registrar import Registrar
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForBalancers, ServicePart
 from supervisor.service.run.hook_runner import HookOutcome
 
 
@@ -103,7 +103,7 @@ class StoredTarget:
     It is stored in the service's record, which is the service's persistent state on this host.
     """
 
-    def __init__(self, service: ServicePort, name: str) -> None:
+    def __init__(self, service: ServiceForBalancers, name: str) -> None:
         self._service, self._name = service, name
 
     def get(self) -> str:
@@ -126,7 +126,7 @@ class Registration(ServicePart):
     Each load balancer has a background task, which the service's `monitor` runs and cancels.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForBalancers) -> None:
         self._service = service
         # The latest result from each load balancer.
         self._results: dict[str, LoadBalancerResult] = {}

@@ -41,7 +41,7 @@ from supervisor.model.template_rendering.rendering import get_proxy_routes, rend
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError, redact_secrets
 from supervisor.model.template_rendering.secrets import list_secret_texts
 from supervisor.model.template_rendering.templates import template_paths
-from supervisor.service.interfaces import ServicePort
+from supervisor.service.interfaces import ServiceForConfiguration
 
 SELECTED_KEPT: Final = 3  # This covers the desired state, the target and the state before them.
 
@@ -83,7 +83,7 @@ class ServiceConfiguration:
     binds that have lost their members.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForConfiguration) -> None:
         self._service = service
         self.state = ConfigState()
         self.degraded_reason = ""

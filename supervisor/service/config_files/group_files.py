@@ -26,7 +26,7 @@ from supervisor.model.groups.census import FileReport
 from supervisor.model.spec.spec import Strategy
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.auto_rollback.files import FileTrial
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForConfiguration, ServicePart
 
 HOOK = "file-updated"
 DIRECTORY = "files"
@@ -39,7 +39,7 @@ def compute_digest(data: bytes) -> str:
 class GroupFileWriter(ServicePart):
     """The component that keeps a service's `files/` directory up to date."""
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForConfiguration) -> None:
         self._service = service
         self._task: asyncio.Task[None] | None = None
         self._is_hook_due = False

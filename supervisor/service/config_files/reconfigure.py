@@ -43,7 +43,7 @@ from supervisor.model.template_rendering.other_version import (
 )
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
 from supervisor.service.config_files.restart_delay import RestartDelay
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForConfiguration, ServicePart
 
 
 class Reconfiguration(ServicePart):
@@ -53,7 +53,7 @@ class Reconfiguration(ServicePart):
     describes the failure of the hook's last run for the current process.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForConfiguration) -> None:
         self._service = service
         self.delay = RestartDelay(service)
         self._hook_task: asyncio.Task[None] | None = None

@@ -10,7 +10,7 @@ from supervisor.base import clock
 from supervisor.model.groups import member_restarts
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.template_rendering.core.membership import list_member_keys
-from supervisor.service.interfaces import ServicePort
+from supervisor.service.interfaces import ServiceForConfiguration
 
 POLL_S: Final = 5.0
 
@@ -18,7 +18,7 @@ POLL_S: Final = 5.0
 class RestartDelay:
     """The recent restarts of one service, and the reason why the next one waits, if it does."""
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForConfiguration) -> None:
         self._service = service
         self.wait_reason = ""
         self._restart_times: list[float] = []

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 SEARCH_PAUSE_FACTOR: Final = 10  # Repeated searches use at most a tenth of a core.
 
 
-class ServiceWithData(Protocol):
+class ServiceForDataNotices(Protocol):
     """The attributes of a service that `DataNotices` needs."""
 
     spec: ServiceSpec
@@ -52,7 +52,7 @@ class ServiceWithData(Protocol):
 class DataNotices:
     """An iterable of a service's notices, each phrased to follow the service's name."""
 
-    def __init__(self, service: ServiceWithData) -> None:
+    def __init__(self, service: ServiceForDataNotices) -> None:
         self._service = service
         self._sharing_notice = ""
         self._unsaved: UnsavedData | None = None

@@ -58,7 +58,7 @@ from supervisor.service.firewall.observation import (
 )
 from supervisor.service.firewall.table import Table, report_open_ports
 from supervisor.service.host import HostResources
-from supervisor.service.host_interfaces import Sync
+from supervisor.service.host_interfaces import CensusSyncPort
 
 CHECK_PERIOD_S: Final = 1.0  # The longest time for which a new port or a flushed table is open.
 UPDATE_PAUSE_S: Final = 0.1  # Changes in the census within this time share one update.
@@ -101,7 +101,7 @@ class Firewall(HostPart):
 
     name = "firewall"
 
-    def __init__(self, host: HostResources, sync: Sync) -> None:
+    def __init__(self, host: HostResources, sync: CensusSyncPort) -> None:
         self._host, self._sync = host, sync
         self._table = Table(host.root)
         self._scanner = SocketScanner(host)

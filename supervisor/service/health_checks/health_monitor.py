@@ -33,7 +33,7 @@ from supervisor.model.lifecycle.probes import (
 from supervisor.model.template_rendering.core.context import reads_peers
 from supervisor.model.template_rendering.release import build_web_table, configure_newest
 from supervisor.model.template_rendering.rendering import build_context, refresh_context
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForHealthChecks, ServicePart
 from supervisor.service.run import probe
 from supervisor.service.run.port_owner_lookup import PortOwnerLookup
 from supervisor.service.run.probe import ProbeResult
@@ -48,7 +48,7 @@ _compile_cached = lru_cache(maxsize=512)(compile_template)
 class ServiceMonitor(ServicePart):
     """The periodic tasks of one service, each started at most once until the service stops."""
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForHealthChecks) -> None:
         self._service = service
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._check_requested = asyncio.Event()

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 SCHEDULE_POLL_S: Final = 30.0
 
 
-class ScheduledJob(Protocol):
+class JobPort(Protocol):
     """The part of `Job` (see job.py) that the scheduler uses."""
 
     history: JobHistory
@@ -59,7 +59,7 @@ class Scheduler:
     `blocked_reason` explains why no runs are starting even though the job is enabled.
     """
 
-    def __init__(self, service: ServicePort, job: ScheduledJob) -> None:
+    def __init__(self, service: ServicePort, job: JobPort) -> None:
         self._service, self._host, self._job = service, service.host, job
         self.blocked_reason = ""
         self._wakeup = asyncio.Event()

@@ -16,7 +16,7 @@ from supervisor.model.lifecycle.hook_failures import HookFailures
 from supervisor.model.spec.restart_backoff import get_restart_delay
 from supervisor.model.template_rendering.release import hook_environment
 from supervisor.model.template_rendering.templates import LEADER_TERM
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForHooks, ServicePart
 from supervisor.service.run import hook_runner
 
 # The (success, failure) events of each hook that the state machine waits for. Success means exit
@@ -35,7 +35,7 @@ class ServiceHooks(ServicePart):
     `results` holds the latest result of each hook, and `outputs` holds the tail of its output.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForHooks) -> None:
         self._service = service
         self.results: dict[str, str] = {}
         self.outputs: dict[str, str] = {}

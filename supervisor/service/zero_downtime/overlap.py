@@ -44,7 +44,7 @@ from supervisor.model.lifecycle.overlap import (
 )
 from supervisor.model.storage.record import RunRecord
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
-from supervisor.service.interfaces import ServicePart, ServicePort
+from supervisor.service.interfaces import ServiceForOverlap, ServicePart
 from supervisor.service.port_conflict import PORT_IN_USE
 from supervisor.service.run import connections, reuseport_filter, sockets
 from supervisor.service.run.process import KILL, TERM
@@ -73,7 +73,7 @@ class Overlap(ServicePart):
     `rollback_reason` is the reason why the last new instance was abandoned in favor of the old one.
     """
 
-    def __init__(self, service: ServicePort) -> None:
+    def __init__(self, service: ServiceForOverlap) -> None:
         self._service = service
         self._old_run: ServiceRun | None = None
         self._old_machine = OldInstance(stop_timeout_s=0.0)

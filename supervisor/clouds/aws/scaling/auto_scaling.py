@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     from supervisor.cluster.rollout.observed import ObservedRollouts
     from supervisor.model.spec.spec import ServiceGroup
     from supervisor.service.host import HostResources
-    from supervisor.service.host_interfaces import Sync
+    from supervisor.service.host_interfaces import CensusSyncPort
 
 # The polling interval for termination notices, as recommended by AWS. Polling needs no API calls.
 NOTICE_POLL_S: Final = 5.0
@@ -105,7 +105,7 @@ class AutoScaling(InstanceLifecycle):
         self,
         aws: Aws,
         host: HostResources,
-        sync: Sync,
+        sync: CensusSyncPort,
         rollouts: ObservedRollouts,
         stop: Callable[[str], None],
     ) -> None:

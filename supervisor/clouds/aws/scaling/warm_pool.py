@@ -19,7 +19,7 @@ from supervisor.model.lifecycle.traffic import Traffic
 
 if TYPE_CHECKING:
     from supervisor.service.host import HostResources
-    from supervisor.service.host_interfaces import Sync
+    from supervisor.service.host_interfaces import CensusSyncPort
 
 # The time allowed for services to begin restarting before a host from the warm pool receives
 # requests.
@@ -34,7 +34,7 @@ class WarmPool:
     not registered with load balancers, and NONE while it is idle.
     """
 
-    def __init__(self, host: HostResources, sync: Sync) -> None:
+    def __init__(self, host: HostResources, sync: CensusSyncPort) -> None:
         self._host, self._sync = host, sync
 
     def prepare(self) -> None:
