@@ -28,8 +28,9 @@ from steadlib.limits import (
     ROLLOUT_QUARANTINE_MAX,
     ROLLOUT_WRITE_RETRY_S,
 )
-from supervisor.api.commands.configuration.config import find_rollback, store, store_for_release
 from supervisor.api.commands.configuration.config_change import ConfigEdit
+from supervisor.api.commands.configuration.config_store import store, store_for_release
+from supervisor.api.commands.configuration.config_wait import find_rollback
 from supervisor.api.commands.deploy_view import get_situation
 from supervisor.api.restore.core import document
 from supervisor.api.restore.core.document import FINISHED_STATES, Restore, RestoreStep, StepState

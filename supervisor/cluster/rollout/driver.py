@@ -27,12 +27,8 @@ from supervisor.base.part import HostPart
 from supervisor.cluster.rollout import member_store
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.closing import build_handover_revision, build_revision
-from supervisor.cluster.rollout.core.decide import (
-    MemberInputs,
-    RolloutAction,
-    RolloutDecision,
-    decide,
-)
+from supervisor.cluster.rollout.core.decide import decide
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.joining import choose_first_state
 from supervisor.cluster.rollout.core.outdated import StoredState

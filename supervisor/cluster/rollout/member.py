@@ -1,7 +1,7 @@
 """Track this host's state in a rollout and observe its service.
 
 A rollout moves a service group from its base (the last good state) to a target. This module only
-gathers the input for decisions. core/decide.py makes them, and its class MemberInputs explains each
+gathers the input for decisions. core/decide.py makes them, and the class MemberInputs explains each
 input.
 """
 
@@ -22,7 +22,7 @@ from supervisor.base.condition import IDLE_POLL_S
 from supervisor.base.text import one_line
 from supervisor.cluster.rollout import member_store
 from supervisor.cluster.rollout.core.alarms import find_alarm_blocker
-from supervisor.cluster.rollout.core.decide import MemberInputs, RolloutAction, RolloutDecision
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.proposal import explain_opt_out, explain_spec_mismatch
 from supervisor.cluster.rollout.core.steps import (

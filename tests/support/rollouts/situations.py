@@ -6,7 +6,8 @@ from dataclasses import replace
 from typing import Any
 
 from hart.ident import Ident
-from supervisor.cluster.rollout.core.decide import MemberInputs, RolloutDecision, decide
+from supervisor.cluster.rollout.core.decide import decide
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutDecision
 from supervisor.cluster.rollout.core.document import Rollout, RosterEntry
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.steps import (

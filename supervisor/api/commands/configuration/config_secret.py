@@ -31,11 +31,11 @@ from steadlib.errors import (
 from supervisor.api.commands.configuration.config import (
     apply_change,
     format_author,
-    list_local_services,
     refuse_options_unless_rolling,
     refuse_rollout_options,
 )
 from supervisor.api.commands.configuration.config_change import ConfigEdit
+from supervisor.api.commands.configuration.config_store import list_local_services
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host

@@ -25,14 +25,14 @@ from hart.ident import Ident
 from hart.toml import dumps
 from steadlib.errors import NotFoundError
 from steadlib.spelling import find_nearest
-from supervisor.api.commands.configuration.config import (
-    choose_disclosure,
+from supervisor.api.commands.configuration.config import choose_disclosure
+from supervisor.api.commands.configuration.config_change import read_table_or_empty
+from supervisor.api.commands.configuration.config_store import (
     find_group_release,
-    find_rollback,
     list_local_services,
     prepare_installed_release,
 )
-from supervisor.api.commands.configuration.config_change import read_table_or_empty
+from supervisor.api.commands.configuration.config_wait import find_rollback
 from supervisor.api.commands.deploy_view import find_service_group, resolve_config_group
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host

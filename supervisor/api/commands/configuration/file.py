@@ -23,7 +23,8 @@ from math import inf
 from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.api.commands.configuration.config import format_author, list_local_services
+from supervisor.api.commands.configuration.config import format_author
+from supervisor.api.commands.configuration.config_store import list_local_services
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host

@@ -27,11 +27,8 @@ from hart.ident import Ident
 from steadlib import legacy_text
 from steadlib.errors import ConflictError, ErrorCode, FormatError, NotFoundError, ServiceError
 from steadlib.limits import ROLLOUT_MEMBERS_SHOWN
-from supervisor.api.commands.configuration.config import (
-    format_author,
-    install_for_check,
-    resolve_policy,
-)
+from supervisor.api.commands.configuration.config import format_author, resolve_policy
+from supervisor.api.commands.configuration.config_store import install_for_check
 from supervisor.api.commands.deploy_view import (
     ANY_GROUP,
     build_detailed_status,

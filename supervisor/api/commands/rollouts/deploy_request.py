@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError, FormatError, NotFoundError, UnavailableError
-from supervisor.api.commands.configuration.config import format_author, store_for_release
+from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.configuration.config_change import ConfigEdit, refuse_new_references
+from supervisor.api.commands.configuration.config_store import store_for_release
 from supervisor.api.commands.deploy_view import redact_reason
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback

@@ -29,7 +29,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from steadlib.errors import ConflictError, FormatError, InputError, NotFoundError, SteadError
 from steadlib.messages import to_plain
-from supervisor.api.commands.configuration.config import (
+from supervisor.api.commands.configuration.config_store import (
     list_local_services,
     prepare_installed_release,
 )

@@ -11,50 +11,53 @@ manages zero-downtime restarts, in which the old and the new instance run togeth
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.installed.database_releases import find_release_for_data
 from hart.installed.tree import InstalledPackage
-from hart.runtime.processes import SECOND_RUN_LOG, get_process_name
 from hart.version import ident_key
 from steadlib.errors import (
     ConfigError,
     ConflictError,
-    ErrorCode,
-    NotFoundError,
     ServiceError,
     SteadError,
     StorageError,
-    joined,
 )
 from steadlib.limits import COMMAND_WAIT_S
-from steadlib.spelling import did_you_mean
 from supervisor.api.backing_services.unbound import find_needs, find_unbound, suggest_loading_needs
-from supervisor.api.commands import deploy_view, name_suggestions
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission, bundle, host_file
 from supervisor.api.commands.services.capabilities import warn_about_unenforced_settings
+from supervisor.api.commands.services.svc_lookup import (
+    build_row,
+    build_row_with_spec_error,
+    build_unknown_service_error,
+    expand_service_names,
+    require_spec,
+    resolve_service_name,
+)
+from supervisor.api.commands.services.svc_wait import (
+    SETTLE_S,
+    wait_all_ready,
+    wait_down,
+    wait_ready,
+    watch_restart,
+)
 from supervisor.api.host import Host
-from supervisor.api.waiter import QUIET_WAIT_S, wait_for_change
-from supervisor.base import clock
+from supervisor.api.waiter import wait_for_change
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.control.names import parse_service_name
-from supervisor.base.text import quote_log_lines
 from supervisor.model.groups.capacity import group_warnings, ring_warnings
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.change_outcome import (
     ChangeOutcome,
     ChangeState,
 )
-from supervisor.model.groups.turns import HELD_STEPS
-from supervisor.model.lifecycle.events import BACKOFF_STATES, Event, ServiceHealth, ServiceState
-from supervisor.model.lifecycle.last_good import LocalRollback
+from supervisor.model.lifecycle.events import Event
 from supervisor.model.messages.service import (
     AbsentService,
     BundleRow,
@@ -69,22 +72,17 @@ from supervisor.model.messages.service import (
     StopService,
     UnloadService,
 )
-from supervisor.model.messages.service_status import INVALID_SPEC, GetStatus, ServiceRow
+from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.spec.spec import DesiredState, ServiceSpec, Strategy
 from supervisor.model.template_rendering.core.context import list_members_with_self
 from supervisor.model.template_rendering.release import choose_account
 from supervisor.model.template_rendering.templates import list_joined_line_warnings
 from supervisor.service.instance import Service
-from supervisor.service.logs.query import suggest_log_command
 from supervisor.service.manager import reconcile_all, refuse_while_stopping
 from supervisor.service.quarantine import list_quarantines
-from supervisor.service.status import build_service_row, describe_status
+from supervisor.service.status import describe_status
 from supervisor.service.takeover import retry_adoption
 
-SETTLE_S = 1.0  # The time allowed for a service to process its events, which involves no slow work.
-# The number of consecutive failed starts after which a command stops waiting.
-MAX_FAILED_STARTS = 3
-SLOW_START_S = 30.0  # A command reports the state of a start that takes this much longer.
 RESTART_CAUSE = "the restart has not begun"  # The cause of a restart's reservation.
 
 
@@ -125,69 +123,6 @@ async def status(host: Host, request: GetStatus, say: ProgressCallback) -> list[
         )
         row.can_count_warm_up = True  # Earlier versions lack this key and reject --count-warm-up.
     return rows
-
-
-def expand_service_names(host: Host, name: str) -> list[str]:
-    """Expand a service or bundle name into service names, in start order.
-
-    Raise NotFoundError if the name is unknown.
-    """
-    if name in host.services or name in host.spec_errors:
-        return [name]
-    if bundle_services := bundle.list_bundle_services(host, name)[::-1]:  # Reverse the stop order.
-        return bundle_services
-    raise build_unknown_service_error(host, name)
-
-
-def resolve_service_name(host: Host, text: str) -> str:
-    """Return the service name from `SERVICE` or `SERVICE.GROUP`.
-
-    Raise NotFoundError if the service is loaded in a different group.
-    """
-    name, group = parse_service_name(text)
-    service = host.services.get(name)
-    if group and service is not None and group != service.spec.group:
-        raise NotFoundError(
-            f"service {name}.{group}",
-            f"is not loaded; {name} is in group {service.spec.service_group}",
-            next="stead svc status",
-            error_code=ErrorCode.SERVICE_NOT_LOADED,
-            service=f"{name}.{group}",
-        )
-    return name
-
-
-def build_unknown_service_error(host: Host, name: str) -> NotFoundError:
-    """Build the error for an unknown service, suggesting the closest known name."""
-    instances = sorted(
-        spec.name for spec in host.specs.read_changes().specs.values() if spec.ident.name == name
-    )
-    hint = (
-        f"; services that run this package: {', '.join(instances)}"
-        if instances
-        else did_you_mean(name, name_suggestions.list_service_names(host))
-    )
-    return NotFoundError(
-        f"service {name}",
-        f"is not loaded{hint}",
-        next=(
-            "list services with `stead svc status`, or load this one with `stead svc load "
-            f"ORIGIN/{name}`"
-        ),
-        error_code=ErrorCode.SERVICE_NOT_LOADED,
-        service=name,
-    )
-
-
-def require_spec(host: Host, name: str) -> ServiceSpec:
-    """Read a service's spec from disk.
-
-    Raise NotFoundError if it does not exist, or FormatError if it is unreadable.
-    """
-    spec = host.specs.get(name)
-    if spec is None:
-        raise build_unknown_service_error(host, name)
-    return spec
 
 
 @handler(quotes_services=True)
@@ -450,55 +385,6 @@ def request_turn(service: Service) -> ChangeOutcome:
     )
 
 
-def watch_restart(host: Host, service: Service, *, in_turn: bool) -> Callable[[], ChangeOutcome]:
-    """Return a function that observes the outcome of the restart that is about to begin."""
-    subject = f"service {service.name}"
-    previous_rollback = service.state_trial.last_rollback
-
-    def observe() -> ChangeOutcome:
-        state = judge_restart(service, in_turn=in_turn)
-        rollback = service.state_trial.last_rollback
-        is_decided = state in (ChangeState.APPLIED, ChangeState.FAILED)
-        if is_decided and rollback is not None and rollback is not previous_rollback:
-            error = build_rollback_error(service, rollback)
-            return ChangeOutcome(
-                ChangeState.ROLLED_BACK, subject, error.cause, error.next, data=error.data
-            )
-        if service.is_idle and (reason := service.overlap.rollback_reason):
-            cause = f"was not restarted: {reason}; the old instance is still serving"
-            hint = suggest_log_command(service.name, service.overlap.failed_hook)
-            return ChangeOutcome(ChangeState.ROLLED_BACK, subject, cause, hint)
-        if (unready := find_readiness_error(host, service)) is not None:
-            return ChangeOutcome(
-                state, unready.thing, unready.cause, unready.next, data=unready.data
-            )
-        reason = explain_state(service)
-        if service.overlap.is_restart_deferred:
-            reason = f"has not been updated yet; the update continues in the background: {reason}"
-        return ChangeOutcome(state, subject, reason, f"stead why {service.name}")
-
-    return observe
-
-
-def judge_restart(service: Service, *, in_turn: bool) -> ChangeState:
-    """Return the state of a restart. One that took a turn is complete when the turn has ended."""
-    if not service.is_idle:
-        return ChangeState.PENDING
-    processes = [service, *(service.starting_processes if has_started(service) else ())]
-    is_in_turn = in_turn and service.turn.report.step in HELD_STEPS
-    if service.turn.is_reserved and service.machine.passed_trial:
-        is_in_turn = False  # A reboot is keeping the turn.
-    is_unhealthy = service.machine.known_health is ServiceHealth.UNHEALTHY
-    if any(map(is_unlikely_to_start, processes)):
-        return ChangeState.FAILED
-    if has_started(service) and is_unhealthy:
-        return ChangeState.FAILED
-    if has_started(service) and not service.starting_processes and not is_in_turn:
-        return ChangeState.APPLIED
-    has_failed = any(process.machine.outage is not None for process in processes)
-    return ChangeState.FAILING if has_failed else ChangeState.PENDING
-
-
 def find_restart_error(host: Host, name: str) -> SteadError | None:
     """Return the error that prevents a service from restarting, or None."""
     spec = require_spec(host, name)
@@ -573,267 +459,3 @@ def override_stop_timeout(host: Host, name: str, request: StateChange) -> None:
         service.machine.change_plan(
             replace(service.machine.plan, stop_timeout_s=request.shutdown_timeout_s)
         )
-
-
-# Waiting for results
-
-
-async def wait_all_ready(
-    host: Host, names: Iterable[str], wait_s: float, say: ProgressCallback
-) -> None:
-    """Wait for all services to be ready, and raise one error for all that are not."""
-    results = await asyncio.gather(
-        *(wait_ready(host, name, wait_s, say) for name in names), return_exceptions=True
-    )
-    for result in results:
-        if isinstance(result, BaseException) and not isinstance(result, SteadError):
-            raise result
-    if errors := [outcome for outcome in results if isinstance(outcome, SteadError)]:
-        raise joined(errors)
-
-
-async def wait_ready(host: Host, name: str, wait_s: float, say: ProgressCallback) -> ServiceRow:
-    """Wait for a service to be ready and return its status row.
-
-    Raise ServiceError if it is not ready in time or is unlikely to become ready.
-    """
-    service = host.services.get(name)
-    if service is None:
-        raise build_unknown_service_error(host, name)
-    previous_rollback = service.state_trial.last_rollback
-    await host.changed.wait_until(lambda: service.is_idle, SETTLE_S)
-    if wait_s > 0 and service.job is None:  # A job counts as ready as soon as it is loaded.
-        await _wait_for_start_result(host, service, wait_s, say)
-        if service.overlap.is_restart_deferred:
-            raise ServiceError(
-                f"service {name}",
-                "has not been updated yet; the update continues in the background: "
-                f"{explain_state(service)}",
-                next=f"stead svc status {name}",
-            )
-        rollback = service.state_trial.last_rollback
-        if rollback is not None and rollback is not previous_rollback:
-            raise build_rollback_error(service, rollback)
-        machine = service.machine
-        if machine.state is ServiceState.READY and service.starting_processes:
-            await wait_processes_ready(host, service, wait_s)
-        if (error := find_readiness_error(host, service)) is not None:
-            raise error
-    return build_row(service)
-
-
-def find_readiness_error(host: Host, service: Service) -> ServiceError | None:
-    """Return an error if the service or one of its additional processes is not ready."""
-    unready, subject = service, f"service {service.name}"
-    if service.machine.state is not ServiceState.READY:
-        hint = suggest_next_command(host, service)
-    elif service.starting_processes:
-        unready = service.starting_processes[0]
-        process = get_process_name(unready.name)
-        subject = f"process {process} of {subject}"
-        hint = f"stead svc logs {service.name} --process {process}"
-    else:
-        return None
-    state = unready.machine.state
-    return ServiceError(
-        subject,
-        f"is not ready ({state}): {explain_state(unready)}",
-        next=hint,
-        state=str(state),
-        summary=f"is not ready ({state}): {explain_state(unready, brief=True)}",
-    )
-
-
-def has_started(service: Service) -> bool:
-    """Return whether the service is ready, and has taken over from its old instance, if any."""
-    return service.machine.state is ServiceState.READY and service.overlap.serving_old_run is None
-
-
-def is_unlikely_to_start(service: Service) -> bool:
-    machine = service.machine
-    is_stopped = machine.state is ServiceState.DOWN and not service.spec.should_run
-    # Below the limit, the next start may still succeed.
-    keeps_failing = (
-        machine.state in BACKOFF_STATES and machine.consecutive_failures >= MAX_FAILED_STARTS
-    )
-    is_blocked = service.records.not_started_reason != ""  # Only editing a file can resolve this.
-    return is_stopped or keeps_failing or is_blocked
-
-
-async def _wait_for_start_result(
-    host: Host, service: Service, wait_s: float, say: ProgressCallback
-) -> None:
-    """Wait until a service is ready or is unlikely to become ready.
-
-    After QUIET_WAIT_S seconds, report what the service is waiting for. The service's warm-up period
-    does not count towards `wait_s`.
-    """
-    machine = service.machine
-
-    def is_decided() -> bool:
-        return service.is_idle and (has_started(service) or is_unlikely_to_start(service))
-
-    is_decided_early = await host.changed.wait_until(is_decided, min(wait_s, QUIET_WAIT_S))
-    if not is_decided_early and wait_s > QUIET_WAIT_S:
-        if (
-            machine.state is ServiceState.WAITING
-            or machine.is_warming_up
-            or service.overlap.is_restart_deferred
-        ):
-            say(f"{service.name} is waiting: {explain_state(service)}")
-        remaining_s = wait_s - QUIET_WAIT_S + (service.spec.warm_up_s or 0.0)
-        await host.changed.wait_until(is_decided, min(remaining_s, SLOW_START_S))
-        if remaining_s > SLOW_START_S and not is_decided():
-            parts = [
-                explain_state(service, brief=True),
-                *quote_log_lines(service.start_log.last_lines(1)),
-            ]
-            text = f"still waiting for {service.name}: {'; '.join(parts)}"
-            say(progress.Progress(text, progress.WarningEvent(is_slow_start=True)))
-            await host.changed.wait_until(is_decided, remaining_s - SLOW_START_S)
-
-
-async def wait_processes_ready(host: Host, service: Service, wait_s: float) -> None:
-    """Wait for a service's additional processes to start. Raise ServiceError after a rollback."""
-
-    def is_decided() -> bool:
-        return not service.starting_processes or any(
-            child.machine.state in BACKOFF_STATES
-            and child.machine.consecutive_failures >= MAX_FAILED_STARTS
-            for child in service.starting_processes
-        )
-
-    previous_rollback = service.state_trial.last_rollback
-    await host.changed.wait_until(
-        lambda: is_decided() or service.state_trial.last_rollback is not previous_rollback, wait_s
-    )
-    if (
-        rollback := service.state_trial.last_rollback
-    ) is not None and rollback is not previous_rollback:
-        raise build_rollback_error(service, rollback)
-
-
-def build_rollback_error(service: Service, rollback: LocalRollback) -> ServiceError:
-    """Build the error for a new release or new settings that failed and were rolled back."""
-    failed = str(rollback.release) if rollback.release is not None else "the new settings"
-    state_note = ""
-    if service.machine.state is not ServiceState.READY:
-        state_note = (
-            f"; the service is {service.machine.state} after the rollback: {explain_state(service)}"
-        )
-    return ServiceError(
-        f"service {service.name}",
-        f"rolled back to {rollback.target_release}{state_note}: {failed} failed: {rollback.reason}",
-        next=suggest_log_command(service.name, rollback.hook),
-        state=str(service.machine.state),
-    )
-
-
-def explain_state(service: Service, *, brief: bool = False) -> str:
-    """Explain a service's current state, including its last failure if it is restarting."""
-    machine = service.machine
-    failure_note = ""
-    if machine.recent_failures and machine.state not in (*BACKOFF_STATES, ServiceState.READY):
-        failure_note = f"; the previous start failed: {machine.recent_failures[-1].reason}"
-    return f"{describe_status(service, brief=brief)}{failure_note}"
-
-
-def suggest_next_command(host: Host, service: Service) -> str:
-    """Suggest the command to run when a service is not ready.
-
-    If its port is in use, suggest another port. Otherwise suggest reading the log of its last
-    process.
-    """
-    name = service.name
-    logs = host.root.service(name) / "logs"
-    if not service.spec.should_run:
-        return f"stead svc start {name}"
-    if command := service.port_conflict.suggested_command:
-        return command
-    if (hook := service.start_log.failed_hook) and (logs / f"{hook}.log").exists():
-        return f"stead svc logs {name} --hook {hook}"
-    if (logs / "run.log").exists() or (logs / f"{SECOND_RUN_LOG}.log").exists():
-        alternative = find_alternative_release(host, service)
-        if alternative is None:
-            return f"stead svc logs {name}"
-        return (
-            f"stead svc logs {name}; or start another release: stead svc load {alternative} --force"
-        )
-    return f"stead why {name}"
-
-
-def find_alternative_release(host: Host, service: Service) -> Ident | None:
-    """Return an installed release that could replace one that keeps failing.
-
-    Prefer the preceding release, and fall back to the newest.
-    """
-    choice = service.records.current.choice
-    if choice is None or service.machine.state not in BACKOFF_STATES:
-        return None
-    quarantined = [quarantine.release for quarantine in list_quarantines(service)]
-    candidates = [
-        package.ident
-        for package in host.installed_packages.list(choice.release.family)
-        if package.ident not in (choice.release, *quarantined)
-    ]
-    older = [ident for ident in candidates if ident_key(ident) < ident_key(choice.release)]
-    return max(older or candidates, key=ident_key, default=None)
-
-
-async def wait_down(host: Host, name: str, wait_s: float) -> ServiceRow | AbsentService:
-    """Wait for a service to stop and return its row, or raise ServiceError on timeout."""
-    service = host.services.get(name)
-    if service is None:
-        return AbsentService(name, ServiceState.DOWN)
-    if wait_s > 0 and not await host.changed.wait_until(
-        lambda: service.is_idle and service.is_down, wait_s
-    ):
-        raise ServiceError(
-            f"service {name}",
-            f"has not stopped ({service.machine.state}): {describe_status(service)}",
-            next=f"stead why {name}",
-        )
-    return build_row(service)
-
-
-# Status rows
-
-
-def build_row(service: Service) -> ServiceRow:
-    offset = clock.wall() - clock.now()  # This converts monotonic times to wall-clock times.
-    return build_service_row(service, lambda at: at + offset)
-
-
-def build_row_with_spec_error(host: Host, name: str) -> ServiceRow:
-    """Return a service's status row, including any error in its spec file.
-
-    If the error prevented the service from loading, the row contains only the error.
-    """
-    service = host.services.get(name)
-    spec_error = host.spec_errors.get(name)
-    if service is None:
-        reason = f"its spec file cannot be read: {spec_error}"
-        return ServiceRow(
-            service=name,
-            state=INVALID_SPEC,
-            because=reason,
-            summary=reason,
-            restarts_after_failures=0,
-            held_back=None,
-            spec_error=spec_error,
-        )
-    row = build_row(service)
-    group = service.spec.service_group
-    is_update_quarantined = row.available is not None and row.quarantined == row.available
-    quarantine_reason = row.quarantine_reason if is_update_quarantined else None
-    row.held_back = deploy_view.get_channel_delay(host, group) or quarantine_reason or None
-    if spec_error:
-        # If the spec was loaded, only part of it is ignored.
-        spec_note = (
-            spec_error
-            if name in host.specs.read_changes().specs
-            else f"its spec file is ignored: {spec_error}"
-        )
-        row.because = f"{row.because}; {spec_note}"
-    row.spec_error = spec_error
-    return row

@@ -11,7 +11,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from hart.ident import Ident
-from supervisor.cluster.rollout.core.decide import RolloutAction, RolloutDecision
+from supervisor.cluster.rollout.core.decision import RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import (
     ROLLBACK_MODES,
     Mode,

@@ -72,22 +72,28 @@ options or cannot read the document.
 
 from __future__ import annotations
 
-from enum import StrEnum
 from itertools import islice
 from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
-from hart.ident import Ident
 from steadlib.limits import ROLLOUT_MEMBERS_SHOWN, ROLLOUT_MIN_PASSED_CHECKS
-from supervisor.cluster.rollout.core import alarms
+from supervisor.cluster.rollout.core.decision import (
+    BLAMING_ACTIONS,
+    MemberInputs,
+    RolloutAction,
+    RolloutDecision,
+)
 from supervisor.cluster.rollout.core.document import ABSENT, Mode, Result, Rollout, RosterEntry
+from supervisor.cluster.rollout.core.group_actions import (
+    NO_MEMBERS_LEFT,
+    REBOOT_WAIT_S,
+    close_after_rollback,
+    decide_for_group,
+)
 from supervisor.cluster.rollout.core.positions import (
     PositionSet,
-    first_position,
     iter_positions,
-    only_position,
     positions_before,
 )
 from supervisor.cluster.rollout.core.progress import (
@@ -95,7 +101,6 @@ from supervisor.cluster.rollout.core.progress import (
     View,
     can_verify_target,
     has_withdrawn,
-    is_at_risk,
     is_initialized,
     is_prepared,
     is_unprepared,
@@ -103,177 +108,14 @@ from supervisor.cluster.rollout.core.progress import (
 )
 from supervisor.cluster.rollout.core.steps import (
     ACTIVE_STEPS,
-    LocalState,
     RolloutStep,
     RunningState,
 )
 from supervisor.cluster.rollout.core.target import RolloutTarget
-from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.gossip.messages import MemberId
 from supervisor.model.spec.update_policy import Policy
-from supervisor.model.traffic.tally import Tally
 
-REBOOT_WAIT_S: Final = 600.0  # How long a rollout waits for a host that was shut down cleanly.
 ROLLBACK_BLOCKERS_SHOWN: Final = 3  # The number of members named in a reason for waiting.
-NO_MEMBERS_LEFT: Final = "no members are left in the rollout"
-
-
-class RolloutAction(StrEnum):
-    """A member's next action.
-
-    If a step has the same name as the action, the driver writes that step to disk, publishes it and
-    calls `decide` again.
-    """
-
-    WAIT = "wait"
-    ACKNOWLEDGE = "acknowledge"  # Follow the current revision.
-    PREPARE = "prepare"
-    PREPARED = "prepared"
-    BEGIN = "begin"  # Begin this member's turn.
-    SWITCH = "switch"  # Switch to the target.
-    DONE = "done"
-    FAIL = "fail"  # Record that the turn failed. The member then switches back to the base.
-    SWITCH_BACK = "return"  # Switch back to the base.
-    FAILED = "failed"  # Record that the member has switched back after a failure.
-    FAIL_AND_STAY = "fail and stay"  # Keep the target, because the base has never been healthy.
-    REFUSE = "refuse"  # The target cannot be prepared. The service is unchanged.
-    # Report that an earlier rollout's release has failed on this host.
-    REPORT_FAILED_RELEASE = "blame"
-    FAIL_AFTERWARDS = "sicken"  # Report a failure that occurred after the turn had finished.
-    STOP = "stop"  # Give up the turn, because the rollout is rolling back.
-    REVERT = "revert"  # Begin switching back as part of the group's rollback.
-    REVERTED = "reverted"
-    WITHDRAW = "leave"  # Take no further part in the rollout.
-    # Leave the rollout after having been out of the ring since the proposal.
-    WITHDRAW_AFTER_ABSENCE = "stand out"
-    # Switch to the desired state while outside the rollout and receiving no traffic.
-    CATCH_UP = "align"
-    CLOSE = "close"  # Record the rollout's result.
-    SKIP = "skip"  # Record that the rollout continues without a member.
-    ALARM = "alarm"  # Record that an alarm fired.
-    PAUSE = "pause"  # Record that the rollout is paused.
-    REORDER = "reorder"  # Record that a member moves to the front or to `position`.
-    HAND_OVER = "hand over"  # Replace a roster that has no members left with the current members.
-    # Propose the desired state again, because this member serves a different state and needs a
-    # turn.
-    FOLLOW_UP = "follow up"
-
-
-# The actions with which a member that has not completed its turn blames a release.
-BLAMING_ACTIONS: Final = frozenset(
-    {RolloutAction.FAIL, RolloutAction.REFUSE, RolloutAction.REPORT_FAILED_RELEASE}
-)
-
-
-class RolloutDecision(Struct, frozen=True):
-    """An action, its reason and its arguments.
-
-    `member` is the member to skip or to move, and `also_skipped` lists further members to skip
-    with their reasons. `state` is the state to prepare. `out_of_rotation` means that the
-    service receives no traffic in the meantime. `result` is the result to close the rollout with;
-    a handover uses it only if no member can take over.
-    """
-
-    action: RolloutAction
-    reason: str
-    member: MemberId | None = None
-    position: int | None = None
-    also_skipped: tuple[tuple[MemberId, str], ...] = ()
-    result: Result = Result.OPEN
-    state: RolloutTarget | None = None
-    out_of_rotation: bool = False
-
-
-class MemberInputs(Struct, frozen=True, kw_only=True):
-    """The local member's own state, as input to `decide`. Times are in seconds.
-
-    - `running_state` is the state that the service runs or is being switched to.
-    - `failure_reason` describes what has failed since the active step began or finished.
-    - `served_s` is how long the service has served continuously in exactly the state
-      `running_state`.
-    - `passed_checks` counts the health checks passed in that time, or is None without a health
-      check.
-    - `warmed_s` is the warm-up time that the current instance has completed since the step began.
-    - `held_s` is how long the new instance has served a part of the requests in a traffic check.
-      `traffic_wait` describes that check until it has finished. `lacks_baseline` means that it is
-      still measuring the old instance, and `is_checking_traffic` that it has reached the new one.
-    - `active_s` is how long the step has been active in this process, excluding stalls.
-    - `disk_error` describes a disk error.
-    - `turn_blocked_reason` is the reason why no turn may begin (a deployment window, a freeze, an
-      alarm or an unreachable load balancer).
-    - `balancer_error` is the reason why the load balancer cannot tell whether the service receives
-      requests. The turn lasts until it can, regardless of the deadline.
-    - `requested_preparation` is the state that is being or has been prepared, and
-      `is_preparation_done` means that preparation is complete.
-    - `preparation_error` is the reason why preparation can never succeed.
-    - `wait_reason` describes what the member is waiting for.
-    """
-
-    id: MemberId
-    local_state: LocalState
-    running_state: RolloutTarget
-    serving: bool = False
-    served_s: float = 0.0
-    warmed_s: float = 0.0
-    held_s: float = 0.0
-    traffic_wait: str = ""
-    traffic: Tally | None = None
-    lacks_baseline: bool = False
-    is_checking_traffic: bool = False
-    passed_checks: int | None = None
-    active_s: float = 0.0
-    failure_reason: str = ""
-    requested_preparation: RolloutTarget | None = None
-    is_preparation_done: bool = False
-    preparation_error: str = ""
-    wait_reason: str = ""
-    disk_error: str = ""
-    # The generation (a counter that increases when a supervisor restarts) since which the member
-    # has been in the ring continuously, or 0 if it never left.
-    membership_epoch: int = 0
-    should_run: bool = True  # Whether the service should run on this host.
-    out_of_rotation: bool = False  # Whether the service receives no traffic, even if it can serve.
-    is_base_installed: bool = True  # Whether the base is on this host's disk.
-    # Why this host rejects the target (its spec names another package or release).
-    spec_mismatch_reason: str = ""
-    # Why this host does not follow its group (its spec's strategy or ident).
-    opt_out_reason: str = ""
-    turn_blocked_reason: str = ""
-    balancer_error: str = ""
-    wall_s: float = 0.0  # The current Unix time.
-    # Whether a load balancer considers the service unhealthy.
-    is_rejected_by_balancer: bool = False
-    # Whether the target has an init or release hook, which one member runs before the others begin.
-    has_migration_hooks: bool = False
-    started_release: Ident | None = None  # The release of the newest process, if it is running.
-    has_served: bool = True  # Whether the service has ever been healthy on this host, in any state.
-    is_failing: bool = False  # Whether the service has stopped working and has not recovered.
-    is_leader: bool = False
-    # The group's other serving members. This is empty once the service has been healthy here.
-    serving_peers: frozenset[MemberId] = frozenset()
-    # Whether the old and the new instance were both lost, as in a reboot, while the old one was
-    # still serving, and the old one is not back yet.
-    is_restarting_base: bool = False
-    # Whether the process just stalled, so its view of other members may be stale.
-    has_just_resumed: bool = False
-
-    @property
-    def carries_load(self) -> bool:
-        """Whether the service handles its share of the load.
-
-        Other members do not begin a turn while this is false for too many members.
-        """
-        return self.serving and not self.is_rejected_by_balancer
-
-    def has_passed_health_period(self, policy: Policy) -> bool:
-        """Return whether the service has been healthy for the whole health-check period."""
-        # At 0 seconds, the old process may still be the one that is serving.
-        required_s = policy.subtract_warm_up(self.warmed_s) - self.held_s
-        has_served_long_enough = self.served_s > 0 and self.served_s >= required_s
-        has_enough_checks = (
-            self.passed_checks is None or self.passed_checks >= ROLLOUT_MIN_PASSED_CHECKS
-        )
-        is_checked = has_enough_checks and not self.traffic_wait
-        return self.serving and has_served_long_enough and is_checked
 
 
 def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDecision:
@@ -308,7 +150,7 @@ def decide(rollout: Rollout | None, me: MemberInputs, view: View) -> RolloutDeci
         return _decide_outside_roster(rollout, me, view)
     if step is RolloutStep.WITHDRAWN and rollout.is_same_attempt(me.local_state.report):
         # A member that has withdrawn may still be the one that acts for the whole group.
-        return _decide_for_group(
+        return decide_for_group(
             RolloutProgress(rollout, me.id, me.local_state, view),
             me,
             own_decision=_decide_outside_roster(rollout, me, view),
@@ -369,7 +211,7 @@ def _decide_in_roster(
     if is_due and me.is_leader and me.carries_load:
         decision = _yield_to_followers(progress, position, me.id) or decision
     if decision.action is RolloutAction.WAIT:
-        return _decide_for_group(progress, me, decision)
+        return decide_for_group(progress, me, decision)
     return decision
 
 
@@ -573,7 +415,7 @@ def _decide_outside_roster(rollout: Rollout, me: MemberInputs, view: View) -> Ro
     if all_gone and rollout.position_of(me.id) is None:
         progress = RolloutProgress(rollout, me.id, me.local_state, view)
         if progress.must_close_as_rollback:
-            return _close_after_rollback(progress)
+            return close_after_rollback(progress)
         if needs_switch and rollout.mode is Mode.PAUSED:
             # The pause would keep this member from the last good state indefinitely.
             return RolloutDecision(RolloutAction.CLOSE, NO_MEMBERS_LEFT, result=Result.ABORTED)
@@ -864,125 +706,3 @@ def _decide_rollback(progress: RolloutProgress, position: int, me: MemberInputs)
         return RolloutDecision(RolloutAction.REVERT, reason)
     names = _format_names(progress, possibly_active, ROLLBACK_BLOCKERS_SHOWN)
     return RolloutDecision(RolloutAction.WAIT, f"waiting to roll back after {names}: {reason}")
-
-
-# The following actions apply to the whole group. The first reachable member performs them. A member
-# at risk of termination does so only if all members are at risk.
-
-
-def _decide_for_group(
-    progress: RolloutProgress, me: MemberInputs, own_decision: RolloutDecision
-) -> RolloutDecision:
-    """Return an action to take for the whole group, or else this member's own decision."""
-    rollout = progress.rollout
-    # Any member may pause, because the first one may be running the older version.
-    is_advancing = rollout.mode is Mode.FORWARD and not rollout.urgent
-    if progress.view.version_conflict_reason and is_advancing and not progress.is_rolling_back:
-        hint = f"run stead sup upgrade on that host, then stead rollout resume {rollout.group}"
-        return RolloutDecision(
-            RolloutAction.PAUSE, f"{progress.view.version_conflict_reason}; next: {hint}"
-        )
-    if not _acts_for_group(progress, me.id):
-        return own_decision
-    reading = progress.view.alarm_reading
-    if reading is not None and not rollout.alarm_reason and not progress.is_rolling_back:
-        alarm = alarms.find_alarm_failure(reading, progress.first_turn_at)
-        if alarm:
-            return RolloutDecision(RolloutAction.ALARM, alarm)
-    if (close_decision := _decide_close(progress)) is not None:
-        return close_decision
-    # After a stall, members may only seem unreachable, so none is skipped yet.
-    return own_decision if me.has_just_resumed else _decide_skips(progress, me, own_decision)
-
-
-def _acts_for_group(progress: RolloutProgress, member_id: MemberId) -> bool:
-    """Return whether this is the first reachable member, preferring those not at risk."""
-    position = progress.rollout.position_of(member_id)
-    reachable = progress.where(RolloutProgress.is_reachable) | only_position(position)
-    # A member that has left the rollout also counts, because its supervisor is still running.
-    safe_members = reachable & ~progress.where(is_at_risk)
-    return first_position(safe_members or reachable) == position
-
-
-def _decide_close(progress: RolloutProgress) -> RolloutDecision | None:
-    """Return the decision that closes or hands over the rollout, or None if it is in progress."""
-    rollout = progress.rollout
-    if progress.keeps_failed_target and not progress.where_not(RolloutProgress.is_at_rest):
-        return RolloutDecision(
-            RolloutAction.CLOSE, progress.describe_rollback_cause(), result=Result.FAILED
-        )
-    cannot_succeed = progress.is_rolling_back or progress.exceeds_failure_budget
-    if cannot_succeed and not progress.where_not(RolloutProgress.is_settled):
-        return _close_after_rollback(progress)
-    if not progress.all_done:
-        return None
-    if not progress.where_not(has_withdrawn):
-        if progress.must_close_as_rollback:
-            return _close_after_rollback(progress)
-        # All members have withdrawn, so none has verified the target.
-        return RolloutDecision(RolloutAction.HAND_OVER, NO_MEMBERS_LEFT, result=Result.ABORTED)
-    return RolloutDecision(
-        RolloutAction.CLOSE, f"all {len(rollout.roster)} members are done", result=Result.DONE
-    )
-
-
-def _close_after_rollback(progress: RolloutProgress) -> RolloutDecision:
-    result = Result.ABORTED if progress.rollout.mode is Mode.BACK else Result.ROLLED_BACK
-    return RolloutDecision(RolloutAction.CLOSE, progress.describe_rollback_cause(), result=result)
-
-
-def _compute_skip_limits(
-    progress: RolloutProgress, members: PositionSet
-) -> tuple[int, float | None]:
-    """Return how many members may be skipped, and after how many seconds (None means never)."""
-    rollout = progress.rollout
-    absent_policy = rollout.policy.absent
-    total = members.bit_count() + sum(
-        progress.view.health.get(outcome.id) is not MemberHealth.DEPARTED
-        for outcome in rollout.skipped
-    )
-    # Always skip fewer than half of the members.
-    max_skipped = (total - 1) // 2
-    after_s = absent_policy.after_s
-    if after_s is not None:
-        share = absent_policy.share
-        policy_limit = int(total * share.number / 100) if share.percent else share.number
-        max_skipped = min(max_skipped, policy_limit)
-    elif progress.is_rolling_back:
-        after_s = 2 * rollout.policy.deadline_s  # Long enough for a turn and its reversal.
-    return max_skipped, after_s
-
-
-def _decide_skips(
-    progress: RolloutProgress, me: MemberInputs, own_decision: RolloutDecision
-) -> RolloutDecision:
-    """Skip members that have been unreachable for too long, within the policy's limits.
-
-    They are skipped in one revision, because every member must acknowledge each revision. During a
-    rollback, members are skipped even if the policy says to wait. If a member reported that its
-    supervisor was stopped, the others wait as long as a reboot may take.
-    """
-    rollout = progress.rollout
-    members = progress.where_not(has_withdrawn)
-    max_skipped, after_s = _compute_skip_limits(progress, members)
-    unreachable_positions = members & progress.where_not(RolloutProgress.is_reachable)
-    unreachable = list(progress.entries(progress.without(me.id, unreachable_positions)))
-    stopped = [entry for entry in unreachable if entry.id in progress.view.stopped_supervisors]
-    if after_s is None or len(unreachable) - len(stopped) + len(rollout.skipped) > max_skipped:
-        # The policy allows no further skips, so only the members that were stopped are skipped.
-        unreachable = stopped
-        after_s = REBOOT_WAIT_S
-    due_skips: list[tuple[MemberId, str]] = []
-    for entry in unreachable:
-        wait_s = (
-            min(after_s, REBOOT_WAIT_S)
-            if entry.id in progress.view.stopped_supervisors
-            else after_s
-        )
-        unreachable_s = progress.view.unreachable_s.get(entry.id, 0.0)
-        if unreachable_s >= wait_s and not progress.is_finished(entry):
-            due_skips.append((entry.id, f"the host {progress.describe_unreachability(entry)}"))
-    if not due_skips:
-        return own_decision
-    (member, reason), *others = due_skips
-    return RolloutDecision(RolloutAction.SKIP, reason, member=member, also_skipped=tuple(others))

@@ -32,12 +32,8 @@ from msgspec import Struct, field
 
 from steadlib.errors import FormatError, LimitError
 from supervisor.cluster.rollout.core.closing import build_revision
-from supervisor.cluster.rollout.core.decide import (
-    MemberInputs,
-    RolloutAction,
-    RolloutDecision,
-    decide,
-)
+from supervisor.cluster.rollout.core.decide import decide
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout

@@ -18,11 +18,11 @@ from steadlib.cli.duration import describe_duration
 from supervisor.base.control.progress import RolloutEvent, TrafficSummary
 from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout.core.decide import (
-    MemberInputs,
     describe_capacity_shortage,
     find_not_serving,
     find_turn_blocker,
 )
+from supervisor.cluster.rollout.core.decision import MemberInputs
 from supervisor.cluster.rollout.core.document import (
     ROLLBACK_MODES,
     Mode,

@@ -19,7 +19,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from supervisor.cluster.rollout.core.decide import MemberInputs, RolloutAction, RolloutDecision
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.steps import (
     ACTIVE_STEPS,

@@ -15,7 +15,7 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import SteadError
-from supervisor.api.commands.services.svc import SLOW_START_S
+from supervisor.api.commands.services.svc_wait import SLOW_START_S
 from supervisor.base.control.progress import WarningEvent, get_event
 from tests.support.supervisor.real_command import STEAD, stead
 from tests.support.supervisor.real_supervisor import (

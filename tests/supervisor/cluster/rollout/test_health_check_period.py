@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from supervisor.cluster.rollout.core.decide import MemberInputs
+from supervisor.cluster.rollout.core.decision import MemberInputs
 from supervisor.cluster.rollout.core.steps import LocalState
 from supervisor.cluster.rollout.core.target import ANY_STATE
 from supervisor.model.spec.update_policy import Policy

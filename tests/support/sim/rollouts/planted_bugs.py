@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core import decide, proposal, transitions
-from supervisor.cluster.rollout.core.decide import MemberInputs, RolloutAction, RolloutDecision
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Mode, Rollout, RosterEntry
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.steps import AT_REST_STEPS, LocalState, RolloutStep

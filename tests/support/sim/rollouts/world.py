@@ -15,12 +15,8 @@ from typing import Any, Final
 from hart.ident import Ident
 from supervisor.cluster.rollout.core.alarms import Alarm, RolloutAlarmReading, find_alarm_blocker
 from supervisor.cluster.rollout.core.closing import build_handover_revision, build_revision
-from supervisor.cluster.rollout.core.decide import (
-    MemberInputs,
-    RolloutAction,
-    RolloutDecision,
-    decide,
-)
+from supervisor.cluster.rollout.core.decide import decide
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, find_common_state

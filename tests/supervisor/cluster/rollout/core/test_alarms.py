@@ -15,7 +15,7 @@ from supervisor.cluster.rollout.core.alarms import (
     find_alarm_failure,
 )
 from supervisor.cluster.rollout.core.closing import build_revision
-from supervisor.cluster.rollout.core.decide import RolloutAction, RolloutDecision
+from supervisor.cluster.rollout.core.decision import RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Mode, Result
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout

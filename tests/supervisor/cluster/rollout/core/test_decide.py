@@ -10,7 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.closing import predict_rollback_result
-from supervisor.cluster.rollout.core.decide import RolloutAction, decide
+from supervisor.cluster.rollout.core.decide import decide
+from supervisor.cluster.rollout.core.decision import RolloutAction
 from supervisor.cluster.rollout.core.document import Mode, Result, RolloutOutcome, RosterEntry
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.steps import (

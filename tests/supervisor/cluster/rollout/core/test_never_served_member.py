@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
-from supervisor.cluster.rollout.core.decide import RolloutAction
+from supervisor.cluster.rollout.core.decision import RolloutAction
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.steps import RolloutStep
 from supervisor.model.spec.update_policy import Amount

@@ -10,7 +10,8 @@ from random import Random
 from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.closing import build_revision
-from supervisor.cluster.rollout.core.decide import MemberInputs, RolloutAction, decide
+from supervisor.cluster.rollout.core.decide import decide
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import build_member_rows
 from supervisor.cluster.rollout.core.steps import (

@@ -17,7 +17,7 @@ from supervisor.cluster.rollout.core.channel import (
     evaluate_channel_head,
 )
 from supervisor.cluster.rollout.core.closing import build_quarantine_entry
-from supervisor.cluster.rollout.core.decide import RolloutAction, RolloutDecision
+from supervisor.cluster.rollout.core.decision import RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Mode, QuarantinedRelease, Result, Rollout
 from supervisor.cluster.rollout.core.proposal import (
     OlderMemberError,

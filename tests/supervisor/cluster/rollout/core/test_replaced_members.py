@@ -7,13 +7,10 @@ from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.channel import evaluate_channel_head
 from supervisor.cluster.rollout.core.closing import build_handover_revision, build_revision
-from supervisor.cluster.rollout.core.decide import (
-    REBOOT_WAIT_S,
-    MemberInputs,
-    RolloutAction,
-    decide,
-)
+from supervisor.cluster.rollout.core.decide import decide
+from supervisor.cluster.rollout.core.decision import MemberInputs, RolloutAction
 from supervisor.cluster.rollout.core.document import Mode, Result
+from supervisor.cluster.rollout.core.group_actions import REBOOT_WAIT_S
 from supervisor.cluster.rollout.core.handover import hand_over
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate, propose
