@@ -25,6 +25,7 @@ from builder.detect.port import detect_port
 from builder.detect.runtime_version import build_runtime_dependency
 from builder.detect.servers import FILE_SERVER
 from steadlib.errors import PlanError, SteadError, UsageError
+from steadlib.listing import summarize_names
 
 
 def detect_procfile_application(application: Application) -> Detected | None:
@@ -265,11 +266,10 @@ def reject_unrecognized(application: Application) -> None:
         if not any(map(DOCUMENTATION_NAME.fullmatch, PurePosixPath(path).parts))
     ]
     if paths:
-        more = f" and {len(paths) - LISTED_FILES_MAX} more" if len(paths) > LISTED_FILES_MAX else ""
+        listing = summarize_names(paths, limit=LISTED_FILES_MAX)
         raise PlanError(
             application.name,
-            "contains no supported application (found "
-            f"{', '.join(paths[:LISTED_FILES_MAX])}{more})",
+            f"contains no supported application (found {listing})",
             next=PROCFILE_ADVICE,
         )
 

@@ -16,6 +16,7 @@ from builder.detect.configuration.variables import SYSTEM_VARIABLE
 from builder.detect.docker_and_procfile import compose_roles, declared, hints
 from builder.detect.file_names import find_misnamed_files
 from builder.detect.runtime_version import report_unknown_versions
+from steadlib.listing import summarize_names
 
 LISTED_ITEMS_MAX = 3  # The maximum number of names or line numbers in one message.
 
@@ -93,9 +94,7 @@ def report_skipped_files(application: Application) -> Iterator[Finding]:
         )
     for cause in dict.fromkeys(application.skip_reasons.values()):
         names = [name for name, reason in application.skip_reasons.items() if reason == cause]
-        listing = ", ".join(names[:LISTED_ITEMS_MAX])
-        if len(names) > LISTED_ITEMS_MAX:
-            listing += f" and {len(names) - LISTED_ITEMS_MAX} more"
+        listing = summarize_names(names, limit=LISTED_ITEMS_MAX)
         yield Finding(
             what=f"source files not scanned for ports and data paths ({cause}): {listing}",
             skipped=True,

@@ -37,6 +37,7 @@ from steadlib.errors import LimitError, NotFoundError, PlanError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.git import find_empty_submodules, require_complete_checkout, run_git_command
 from steadlib.limits import PLAN_FILES_MAX
+from steadlib.listing import summarize_names
 
 WHOLE_DIRECTORY: Final = FolderSource(path=".")
 # This file is not copied. It says where the application is deployed, and adding a host should not
@@ -334,8 +335,7 @@ def is_cache(name: str, reason: ExclusionReason) -> bool:
 
 
 def abbreviate_names(names: Collection[str]) -> str:
-    more = f" and {len(names) - LISTED_NAMES_MAX} more" if len(names) > LISTED_NAMES_MAX else ""
-    return ", ".join(list(names)[:LISTED_NAMES_MAX]) + more
+    return summarize_names(list(names), limit=LISTED_NAMES_MAX)
 
 
 def resolve_source_dir(source: FolderSource, application: Path) -> Path:

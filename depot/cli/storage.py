@@ -40,6 +40,7 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.cli.text_layout import format_cell
 from steadlib.errors import NotFoundError, TrustError, UsageError
 from steadlib.files import inherit_owner, make_dirs, translate_os_errors
+from steadlib.listing import summarize_names
 
 # The maximum number of accounts to print, and of tokens per account. --json lists them all.
 MAX_LISTED: Final = 12
@@ -102,9 +103,7 @@ def _describe_access(account: AccountDetails, tokens: list[str]) -> list[str]:
     if account.sign_in:
         descriptions.append(f"signs in with {', '.join(account.sign_in)}")
     if tokens:
-        listing = ", ".join(tokens[:MAX_LISTED])
-        if len(tokens) > MAX_LISTED:
-            listing += f" and {len(tokens) - MAX_LISTED} more"
+        listing = summarize_names(tokens, limit=MAX_LISTED)
         descriptions.append(f"tokens and sessions {listing}")
     return descriptions
 

@@ -19,6 +19,7 @@ from msgspec import Struct
 from hart.installed.tree import InstalledPackage
 from steadlib.errors import NotFoundError
 from steadlib.files import make_dirs, translate_os_errors
+from steadlib.listing import summarize_names
 
 DEFAULT_DIR = "/bin"
 # The maximum number of programs to list in a message, which fills one or two lines.
@@ -49,15 +50,13 @@ def binlink(
     programs = list(_iter_programs(package, directory))
     selected = [(path, target) for path, target in programs if program in (None, path.name)]
     if program is not None and not selected:
-        names = ", ".join(path.name for path, _ in programs[:PROGRAMS_LISTED_MAX]) or "none"
-        overflow = (
-            f" and {len(programs) - PROGRAMS_LISTED_MAX} more"
-            if len(programs) > PROGRAMS_LISTED_MAX
-            else ""
+        names = (
+            summarize_names([path.name for path, _ in programs], limit=PROGRAMS_LISTED_MAX)
+            or "none"
         )
         raise NotFoundError(
             f"program {program}",
-            f"is not in {package.ident}; available programs: {names}{overflow}",
+            f"is not in {package.ident}; available programs: {names}",
         )
     make_dirs(directory, mode=0o755)  # All users need access to the directory.
     return [

@@ -27,6 +27,7 @@ from hart.ident import Ident
 from steadlib import limits
 from steadlib.errors import FormatError, LimitError
 from steadlib.limits import GIB, MIB
+from steadlib.listing import summarize_names
 
 # Uncompressed size of one package. Large packages such as CUDA take 5 GiB.
 ARCHIVE_OUTPUT_MAX: Final = 8 * GIB
@@ -217,10 +218,10 @@ class ModeChanges:
         """Return a summary of the changes, or an empty string if there are none."""
         if not self.count:
             return ""
-        more = f" and {self.count - len(self.first)} more" if self.count > len(self.first) else ""
+        listing = summarize_names(self.first, self.count, limit=len(self.first))
         return (
             "changed file permissions so that the package is world-readable and writable only by "
-            f"its owner: {', '.join(self.first)}{more}"
+            f"its owner: {listing}"
         )
 
 

@@ -39,6 +39,7 @@ from steadlib.limits import MIB
 from steadlib.linux.account import Account
 from steadlib.linux.child_process import LimitedSink, wait_for_child
 from steadlib.linux.listeners import read_listeners
+from steadlib.polling import poll_until
 
 # Bytes read from a file, a response or a command's output. The rest is ignored.
 CHECK_TEXT_MAX: Final = 1 * MIB
@@ -71,7 +72,7 @@ def run_check(check: Check, environment: CheckEnvironment) -> CheckResult:
     started_at = time.monotonic()
     deadline = started_at + check.settings.get("within_s", 0.0)
     facts: Facts
-    while True:
+    for _ in poll_until(deadline, CHECK_RETRY_DELAY_S):
         try:
             if check.kind in COLLECTORS:
                 facts = COLLECTORS[check.kind](check, environment)
@@ -80,9 +81,9 @@ def run_check(check: Check, environment: CheckEnvironment) -> CheckResult:
         except (OSError, ValueError, http.client.HTTPException) as error:
             facts = {ERROR: describe_error(error)}
         result = evaluate_check(check, facts, time.monotonic() - started_at)
-        if result.outcome is CheckOutcome.PASSED or time.monotonic() >= deadline:
-            return result
-        time.sleep(CHECK_RETRY_DELAY_S)
+        if result.outcome is CheckOutcome.PASSED:
+            break
+    return result
 
 
 def describe_error(error: Exception) -> str:

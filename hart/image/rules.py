@@ -16,6 +16,7 @@ from typing import Final
 from msgspec import Struct
 
 from hart.image.settings import is_storable_path, is_within
+from steadlib.listing import summarize_names
 
 CACHE_PATH: Final = re.compile(
     r"^/(?:run|var/(?:run|lock|log|lib/(?:nginx|apt|dpkg|rpm|logrotate))|lib/apk)/"
@@ -94,8 +95,7 @@ class UnsavedData(Struct, frozen=True, kw_only=True):
 
     @property
     def problem(self) -> str:
-        omitted = self.count - len(self.examples)
-        names = ", ".join(self.examples) + (f" and {omitted} more" if omitted else "")
+        names = summarize_names(self.examples, self.count, limit=len(self.examples))
         return f"has written data outside its volumes ({names})"
 
     @property

@@ -18,6 +18,7 @@ from hart.metafiles import read_bounded
 from steadlib.errors import InputError
 from steadlib.files import translate_os_errors, walk
 from steadlib.limits import FILES_LIST_MAX
+from steadlib.listing import summarize_names
 
 
 def find_added_files(release: Path, ident: Ident) -> tuple[str, ...]:
@@ -77,7 +78,4 @@ def get_latest_mtime_ns(release: Path, *names: str) -> int:
 
 def summarize_files(files: Sequence[str], limit: int = 10) -> str:
     """Join the first `limit` file names, and append the number of omitted names."""
-    summary = ", ".join(files[:limit])
-    if len(files) > limit:
-        summary += f" and {len(files) - limit} more"
-    return summary
+    return summarize_names(files, limit=limit)

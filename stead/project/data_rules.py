@@ -17,7 +17,7 @@ from stead.project import desired_state
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.project_file import PROJECT_FILE, Project
 from steadlib.errors import ConflictError
-from supervisor.base.text import summarize_names
+from steadlib.listing import summarize_names
 
 # For example, `app.db` or `db.sqlite3-wal`.
 SQLITE_FILE: Final = re.compile(r"\.(?:db|sqlite3?)(?:-wal|-shm|-journal)?$")

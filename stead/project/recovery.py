@@ -55,8 +55,8 @@ from stead.project.up import (
 )
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, SteadError
+from steadlib.listing import summarize_names
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
 from supervisor.model.projects.record import (
     Deployment,
     Record,

@@ -7,10 +7,10 @@ from contextlib import asynccontextmanager
 
 from steadlib.errors import SteadError
 from steadlib.files import is_absent
+from steadlib.listing import summarize_names
 from supervisor.api.host import Host
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout.channel_poller import can_follow_channel, has_depot
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberId

@@ -8,11 +8,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from steadlib.listing import summarize_names
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import warning
-from supervisor.base.text import summarize_names
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.lifecycle.events import TRIAL_S
 from supervisor.ring import permits

@@ -6,7 +6,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 
@@ -58,13 +58,3 @@ def quote_log_lines(lines: list[str]) -> list[str]:
     Return a list that contains the clause, or an empty list if there are no lines.
     """
     return [f"last lines: {' | '.join(lines)}"] if lines else []
-
-
-def summarize_names(names: Sequence[str], count: int = 0, *, limit: int = 3) -> str:
-    """Join the first `limit` names and summarize the rest, as in "a, b, c and 2 more".
-
-    If `names` is incomplete, pass the total number of names as `count`.
-    """
-    omitted = max(count, len(names)) - limit
-    listed = ", ".join(names[:limit])
-    return f"{listed} and {omitted} more" if omitted > 0 else listed

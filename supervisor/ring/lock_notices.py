@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from steadlib.listing import summarize_names
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
 from supervisor.gossip.membership.members import RingMember
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.fact_view import read_host_fact

@@ -6,8 +6,8 @@ import secrets
 from collections.abc import Collection
 
 from steadlib.errors import DeniedError, TrustError
+from steadlib.listing import summarize_names
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
 from supervisor.model.lock.operators_file import OPEN_GROUPS_KEYWORD
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import get_removed_readers

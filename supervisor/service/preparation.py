@@ -29,10 +29,10 @@ from steadlib.errors import ServiceError, SteadError
 from steadlib.files import translate_os_errors
 from steadlib.limits import CRASH_LOOP_FAILURES, INITIAL_SYNC_WAIT_S
 from steadlib.linux.service_user import create_service_user, derive_user_name, has_service_user
+from steadlib.listing import summarize_names
 from steadlib.recovery import Recovery, classify_error
 from supervisor.base import clock
 from supervisor.base.condition import wait_for_event
-from supervisor.base.text import summarize_names
 from supervisor.model.lifecycle import order, release_choice
 from supervisor.model.lifecycle.events import Event
 from supervisor.model.lifecycle.order import NotYetError, describe_cycle

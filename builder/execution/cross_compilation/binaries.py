@@ -12,6 +12,7 @@ from typing import Final
 from hart.target import Target
 from steadlib.files import translate_os_errors, walk
 from steadlib.linux.elf import MACHINE_END, MAGIC, read_machine
+from steadlib.listing import summarize_names
 
 ELF_MACHINES: Final = {3: "x86", 40: "arm", 62: "x86_64", 183: "aarch64", 243: "riscv"}
 ARCHITECTURE_NAME: Final = re.compile(r"x86[_-]64|x64|amd64|aarch64|arm64")
@@ -57,15 +58,10 @@ def describe_foreign_binaries(tree: Path, target: Target) -> str:
     foreign_paths = find_foreign_paths(architectures, target)
     if not foreign_paths:
         return ""
-    listing = ", ".join(
-        f"{path} ({architectures[path]})" for path in foreign_paths[:LISTED_FILES_MAX]
-    )
-    more = (
-        f" and {len(foreign_paths) - LISTED_FILES_MAX} more"
-        if len(foreign_paths) > LISTED_FILES_MAX
-        else ""
+    listing = summarize_names(
+        [f"{path} ({architectures[path]})" for path in foreign_paths], limit=LISTED_FILES_MAX
     )
     return (
         f"the package targets {target}, but these files were built for another architecture: "
-        f"{listing}{more}; build it on a {target} host, or fix the build step"
+        f"{listing}; build it on a {target} host, or fix the build step"
     )

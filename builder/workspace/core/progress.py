@@ -17,6 +17,7 @@ from builder.workspace.core.schedule import State
 from builder.workspace.core.task import Result
 from hart.ident import Ident
 from steadlib.cli.duration import describe_duration
+from steadlib.listing import summarize_names
 
 HEARTBEAT_S = 60.0  # CI systems cancel jobs that print nothing for several minutes.
 STATE_LABELS = {
@@ -129,9 +130,7 @@ def format_summary(
         if blocked_names := sorted(
             str(other.family) for other, cause in blocked_by.items() if cause == ident
         ):
-            listing = ", ".join(blocked_names[:BLOCKED_LISTED_MAX])
-            if len(blocked_names) > BLOCKED_LISTED_MAX:
-                listing += f" and {len(blocked_names) - BLOCKED_LISTED_MAX} more"
+            listing = summarize_names(blocked_names, limit=BLOCKED_LISTED_MAX)
             lines.append(f"  not built: {listing}")
     totals = format_counts(counts) or "nothing to build"
     return [*lines, f"{totals} ({describe_duration(took_s)})"]

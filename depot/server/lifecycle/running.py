@@ -34,6 +34,7 @@ from hart.ident import Ident
 from steadlib import limits
 from steadlib.errors import DeniedError, ErrorCode, FormatError, InputError, LimitError, UsageError
 from steadlib.limits import MIB
+from steadlib.listing import summarize_names
 
 REPORT_MAX_BYTES: Final = 8 * MIB  # Enough for 1,024 hosts with 200 services each.
 RUNNING_RELEASES_MAX: Final = 10_000  # The limit per report.
@@ -178,8 +179,7 @@ def find_hosts(reader: SqliteReader, ident: Ident, at_us: int) -> list[str]:
 def check_not_running(ident: Ident, hosts: Collection[str]) -> None:
     """Raise InputError to prevent the deletion of a release that is running."""
     if hosts:
-        more = f" and {len(hosts) - MAX_NAMED_HOSTS} more" if len(hosts) > MAX_NAMED_HOSTS else ""
-        cause = f"runs on {', '.join(list(hosts)[:MAX_NAMED_HOSTS])}{more}"
+        cause = f"runs on {summarize_names(list(hosts), limit=MAX_NAMED_HOSTS)}"
         text = f"Deleting running package not allowed '{ident}': it {cause}"
         raise InputError(
             str(ident),

@@ -26,6 +26,7 @@ from depot.server.web.notice import redirect_with_notice
 from depot.server.web.pages import PageHandler
 from hart.ident import Ident
 from steadlib.errors import ConflictError, DeniedError
+from steadlib.listing import summarize_names
 
 
 async def promote(context: RequestContext) -> web.Response:
@@ -107,7 +108,7 @@ async def revert(context: RequestContext) -> web.Response:
 
     result = asdict(await context.write(change, token))
     summaries = [
-        f"{label} {_summarize_idents(result[key])}"
+        f"{label} {summarize_names(result[key])}"
         for key, label in _REVERT_LABELS.items()
         if result[key]
     ]
@@ -115,14 +116,6 @@ async def revert(context: RequestContext) -> web.Response:
     return redirect_with_notice(
         context, form, f"The last change to {channel} has been reverted; {summary}."
     )
-
-
-def _summarize_idents(idents: list[str]) -> str:
-    """Format the first three idents and count the rest, which may number in the thousands."""
-    summary = ", ".join(idents[:3])
-    if len(idents) > 3:
-        summary += f" and {len(idents) - 3} more"
-    return summary
 
 
 async def _check_unsigned(context: RequestContext, origin: str, channel: str, command: str) -> None:

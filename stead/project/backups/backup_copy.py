@@ -26,9 +26,9 @@ from stead.project.backups.lineage import SHORT_ID_LENGTH
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, FormatError, ServiceError
 from steadlib.files import write_atomic
+from steadlib.listing import summarize_names
 from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
 from supervisor.model.projects.backup_state import REPAIR_ADVICE, BackupState
 
 DIGEST: Final = re.compile(r"[0-9a-f]{64}")

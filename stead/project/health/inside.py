@@ -14,6 +14,7 @@ from stead.project.configuration.project_file import Login
 from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import removal
 from steadlib.errors import ErrorCode, SteadError
+from steadlib.polling import poll_until
 from supervisor.model.messages.monitoring import GetProjectProblems
 from supervisor.model.projects.backup_state import BackupState
 from supervisor.model.projects.checks import Check, CheckKind, build_lost_host_check
@@ -99,11 +100,10 @@ def check_unreachable_hosts(
 
 
 def _stays_alive(hosts: Hosts, member_id: str, deadline: float) -> bool:
-    while removal.read_health_by_member(hosts).get(member_id) == "alive":
-        if time.monotonic() > deadline:
-            return True
-        time.sleep(0.5)
-    return False
+    for _ in poll_until(deadline, 0.5):
+        if removal.read_health_by_member(hosts).get(member_id) != "alive":
+            return False
+    return True
 
 
 def check_proxies(hosts: Hosts, domains: Mapping[str, bool]) -> list[Check]:

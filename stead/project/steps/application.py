@@ -39,6 +39,7 @@ from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, InputError, NotFoundError, ServiceError, SteadError
+from steadlib.polling import poll_until
 from supervisor.base.control.progress import WarningEvent, get_event
 from supervisor.cli.rollout_progress import show_progress
 from supervisor.model.messages.deploy import GetRollout, ListRollouts, RolloutState, StartRollout
@@ -447,11 +448,10 @@ def unload(hosts: Hosts) -> None:
     map_concurrently(hosts.connected, Host.refresh_services)
     # Wait until the cluster knows that the group has no members left.
     deadline = time.monotonic() + settings.GOSSIP_TIMEOUT_S
-    while time.monotonic() < deadline and any(
-        row.group == hosts.project.group and row.members
-        for row in hosts.data_host.send(ListRollouts()).groups
-    ):
-        time.sleep(0.1)
+    for _ in poll_until(deadline, 0.1):
+        rows = hosts.data_host.send(ListRollouts()).groups
+        if not any(row.group == hosts.project.group and row.members for row in rows):
+            break
 
 
 def start_on_host(

@@ -23,6 +23,7 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import packages
 from steadlib.cli.console import say, warn
 from steadlib.errors import NotFoundError, SteadError
+from steadlib.polling import poll_until
 from supervisor.model.messages.service import (
     StartService,
     StopService,
@@ -183,14 +184,13 @@ def await_copy(hosts: Hosts, backup: BackupState) -> None:
                 host.send(StartService(name=name, wait_s=START_TIMEOUT_S))
         say(f"copying the backup to {copy_host.label}")
         deadline = time.monotonic() + COPY_WAIT_S
-        while time.monotonic() < deadline:
+        for _ in poll_until(deadline, 0.5):
             content = read_project_file(hosts, copy_host, COPY_STATE_FILE) or b"{}"
             copy = msgspec.json.decode(content, type=CopyState)
             has_arrived = copy.generation == backup.generation and copy.sequence >= backup.sequence
             if has_arrived and not copy.is_damaged:
                 return
             reason = copy.problem or "the transfer has not finished"
-            time.sleep(0.5)
     warn(
         f"the backup exists only on {hosts.data_host.label}, and has not reached "
         f"{record.copy_member.login}: {reason}; next: {hosts.project.format_command('status')}"

@@ -24,6 +24,7 @@ from stead.project.hosts import Host, Hosts, map_concurrently
 from stead.project.steps import application, removal, restore_settings, settings
 from steadlib.cli.console import say
 from steadlib.errors import ServiceError, SteadError
+from steadlib.polling import poll_until
 from supervisor.model.messages.deploy import ListRollouts
 from supervisor.model.messages.service import StopService, UnloadService
 from supervisor.model.projects.record import Restore
@@ -147,18 +148,17 @@ class Cutover:
         still_loaded = {f"{name}.default" for name in self._coordinator.services}
         unloaded = set(list_project_groups(service)) - still_loaded
         deadline = time.monotonic() + settings.GOSSIP_TIMEOUT_S
-        while any(
-            row.group in unloaded and row.members
-            for row in self._coordinator.send(ListRollouts()).groups
-        ):
-            if time.monotonic() > deadline:
-                labels = ", ".join(login.label for login in hosts.unreachable)
-                raise ServiceError(
-                    service,
-                    f"still runs on {labels or 'a host outside the project'}, where this command "
-                    "cannot stop it; shut that host down, or make it reachable over SSH",
-                )
-            time.sleep(0.1)
+        for _ in poll_until(deadline, 0.1):
+            rows = self._coordinator.send(ListRollouts()).groups
+            if not any(row.group in unloaded and row.members for row in rows):
+                break
+        else:
+            labels = ", ".join(login.label for login in hosts.unreachable)
+            raise ServiceError(
+                service,
+                f"still runs on {labels or 'a host outside the project'}, where this command "
+                "cannot stop it; shut that host down, or make it reachable over SSH",
+            )
 
     def _settle(self) -> Outcome:
         """Have the coordinator decide the outcome, then apply it on the other hosts."""

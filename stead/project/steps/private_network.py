@@ -31,6 +31,7 @@ from steadlib.errors import (
     SteadError,
     UnavailableError,
 )
+from steadlib.polling import poll_until
 from supervisor.model.messages.service import UnloadService
 from supervisor.model.private_network import (
     NETWORK_GROUP,
@@ -304,9 +305,10 @@ def await_links(
 ) -> UnavailableError | None:
     """Wait until full-size packets pass between every pair of hosts, or return the reason."""
     deadline = time.monotonic() + timeout_s
-    while (error := find_broken_link(members, config)) and time.monotonic() < deadline:
-        time.sleep(POLL_S)
-        members[0].snapshots.clear()
+    refresh = members[0].snapshots.clear if members else None
+    for _ in poll_until(deadline, POLL_S, refresh=refresh):
+        if not (error := find_broken_link(members, config)):
+            break
     return error
 
 
@@ -362,21 +364,19 @@ def await_addresses(hosts: Hosts, *, includes_old_instances: bool) -> None:
     serving = [host for host in running if host.services[service].ready]
     deadline = time.monotonic() + application.START_TIMEOUT_S * len(serving)
     for host in (host for host in serving if host.tunnel_ip):
-        while True:
+        for _ in poll_until(deadline, POLL_S, refresh=hosts.snapshots.clear):
             host.refresh_services()
             row = host.services[service]
             has_moved = (row.address == host.tunnel_ip) == host.uses_tunnel
             is_changing = includes_old_instances and (row.earlier or row.next or not row.ready)
             if row.state == "crash-looping" or (has_moved and not is_changing):
                 break
-            if time.monotonic() > deadline:
-                raise ServiceError(
-                    f"{service} on {host.label}",
-                    f"has not switched to its new addresses: {row.because}",
-                    next=hosts.project.format_command(f"--on {host.label} why {service}"),
-                )
-            time.sleep(POLL_S)
-            hosts.snapshots.clear()
+        else:
+            raise ServiceError(
+                f"{service} on {host.label}",
+                f"has not switched to its new addresses: {row.because}",
+                next=hosts.project.format_command(f"--on {host.label} why {service}"),
+            )
 
 
 def list_problems(hosts: Hosts) -> list[str]:

@@ -23,6 +23,7 @@ from steadlib.errors import (
     SteadError,
     UnavailableError,
 )
+from steadlib.polling import poll_until
 from supervisor.model.messages.supervisor import ReserveTurns
 
 POLL_S: Final = 1.0
@@ -135,7 +136,7 @@ def wait_until_recovered(hosts: Hosts, host: Host, deadline: float) -> Host:
     host.say("has booted; waiting for its services")
     rebooted = Host(host.ssh)
     hosts.callback(rebooted.close)
-    while True:
+    for _ in poll_until(deadline, POLL_S):
         pending = ["the supervisor"]
         with suppress(UnavailableError):
             rebooted.refresh_services()
@@ -147,13 +148,11 @@ def wait_until_recovered(hosts: Hosts, host: Host, deadline: float) -> Host:
         if not pending:
             host.say("is healthy")
             return rebooted
-        if time.monotonic() >= deadline:
-            raise ServiceError(
-                host.label,
-                f"has rebooted, but these did not become healthy in time: {', '.join(pending)}",
-                next=hosts.project.format_command("status"),
-            )
-        time.sleep(POLL_S)
+    raise ServiceError(
+        host.label,
+        f"has rebooted, but these did not become healthy in time: {', '.join(pending)}",
+        next=hosts.project.format_command("status"),
+    )
 
 
 def read_boot_id(ssh: Ssh) -> str:
@@ -162,17 +161,15 @@ def read_boot_id(ssh: Ssh) -> str:
 
 
 def wait_for_boot(ssh: Ssh, old_boot_id: str, deadline: float) -> None:
-    while True:
+    for _ in poll_until(deadline, RECONNECT_S):
         cause = "it has not shut down"
         try:
             if read_boot_id(ssh) not in ("", old_boot_id):
                 return
         except SteadError as error:  # sshd also denies logins during a shutdown or a boot.
             cause = error.cause
-        if time.monotonic() >= deadline:
-            raise UnavailableError(
-                ssh.login.label,
-                f"did not come back from its reboot in time: {cause}",
-                next="check the host's console",
-            )
-        time.sleep(RECONNECT_S)
+    raise UnavailableError(
+        ssh.login.label,
+        f"did not come back from its reboot in time: {cause}",
+        next="check the host's console",
+    )

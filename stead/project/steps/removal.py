@@ -43,7 +43,8 @@ from steadlib.errors import (
     UnavailableError,
     with_next,
 )
-from supervisor.base.text import summarize_names
+from steadlib.listing import summarize_names
+from steadlib.polling import poll_until
 from supervisor.model.messages.access import ExpelMember
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
@@ -235,18 +236,16 @@ def wait_until_ring_detects_loss(hosts: Hosts) -> None:
     """Raise UnavailableError if a host is unreachable over SSH but stays alive in the ring."""
     deadline = time.monotonic() + FAILURE_DETECTION_TIMEOUT_S
     for member in find_lost_hosts(hosts).values():
-        while read_health_by_member(hosts).get(member.member_id) == "alive":
-            if time.monotonic() > deadline:
-                next_step = (
-                    "restore SSH access to the host or shut it down, then run the command again"
-                )
-                raise UnavailableError(
-                    member.login,
-                    "cannot be removed because it is still running but is unreachable over SSH",
-                    next=next_step,
-                )
-            time.sleep(0.5)
-            hosts.snapshots.clear()
+        for _ in poll_until(deadline, 0.5, refresh=hosts.snapshots.clear):
+            if read_health_by_member(hosts).get(member.member_id) != "alive":
+                break
+        else:
+            next_step = "restore SSH access to the host or shut it down, then run the command again"
+            raise UnavailableError(
+                member.login,
+                "cannot be removed because it is still running but is unreachable over SSH",
+                next=next_step,
+            )
 
 
 def read_health_by_member(hosts: Hosts) -> dict[str, str]:

@@ -16,6 +16,7 @@ from stead.project.confirmation import confirm_plan
 from stead.project.hosts import Host, Hosts, map_concurrently
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, SteadError, UnavailableError
+from steadlib.polling import poll_until
 from supervisor.model.messages.ring import ListMembers
 
 MOVE_TIMEOUT_S: Final = 15.0  # A supervisor checks its address every two seconds.
@@ -141,9 +142,9 @@ def move(host: Host, address: str, stated: str) -> None:
     """Change a host's ring address. An address in the supervisor's own options takes precedence."""
     host.call(PreferAddress(address))
     deadline = time.monotonic() + MOVE_TIMEOUT_S
-    while get_ip(host) != address and time.monotonic() < deadline:
-        time.sleep(POLL_S)
-        host.refresh_ring_status()
+    for _ in poll_until(deadline, POLL_S, refresh=host.refresh_ring_status):
+        if get_ip(host) == address:
+            break
     if address == stated != get_ip(host):
         raise ConflictError(
             f"the supervisor on {host.label}",

@@ -28,6 +28,7 @@ from stead.project.ssh_transport.ssh import is_interactive
 from steadlib.cli.console import say
 from steadlib.errors import ConfigError, ConflictError, LimitError, UnavailableError
 from steadlib.limits import GROUP_CONFIG_MAX
+from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.model.messages.config import (
     ApplyConfig,
@@ -211,14 +212,15 @@ def wait_for_replication(source: Host, hosts: Sequence[Host]) -> None:
     required_versions = source.call(ListVersions())
     deadline = time.monotonic() + GOSSIP_TIMEOUT_S
     for host in peers:
-        while is_behind(host.call(ListVersions()), required_versions):
-            if time.monotonic() > deadline:
-                raise UnavailableError(
-                    host.label,
-                    f"did not receive the configuration from {source.label}",
-                    next="open port 9638 for TCP as well as UDP",
-                )
-            time.sleep(0.1)
+        for _ in poll_until(deadline, 0.1):
+            if not is_behind(host.call(ListVersions()), required_versions):
+                break
+        else:
+            raise UnavailableError(
+                host.label,
+                f"did not receive the configuration from {source.label}",
+                next="open port 9638 for TCP as well as UDP",
+            )
 
 
 def is_behind(versions: Mapping[str, int], required_versions: Mapping[str, int]) -> bool:

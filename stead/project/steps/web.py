@@ -26,6 +26,7 @@ from stead.project.steps import authority, settings, tls_keys
 from steadlib import legacy_text
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, ServiceError, UnavailableError
+from steadlib.polling import poll_until
 from supervisor.model.groups.web_table import read_string_list
 from supervisor.model.messages.certificate import (
     CertificateRow,
@@ -168,9 +169,10 @@ def await_certificate(hosts: Hosts, domain: str) -> None:
 def await_served_certificate(hosts: Hosts, domain: str) -> None:
     """Wait until every host presents the certificate that the cluster stores for a domain."""
     deadline = time.monotonic() + PROPAGATION_TIMEOUT_S
-    while (certificate := list_certificates(hosts.configured[0]).get(domain)) and (
-        expected := certificate.fingerprint
-    ):
+    for _ in poll_until(deadline, 0.3, refresh=hosts.snapshots.clear):
+        certificate = list_certificates(hosts.configured[0]).get(domain)
+        if not certificate or not (expected := certificate.fingerprint):
+            return
         served = map_concurrently(
             hosts.configured, lambda host: host.call(ProbeCertificate(domain))
         )
@@ -181,15 +183,12 @@ def await_served_certificate(hosts: Hosts, domain: str) -> None:
         ]
         if not stale:
             return
-        if time.monotonic() > deadline:
-            next_step = hosts.project.format_command(f"--on {stale[0]} why {WEB_SERVER}")
-            raise ServiceError(
-                f"{domain} on {', '.join(stale)}",
-                "is not served with its current certificate",
-                next=next_step,
-            )
-        time.sleep(0.3)
-        hosts.snapshots.clear()
+    next_step = hosts.project.format_command(f"--on {stale[0]} why {WEB_SERVER}")
+    raise ServiceError(
+        f"{domain} on {', '.join(stale)}",
+        "is not served with its current certificate",
+        next=next_step,
+    )
 
 
 def serves_home_page(hosts: Hosts) -> bool:
@@ -210,7 +209,7 @@ def await_response(hosts: Hosts, host: Host, domain: str, *, uses_tls: bool) -> 
     project = hosts.project
     deadline = time.monotonic() + RESPONSE_TIMEOUT_S
     page_errors = 0
-    while True:
+    for _ in poll_until(deadline, 0.2):
         response = request_home_page(host, domain, uses_tls=uses_tls)
         error = site_rules.describe_routing_error(project, response)
         next_step = f"{project.format_command('logs')} --web-server"
@@ -222,6 +221,6 @@ def await_response(hosts: Hosts, host: Host, domain: str, *, uses_tls: bool) -> 
                 f"{project.format_command('logs')}; or, if this response is intended, set "
                 f"check-home-page = false in {PROJECT_FILE}"
             )
-        if time.monotonic() > deadline or page_errors == PAGE_ATTEMPTS:
-            raise ServiceError(f"{domain} on {host.label}", error, next=next_step)
-        time.sleep(0.2)
+        if page_errors == PAGE_ATTEMPTS:
+            break
+    raise ServiceError(f"{domain} on {host.label}", error, next=next_step)

@@ -19,13 +19,13 @@ from msgspec.structs import replace
 
 from steadlib.errors import NotFoundError
 from steadlib.limits import GROUP_REASON_MAX
+from steadlib.listing import summarize_names
 from supervisor.api.commands import update_view
 from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import Progress, warning
-from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout import freeze
 from supervisor.cluster.rollout.core import alarms, status
 from supervisor.cluster.rollout.core.document import Mode, Result, Rollout

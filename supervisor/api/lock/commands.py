@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, TrustError
+from steadlib.listing import summarize_names
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.rings.revocation import (
     CONFIRMATION_WAIT_S,
@@ -25,7 +26,6 @@ from supervisor.api.permits import list_terminated_keys
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published
-from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout import queued_request
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from msgspec import Struct, field
 
 from steadlib.errors import ConflictError
+from steadlib.listing import summarize_names
 from supervisor.api.host import Host
 from supervisor.api.lock import tokens
 from supervisor.api.permits import list_terminated_keys
-from supervisor.base.text import summarize_names
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.concurrency.writes import draft_write
 from supervisor.gossip.keys.identity import member_id

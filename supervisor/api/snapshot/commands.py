@@ -12,6 +12,7 @@ from pathlib import Path
 
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError, UsageError
 from steadlib.files import read_optional, write_atomic
+from steadlib.listing import summarize_names
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.api.snapshot import transfer
@@ -26,7 +27,6 @@ from supervisor.api.snapshot.content import (
 from supervisor.api.snapshot.keeper import FORCE_ADVICE, SnapshotKeeper
 from supervisor.api.snapshot.rules import Verdict, decide_merge, find_diverged, find_newer
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.text import summarize_names
 from supervisor.gossip.keys.keyring import NONCE
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.messages.ring import (

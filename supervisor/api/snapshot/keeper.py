@@ -29,6 +29,7 @@ from steadlib.errors import (
     with_next,
 )
 from steadlib.files import write_atomic
+from steadlib.listing import summarize_names
 from supervisor.api.snapshot import transfer
 from supervisor.api.snapshot.content import (
     LINEAGE_KEY,
@@ -51,7 +52,6 @@ from supervisor.api.snapshot.rules import (
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
-from supervisor.base.text import summarize_names
 from supervisor.gossip.keys.keyring import NONCE, read_key_id
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError, DeniedError, SteadError, TrustError
+from steadlib.listing import summarize_names
 from supervisor.api.snapshot import rules
 from supervisor.api.snapshot.content import FORMAT, LOCKED_FORMAT, Snapshot, select_records
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
 from supervisor.gossip.keys.identity import member_id

@@ -10,11 +10,11 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_rows
 from steadlib.cli.options import json_option, root_option
 from steadlib.limits import EVENTS_SHOWN
+from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.control.names import normalize_group_name
 from supervisor.base.duration import parse_period
-from supervisor.base.text import summarize_names
 from supervisor.cli.options import send
 from supervisor.model.messages.monitoring import ListEvents
 from supervisor.model.timeline.core.entry import EntryKind

@@ -14,7 +14,7 @@ from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
 from steadlib.cli.questions import confirm
 from steadlib.errors import UnavailableError, UsageError
-from supervisor.base.text import summarize_names
+from steadlib.listing import summarize_names
 from supervisor.cli.backing_services.passwords import store_secret
 from supervisor.cli.options import send
 from supervisor.cli.rings.ring_key import wait_option

@@ -12,8 +12,8 @@ from steadlib.cli.console import say, show_json, show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_text
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UnavailableError
+from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
-from supervisor.base.text import summarize_names
 from supervisor.cli.options import send
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import CLOSED_GROUPS_KEYWORD, FILE_MAX, parse_operators

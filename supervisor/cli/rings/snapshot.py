@@ -10,7 +10,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, warn
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import EXIT_DIFFERS
-from supervisor.base.text import summarize_names
+from steadlib.listing import summarize_names
 from supervisor.cli.options import send
 from supervisor.model.messages.ring import RestoreSnapshot, SaveSnapshot
 

@@ -25,8 +25,8 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError, SteadError
+from steadlib.listing import summarize_names
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout import queued_request
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.closing import predict_rollback_result

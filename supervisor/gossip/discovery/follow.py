@@ -17,7 +17,7 @@ from random import Random
 from typing import Final
 
 from steadlib.limits import DISCOVERY_INTERVAL_S, RING_JOINS_MAX
-from supervisor.base.text import summarize_names
+from steadlib.listing import summarize_names
 from supervisor.gossip.discovery.source import (
     ErrorReporter,
     InstanceSource,

@@ -14,6 +14,7 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from steadlib.errors import UsageError
+from steadlib.listing import summarize_names
 from supervisor.gossip.messages import Address
 
 DEFAULT_PORT = 9638  # The same default port as in Habitat.
@@ -129,10 +130,8 @@ def summarize_errors(errors: Sequence[str]) -> str:
 
     The summary is a single journal line regardless of the number of errors.
     """
-    parts = [truncate(error) for error in errors[:_MAX_LISTED_ERRORS]]
-    if len(errors) > _MAX_LISTED_ERRORS:
-        parts.append(f"and {len(errors) - _MAX_LISTED_ERRORS} more")
-    return "; ".join(parts)
+    shown = [truncate(error) for error in errors[:_MAX_LISTED_ERRORS]]
+    return summarize_names(shown, len(errors), limit=_MAX_LISTED_ERRORS, are_clauses=True)
 
 
 class ErrorReporter:

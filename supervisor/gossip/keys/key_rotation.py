@@ -24,8 +24,8 @@ The document is encrypted like any other packet, so an attacker who has an old k
 traffic also obtains the new key. An expulsion replaces the keys without that risk (see
 expulsion.py).
 
-This module performs no I/O. See ring/keyfiles.py for key files and commands/rings/ring_key.py for the
-commands.
+This module performs no I/O. See ring/keyfiles.py for key files and commands/rings/ring_key.py for
+the commands.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, FormatError, InputError, LimitError, NotFoundError
 from steadlib.limits import RING_CONFIG_MAX, RING_FACT_MAX, RING_KEYS_MAX
+from steadlib.listing import summarize_names
 from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode_map, encode
 from supervisor.gossip.keys.keyring import KEY_SIZE, Keyring, key_id
@@ -489,7 +490,4 @@ def _require_key(keys: RingKeys, target_id: bytes) -> IssuedKey:
 
 
 def _format_member_names(members: Sequence[str]) -> str:
-    names = ", ".join(members[:_NAMES_SHOWN])
-    if len(members) <= _NAMES_SHOWN:
-        return names
-    return f"{names} and {len(members) - _NAMES_SHOWN} more"
+    return summarize_names(members, limit=_NAMES_SHOWN)

@@ -23,6 +23,7 @@ from msgspec import Struct
 
 from hart.file_list import CHANGED_SUFFIX, EXTRA_FILE_MESSAGE, NO_LIST_MESSAGE, Problem
 from steadlib.errors import EXIT_DIFFERS
+from steadlib.listing import summarize_names
 from supervisor.model.messages.supervisor import DriftRow
 
 # After this many consecutive repairs, the service is assumed to write the file itself.
@@ -111,8 +112,8 @@ def classify_problems(problems: Iterable[Problem]) -> DriftVerdict:
 
 def describe_problems(problems: Sequence[Problem], limit: int = 3) -> str:
     """Describe the first few problems and count the rest."""
-    summary = "; ".join(f"{problem.path} {problem.cause}" for problem in problems[:limit])
-    return summary if len(problems) <= limit else f"{summary}; and {len(problems) - limit} more"
+    shown = [f"{problem.path} {problem.cause}" for problem in problems[:limit]]
+    return summarize_names(shown, len(problems), limit=limit, are_clauses=True)
 
 
 class RepairCounter:

@@ -16,6 +16,7 @@ from msgspec.structs import asdict
 from depot.messages import PipelineChannel, PipelineRelease
 from hart.ident import Ident
 from hart.version import ident_key
+from steadlib.listing import summarize_names
 from supervisor.model.groups.census import Census
 from supervisor.model.messages.monitoring import Placement, RunningRelease
 from supervisor.monitoring.fleet.overview import ServiceLine, get_status_level
@@ -133,12 +134,12 @@ def format_hosts(hosts: Sequence[ReleaseHost]) -> str:
             f"{service.host} ({service.instance})" if service.instance else service.host
             for service in services
         ]
-        suffix = f" and {len(names) - MAX_HOSTS_SHOWN} more" if len(names) > MAX_HOSTS_SHOWN else ""
+        listing = summarize_names(names, limit=MAX_HOSTS_SHOWN)
         times = [service.since or "" for service in services]
         since = (
             f" since {format_day_and_time(max(times))}"
             if state != "unreachable" and all(times)
             else ""
         )
-        parts.append(f"{', '.join(names[:MAX_HOSTS_SHOWN])}{suffix}: {state}{since}")
+        parts.append(f"{listing}: {state}{since}")
     return "; ".join(parts)

@@ -22,7 +22,7 @@ from urllib.parse import urlsplit
 
 from steadlib.cli.duration import describe_duration
 from steadlib.errors import FormatError
-from supervisor.base.text import summarize_names
+from steadlib.listing import summarize_names
 from supervisor.monitoring.notifications.core.chat import detect_format, escape
 from supervisor.monitoring.notifications.core.events import Event, EventKind
 

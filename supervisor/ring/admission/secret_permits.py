@@ -28,11 +28,11 @@ from typing import Any, Final
 from steadlib.clouds.registry import Feature
 from steadlib.errors import ConflictError, FormatError, InputError, SteadError, with_next
 from steadlib.limits import JOIN_RULES_BYTES, RING_FACT_MAX, RING_FILE_MAX
+from steadlib.listing import summarize_names
 from steadlib.wire import decode_map, encode
 from supervisor.base import clock
 from supervisor.base.condition import sleep_until_tick
 from supervisor.base.part import HostPart
-from supervisor.base.text import summarize_names
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.records import Records

@@ -25,7 +25,7 @@ from hart.version import ident_key
 from steadlib.errors import ErrorCode, ServiceError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.linux.service_user import create_service_user, resolve_service_account
-from supervisor.base.text import summarize_names
+from steadlib.listing import summarize_names
 
 
 class ImageStart(Struct, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""Options and messages of `stead deploy …` and `stead rehearse` (supervisor/cli/rollouts/rollout.py)."""
+"""Options and messages of `stead deploy …` and `stead rehearse` (cli/rollouts/rollout.py)."""
 
 from __future__ import annotations
 

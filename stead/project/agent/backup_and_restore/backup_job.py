@@ -72,9 +72,9 @@ from steadlib.errors import (
 )
 from steadlib.files import write_atomic
 from steadlib.linux.account import Account
+from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.projects.backup_state import DUMP_EVERY_S, REPAIR_ADVICE

@@ -48,6 +48,7 @@ from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, SteadError
 from steadlib.files import fsync_dir, write_atomic
 from steadlib.messages import from_plain, to_plain
+from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import run_system_command
 from supervisor.cli.systemd.systemd_unit import SELINUX_LAUNCHER
@@ -232,8 +233,9 @@ def await_outcome_after_reboot(journal: Journal) -> None:
     if journal.boot_id == read_boot_id() or len(send(ListMembers()).rows) < 2:
         return
     deadline = time.monotonic() + GOSSIP_TIMEOUT_S
-    while time.monotonic() < deadline and read_announcement(journal) is None:
-        time.sleep(POLL_S)
+    for _ in poll_until(deadline, POLL_S):
+        if read_announcement(journal) is not None:
+            break
 
 
 def read_boot_id() -> str:
@@ -303,10 +305,10 @@ def await_outcome(journal: Journal, timeout_s: float = float("inf")) -> Outcome 
             return None
         time.sleep(POLL_S)
     deadline = time.monotonic() + GOSSIP_TIMEOUT_S
-    while time.monotonic() < deadline and is_behind(
-        projects.list_document_versions(operations.ListVersions()), announcement.versions
-    ):
-        time.sleep(POLL_S)
+    for _ in poll_until(deadline, POLL_S):
+        versions = projects.list_document_versions(operations.ListVersions())
+        if not is_behind(versions, announcement.versions):
+            break
     return announcement.outcome
 
 

@@ -16,7 +16,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import StorageError
-from supervisor.base.text import summarize_names
+from steadlib.listing import summarize_names
 from supervisor.cli.host.sup import require_root_user
 from supervisor.cli.options import choose_root
 from supervisor.cli.systemd.host_setup import SYSTEM

@@ -28,6 +28,7 @@ from steadlib.errors import (
     NotFoundError,
     UsageError,
 )
+from steadlib.listing import summarize_names
 from supervisor.api.commands.configuration.config import (
     apply_change,
     format_author,
@@ -43,7 +44,6 @@ from supervisor.api.waiter import wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published, warning
-from supervisor.base.text import summarize_names
 from supervisor.cluster.certificates import account
 from supervisor.cluster.certificates.core.documents import (
     ACCOUNT_SECRET,

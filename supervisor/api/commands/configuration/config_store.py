@@ -19,6 +19,7 @@ from steadlib.errors import (
     ServiceError,
 )
 from steadlib.limits import RING_CONFIG_KEPT
+from steadlib.listing import summarize_names
 from supervisor.api.commands.configuration.config_change import (
     ConfigEdit,
     build_conflict_error,
@@ -27,7 +28,6 @@ from supervisor.api.commands.configuration.config_change import (
 )
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.text import summarize_names
 from supervisor.model.groups.config import ConfigDocument, make_config_key
 from supervisor.model.groups.config_diff import diff_configs
 from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from hart.keys.cache import generate_ring_key
 from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import ConflictError, LimitError, NotFoundError
+from steadlib.listing import summarize_names
 from supervisor.api import permits
 from supervisor.api.backing_services.sharing import get_backing_group
 from supervisor.api.commands.configuration.config import format_author
@@ -28,7 +29,6 @@ from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published
-from supervisor.base.text import summarize_names
 from supervisor.cluster.certificates.core import documents
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys import expulsion, key_rotation

@@ -1,7 +1,7 @@
 """Search a service's log by text and time range, for display or download.
 
-Lines are redacted before they are searched (see commands/monitoring/reading.py), so a search cannot be used to
-confirm a hidden value.
+Lines are redacted before they are searched (see commands/monitoring/reading.py), so a search cannot
+be used to confirm a hidden value.
 """
 
 from __future__ import annotations

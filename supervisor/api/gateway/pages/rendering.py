@@ -19,9 +19,9 @@ from markupsafe import Markup, escape
 
 from steadlib.cli.text_layout import escape_controls
 from steadlib.errors import NotFoundError
+from steadlib.listing import summarize_names
 from steadlib.web.pages import HEADERS, STATIC, Pages, ago, shortened, static_file
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.verdict import (
     Verdict,

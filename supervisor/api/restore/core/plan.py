@@ -25,6 +25,7 @@ from hart.ident import Ident
 from hart.toml import loads
 from steadlib.errors import InputError
 from steadlib.limits import GROUP_CONFIG_MAX
+from steadlib.listing import summarize_names
 from supervisor.api.restore.core.history import GroupHistory, UnknownReason, UnknownState
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.cluster.rollout.core.target import RolloutTarget
@@ -305,8 +306,7 @@ def _describe_deviating_members(current: CurrentGroup, state: RolloutTarget) -> 
 
 
 def format_names(names: Sequence[str]) -> str:
-    listed = ", ".join(names[:5])
-    return f"{listed} and {len(names) - 5} more" if len(names) > 5 else listed
+    return summarize_names(names, limit=5)
 
 
 def parse_config(text: str | None) -> dict[str, Any] | None:

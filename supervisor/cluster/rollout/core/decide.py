@@ -78,6 +78,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from steadlib.limits import ROLLOUT_MEMBERS_SHOWN, ROLLOUT_MIN_PASSED_CHECKS
+from steadlib.listing import summarize_names
 from supervisor.cluster.rollout.core.decision import (
     BLAMING_ACTIONS,
     MemberInputs,
@@ -592,9 +593,8 @@ def describe_capacity_shortage(progress: RolloutProgress, me: MemberId) -> str:
     count = unavailable.bit_count()
     if count < progress.max_unavailable:
         return ""
-    names = _format_names(progress, unavailable, ROLLOUT_MEMBERS_SHOWN)
-    if count > ROLLOUT_MEMBERS_SHOWN:
-        names += f" and {count - ROLLOUT_MEMBERS_SHOWN} more"
+    shown = islice(progress.entries(unavailable), ROLLOUT_MEMBERS_SHOWN)
+    names = summarize_names([entry.name for entry in shown], count, limit=ROLLOUT_MEMBERS_SHOWN)
     verb = "is" if count == 1 else "are"
     return f"{names} {verb} not serving, and at most {progress.max_unavailable} may be unavailable"
 

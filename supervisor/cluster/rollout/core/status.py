@@ -15,8 +15,8 @@ from typing import Final
 from msgspec import Struct, structs
 
 from steadlib.cli.duration import describe_duration
+from steadlib.listing import summarize_names
 from supervisor.base.control.progress import RolloutEvent, TrafficSummary
-from supervisor.base.text import summarize_names
 from supervisor.cluster.rollout.core.decide import (
     describe_capacity_shortage,
     find_not_serving,

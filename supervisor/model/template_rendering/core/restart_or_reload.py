@@ -27,6 +27,7 @@ from msgspec import Struct
 
 from hart.image.settings import RUN_IMAGE_HOOK
 from hart.runtime.processes import PROCESS_HOOK_PREFIX
+from steadlib.listing import summarize_names
 from supervisor.model.template_rendering.core.inputs import RenderInputs, find_changed_keys
 
 RUN_FILES = ("hooks/run", "run")
@@ -124,6 +125,4 @@ def choose_file_action(
 
 
 def _format_keys(keys: list[str]) -> str:
-    omitted = len(keys) - LISTED_KEYS_MAX
-    listed = ", ".join(keys[:LISTED_KEYS_MAX])
-    return f"{listed} and {omitted} more" if omitted > 0 else listed
+    return summarize_names(keys, limit=LISTED_KEYS_MAX)

@@ -22,7 +22,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from steadlib.limits import BACKOFF_COOLDOWN_S
-from supervisor.base.text import summarize_names
+from steadlib.listing import summarize_names
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
@@ -457,7 +457,4 @@ def describe_member_failures(members: Sequence[GroupMember]) -> str:
         else:
             verb = "are" if len(names) > 1 else "is"
             reasons.append(f"{summarize_names(names)} {verb} unreachable")
-    suffix = ""
-    if len(reasons) > MAX_REASONS_LISTED:
-        suffix = f"; and {len(reasons) - MAX_REASONS_LISTED} more"
-    return "; ".join(reasons[:MAX_REASONS_LISTED]) + suffix
+    return summarize_names(reasons, limit=MAX_REASONS_LISTED, are_clauses=True)

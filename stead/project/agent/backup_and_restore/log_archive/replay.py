@@ -24,8 +24,8 @@ from stead.project.backups.log_catalog import Recovery
 from stead.project.backups.log_rules import SEGMENT_SIZE
 from steadlib.errors import ServiceError
 from steadlib.files import read_optional
+from steadlib.listing import summarize_names
 from supervisor.base import clock
-from supervisor.base.text import summarize_names
 
 PAGE_SIZE: Final = 8192
 REPLAY_SETTINGS: Final = (
