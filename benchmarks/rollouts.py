@@ -67,8 +67,8 @@ RELEASE_BEHAVIORS: tuple[dict[str, Any], ...] = (
     {"fails": "sickens", "after_s": 0.5},
     {"fails": "hangs"},
 )
-# One member's drain, stop, start and health-check period, as in tests/support/fleet/web_service.py and
-# `rollout_policy`.
+# One member's drain, stop, start and health-check period, as in tests/support/fleet/web_service.py
+# and `rollout_policy`.
 IDEAL_MEMBER_UPDATE_S = 2.0 + 0.05 + 0.2 + 1.0
 # For --promotions: the host count, the default --min-healthy-time, and the longest pause.
 HOSTS, MIN_HEALTHY_S, PAUSE_S = 3, 10.0, 12.0

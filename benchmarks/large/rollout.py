@@ -3,8 +3,8 @@
     python benchmarks/large/rollout.py [sizes] [faults]
 
 `sizes` varies the number of members and batches without faults. `faults` runs the other scenarios
-in tests/support/sim/rollouts/large_fleet.py. The invariants are checked after every step of a member, and the
-program exits with an error if one is violated.
+in tests/support/sim/rollouts/large_fleet.py. The invariants are checked after every step
+of a member, and the program exits with an error if one is violated.
 """
 
 from __future__ import annotations
