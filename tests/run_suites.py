@@ -9,6 +9,8 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from xml.etree import ElementTree as ET
@@ -16,34 +18,52 @@ from xml.etree import ElementTree as ET
 from tests.suites import SUITES
 from tests.support.paths import PROJECT
 
+EXIT_NO_TESTS = 5  # With `-k`, a shard may have no test.
 HANG_S = 2900  # Ends hangs that pytest-timeout cannot interrupt. It exceeds the tests' own limits.
 
 
-def build_command(name: str) -> list[str]:
+def build_commands(name: str) -> list[list[str]]:
+    """Return the pytest commands of a suite, which run concurrently."""
     suite = SUITES[name]
-    return [
+    command = [
         *(sys.executable, "-P", "-m", "pytest", f"--suite={name}"),
-        *(f"--numprocesses={suite.workers}", f"--dist={suite.dist}"),
         *("-o", f"faulthandler_timeout={HANG_S}", "-o", "faulthandler_exit_on_timeout=true"),
-        # Hand out single tests in their collected order, which has the longest first.
-        *("--maxschedchunk=1", "--no-loadscope-reorder"),
         *(f"tests/{path}" for path in suite.paths),
     ]
+    if suite.dist == "shards":
+        return [[*command, "--quiet", f"--shard={index}"] for index in range(suite.workers)]
+    # Hand out single tests in their collected order, which has the longest first.
+    scheduling = (f"--dist={suite.dist}", "--maxschedchunk=1", "--no-loadscope-reorder")
+    return [[*command, f"--numprocesses={suite.workers}", *scheduling]]
+
+
+def run_pytest(command: list[str], *, buffers_output: bool) -> tuple[bool, int, int]:
+    """Return whether pytest reported no failure, and the numbers of all and of skipped tests."""
+    # Suites never use a real AWS account: a test that is killed would leave its resources there.
+    env = os.environ | {"STEAD_TEST_AWS_ACCOUNT": ""}
+    with TemporaryDirectory() as directory:
+        report, log = Path(directory, "report.xml"), Path(directory, "output")
+        with log.open("wb") as file:
+            code = subprocess.call(
+                [*command, f"--junit-xml={report}"],
+                cwd=PROJECT,
+                env=env,
+                stdout=file if buffers_output else None,
+            )
+        print(log.read_text(errors="replace"), end="", flush=True)
+        counts = ET.parse(report).getroot()[0].attrib if report.exists() else {}
+    return code in (0, EXIT_NO_TESTS), int(counts.get("tests", 0)), int(counts.get("skipped", 0))
 
 
 def run_suite(name: str) -> tuple[bool, str]:
     """Return whether a suite passed, and its summary. It fails if it skips all of its tests."""
-    # Suites never use a real AWS account: a test that is killed would leave its resources there.
-    env = os.environ | {"STEAD_TEST_AWS_ACCOUNT": ""}
-    started_at = time.monotonic()
-    with TemporaryDirectory() as directory:
-        report = Path(directory, "report.xml")
-        command = [*build_command(name), f"--junit-xml={report}"]
-        code = subprocess.run(command, cwd=PROJECT, env=env, check=False).returncode
-        counts = ET.parse(report).getroot()[0].attrib if report.exists() else {}
-    total, skipped = (int(counts.get(key, 0)) for key in ("tests", "skipped"))
+    commands, started_at = build_commands(name), time.monotonic()
+    with ThreadPoolExecutor(len(commands)) as pool:
+        results = pool.map(partial(run_pytest, buffers_output=len(commands) > 1), commands)
+    successes, total, skipped = map(sum, zip(*results, strict=True))
     minutes = (time.monotonic() - started_at) / 60
-    return code == 0 and total > skipped, f"{minutes:5.1f} min {total:6} tests {skipped:4} skipped"
+    has_passed = successes == len(commands) and total > skipped
+    return has_passed, f"{minutes:5.1f} min {total:6} tests {skipped:4} skipped"
 
 
 def run_suites(names: Sequence[str]) -> int:

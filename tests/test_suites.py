@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests import run_suites
-from tests.suites import SUITES, Suite, find_suite
+from tests.suites import SUITES, Suite, find_shard, find_suite
 from tests.support.paths import PROJECT
 from tests.support.skips import ALLOWED
 
@@ -17,9 +17,10 @@ from tests.support.skips import ALLOWED
         ("new", ["asyncio"], "fast"),
         ("stead", ["slow"], "core"),
         ("stead/aws", ["network"], "aws"),
-        ("e2e", ["slow"], "fleet"),
-        ("hart", ["slow", "long"], "long"),
-        ("builder", ["slow", "long"], None),
+        ("e2e", ["slow"], "supervisor"),
+        ("sim", ["slow"], "core"),
+        ("sim", ["slow", "long"], "supervisor"),
+        ("steadlib", ["slow", "long"], None),
         ("builder_two", ["slow"], None),
     ],
 )
@@ -36,7 +37,7 @@ def test_a_path_selects_one_case_or_all_cases_of_a_function(monkeypatch):
 
 
 def test_each_path_exists_and_belongs_to_one_suite():
-    claims = [(path, suite.is_long) for suite in SUITES.values() for path in suite.paths]
+    claims = [(path, name == "core") for name, suite in SUITES.items() for path in suite.paths]
     assert len(claims) == len(set(claims))
     for path, _ in claims:
         name, _, function = path.partition("[")[0].partition("::")
@@ -53,11 +54,12 @@ def test_the_contributing_guide_lists_every_suite():
 def test_a_failed_suite_fails_the_run_but_does_not_stop_it(pytester, monkeypatch, capsys):
     bodies = {"fails": "assert False", "skips": "pytest.skip()", "passes": "pass"}
 
-    def build_command(name):
+    def build_commands(name):
         file = pytester.makepyfile(**{name: f"import pytest\ndef test(): {bodies[name]}"})
-        return [sys.executable, "-m", "pytest", "--disable-plugin-autoload", file]
+        command = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", file]
+        return [["true"], command]
 
-    monkeypatch.setattr(run_suites, "build_command", build_command)
+    monkeypatch.setattr(run_suites, "build_commands", build_commands)
     assert run_suites.run_suites(list(bodies)) == 1
     summary = dict(line.split()[:2] for line in capsys.readouterr().out.splitlines())
     assert summary == {"fails": "FAILED", "skips": "FAILED", "passes": "passed"}
@@ -76,6 +78,13 @@ def run_file(pytester):
         return pytester.runpytest_subprocess("-p", "tests.conftest", *options)
 
     return run
+
+
+def test_each_file_is_collected_by_exactly_one_shard():
+    for name in ("test_docs.py", "depot/test_new.py", "sim/test_fleet.py"):
+        assert find_shard("fast", PROJECT / "tests" / name) in range(SUITES["fast"].workers)
+    shards = [command[-1] for command in run_suites.build_commands("fast")]
+    assert shards == [f"--shard={index}" for index in range(SUITES["fast"].workers)]
 
 
 @pytest.mark.slow

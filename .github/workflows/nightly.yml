@@ -33,7 +33,7 @@ jobs:
     container:
       image: golang:bookworm
       options: --privileged --init --cgroupns=host --shm-size=2g --volume /tmp --volume /cache
-    timeout-minutes: ${{ matrix.suite == 'machines' && 120 || 45 }}
+    timeout-minutes: ${{ matrix.suite == 'project' && 300 || 120 }}
     strategy:
       fail-fast: false
       matrix:

@@ -260,7 +260,7 @@ def download_repository(hosts: Hosts, state: BackupState, destination: Path) -> 
     metavar="DIR",
     help=(
         "Restore from a directory created by `stead backup --copy-to` [default: "
-        "the project's backup location]."
+        "the project's backup location, or a copy on one of its hosts]."
     ),
 )
 @click.option(
